@@ -154,6 +154,19 @@ const CHECKER_LAYERS: Layers = &[
     &["args", "output", "main"],
 ];
 
+/// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines
+/// share, the engines, search and shrinking, and the commands.
+const TESTBED_LAYERS: Layers = &[
+    &["lock", "rng"],
+    &["plan", "description", "generation"],
+    &["recording"],
+    &["execution", "hosts"],
+    TESTBED_ENGINES,
+    &["search"],
+    &["cli", "main"],
+];
+const TESTBED_ENGINES: &[&str] = &["protocols", "services", "programs"];
+
 /// The layers of `sim/testbed/os/src/kernel/`: the foundations, the stack of subsystems, the system calls, and the ways in.
 const KERNEL_LAYERS: Layers = &[
     &["interface", "layer", "abi", "native"],
@@ -240,6 +253,7 @@ fn no_layer_knows_those_that_rest_on_it() {
         ("sim/store/pure/src", PURE_SIM_LAYERS),
         ("checker/src", CHECKER_LAYERS),
         ("sim/src", SIM_LAYERS),
+        ("sim/testbed/src", TESTBED_LAYERS),
         ("torture/src", TORTURE_LAYERS),
     ] {
         for line in layered_code(directory) {
@@ -252,6 +266,17 @@ fn no_layer_knows_those_that_rest_on_it() {
         "code uses a module that is listed after its own in tests/library/tidy.rs\n{}",
         found.join("\n")
     );
+}
+
+#[test]
+fn testbed_engines_are_independent_and_only_the_reader_knows_toml() {
+    let lines = code_below("sim/testbed/src");
+    for engine in TESTBED_ENGINES {
+        let may_use = |file: &str| [*engine, "cli"].contains(&module_of(file)[0]);
+        ban(&lines, &[&format!("crate::{engine}")], "only the commands use an engine", may_use);
+    }
+    let is_reader = |file: &str| file.ends_with("description/test_file.rs");
+    ban(&lines, &["toml::"], "the description of a test has no syntax", is_reader);
 }
 
 /// Whether a file is compiled for production builds only. Such code may use threads, files, processes and clocks.

@@ -54,68 +54,54 @@
 #[cfg(not(unix))]
 compile_error!("eraft-testbed forks a process for each run, which needs a Unix system");
 
-mod artifact;
-mod backtrace;
-mod cli;
-mod clients;
-mod commands;
-mod config;
-mod coverage;
-mod drawing;
-mod durability;
-mod environment;
-mod events;
-mod faults;
-mod guide;
-mod mutation;
-mod observer;
-pub mod oracles;
-mod outcome;
-mod output;
-mod plan;
-mod prepared;
-mod property;
-mod protocol;
+// The layers, from the bottom. Each uses only those before it; docs/internals/ARCHITECTURE.md has the map.
+mod lock;
 mod rng;
-mod routine;
-mod script;
+
+mod plan;
+
+mod description;
+
+mod generation;
+
+mod recording;
+
+mod execution;
+
 #[cfg(feature = "tokio")]
-mod service;
-mod shrink;
-mod sim;
-mod start_up;
-mod story;
-mod swarm;
-mod switches;
-mod system;
-mod transactions;
-mod triggers;
-mod workers;
-mod workload;
-pub mod workloads;
+mod hosts;
+
+#[cfg(feature = "programs")]
+mod programs;
+mod protocols;
+#[cfg(feature = "tokio")]
+mod services;
+
+mod search;
+
+mod cli;
 
 pub use cli::main;
 #[cfg(feature = "programs")]
 #[doc(hidden)]
 pub use cli::programs::main as programs_main;
-pub use config::Network;
+pub use description::config::Network;
+pub use description::nodes::Sizes;
+pub use description::sim::Sim;
+pub use description::workload::{Checked, History, Workload};
+pub use description::{oracles, workloads};
 pub use eraft_assert::{always, reachable, sometimes};
 pub use eraft_checker as checker;
 pub use eraft_testbed_core as tools;
 #[cfg(feature = "tokio")]
-pub use eraft_testbed_os::kernel::DiskModel;
-pub use events::Event;
-pub use protocol::{Disk, Op, Out, Protocol, Ret, SansIo, Start};
-pub use rng::Rng;
-pub use script::{FaultId, Script};
+pub use eraft_testbed_os::stored::DiskModel;
+pub use execution::script::{FaultId, Script};
+pub use execution::test::Test;
 #[cfg(feature = "tokio")]
-pub use service::{Call, Client, Error, Node, Rejected, Tokio};
-pub use sim::{Sim, Sizes};
-pub use system::Test;
-pub use workload::{Checked, History, Workload};
-
-/// The ID of a node. It is never 0. Messages and timelines call node 3 `n3`, unless it has a role.
-pub type NodeId = u64;
-
-/// The ID of a client operation. It is unique within a run, and a retry has the same ID.
-pub type RequestId = u64;
+pub use hosts::{Call, Client, Error, Node, Rejected};
+pub use plan::events::Event;
+pub use plan::{NodeId, RequestId};
+pub use protocols::{Disk, Op, Out, Protocol, Ret, SansIo, Start};
+pub use rng::Rng;
+#[cfg(feature = "tokio")]
+pub use services::Tokio;

@@ -18,4 +18,5 @@ mod overrides;
 pub mod process;
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod raw;
+pub mod stored;
 mod timeout;

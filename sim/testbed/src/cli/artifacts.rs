@@ -15,12 +15,13 @@ use eraft_testbed_core::{RunResult, files, output};
 
 use super::paths;
 use super::progress::Progress;
-use crate::artifact::Artifact;
-use crate::observer::describe;
-use crate::outcome::{Events, Outcome};
+use crate::execution::request::{Attachment, Request};
+use crate::execution::test::{AsSubject, Test};
 use crate::plan::Plan;
-use crate::story;
-use crate::system::{AsSubject, Attachment, Test};
+use crate::recording::artifact::Artifact;
+use crate::recording::observer::describe;
+use crate::recording::outcome::{Events, Outcome};
+use crate::recording::story;
 
 const SHRINK_RUNS_MAX: u64 = 10_000;
 
@@ -134,7 +135,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     }
     test.show_output();
     if let Some(path) = &arguments.pcap {
-        if !test.config.has_kernel {
+        if test.config.kind.disks().is_none() {
             return Err(Failure::usage("the messages of a sans-IO protocol are not packets; use --trace"));
         }
         refuse_overwriting(path, &arguments.artifact, "--pcap")?;
@@ -143,9 +144,9 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     }
     let attachment = Attachment::Replay { strace: arguments.strace, pcap: arguments.pcap.clone() };
     let outcome = match arguments.in_process {
-        true if test.prepare(artifact.case.plan.continues_on_unknown)?.is_ok() => {
-            test.run_here((artifact.case.clone(), attachment, false)).map_err(Failure::internal)?
-        }
+        true if test.prepare(artifact.case.plan.continues_on_unknown)?.is_ok() => test
+            .run_here(Request { case: artifact.case.clone(), attachment, wants_snapshot: false })
+            .map_err(Failure::internal)?,
         _ => test.execute(&artifact.case, &attachment)?,
     };
     let mut reader = Reader::new(outcome.attachment.as_slice()).ok();
@@ -170,7 +171,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         }
     };
     output::line(out, comparison)?;
-    if test.config.has_kernel && !artifact.case.plan.digests_effects {
+    if test.config.kind.disks().is_some() && !artifact.case.plan.digests_effects {
         output::line(
             out,
             "note: the artifact has the older digest, which does not cover output, written data or exit statuses",
@@ -222,7 +223,7 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
             search => search.map_err(|error| named(&error))?,
         };
     let before = size(&artifact.case.plan, Some(&search.outcome));
-    search.repeat(crate::shrink::round)?;
+    search.repeat(crate::search::shrink::round)?;
     search.confirm()?;
     Progress::clear();
     let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));

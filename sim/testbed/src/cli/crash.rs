@@ -4,16 +4,20 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::{files, output};
-use toml::Value;
+use eraft_testbed_os::stored::DiskModel;
 
 use super::{artifacts, fuzz, paths};
-use crate::service::programs::{load, words};
-use crate::system::Attachment;
+use crate::description::programs::{Hosts, ProgramTest};
+use crate::description::test_file;
+use crate::description::values::{Lines, Time};
+use crate::execution::request::Attachment;
+use crate::programs::{build, words};
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Fault {
@@ -72,8 +76,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// The test file, without the keys that depend on the run without a crash.
-    fn test_file(&self) -> Result<String, Failure> {
+    /// The test, without the settings that depend on the run without a crash.
+    fn description(&self) -> Result<ProgramTest, Failure> {
         let command = match &self.command[..] {
             [line] => line.clone(),
             words => words.iter().map(|word| files::shell_word(word)).collect::<Vec<_>>().join(" "),
@@ -88,32 +92,42 @@ impl Arguments {
         let copies: BTreeSet<&str> = tops.chain(self.copy.iter().map(String::as_str)).collect();
         let here = std::env::current_dir()
             .map_err(|error| Failure::usage(format!("the working directory: {error}")))?;
-        let key = |name: &str, value: Value| format!("{name} = {value}\n");
-        let parts = [
-            key("directory", here.to_string_lossy().as_ref().into()),
-            key("faults", vec![if self.fault == Fault::Power { "node.crash" } else { "node.kill" }].into()),
-            key("disk_model", self.disk_model.as_str().into()),
-            key("command_timeout", "1h".into()),
-            "\n[[hosts]]\nname = \"app\"\n".to_owned(),
-            key("copy", Vec::from_iter(copies).into()),
-            self.setup.as_deref().map_or_else(String::new, |setup| key("setup", setup.into())),
-            key("workload", command.into()),
-            key("check", self.check.as_str().into()),
-        ];
-        Ok(parts.concat())
+        let app = Hosts {
+            name: Some("app".to_owned()),
+            copy: copies.into_iter().map(PathBuf::from).collect(),
+            setup: self.setup.clone().map(|line| Lines(vec![line])),
+            workload: Some(Lines(vec![command.clone()])),
+            check: Some(Lines(vec![self.check.clone()])),
+            ..Hosts::default()
+        };
+        Ok(ProgramTest {
+            hosts: vec![app],
+            directory: here,
+            faults: Some(vec![
+                if self.fault == Fault::Power { "node.crash" } else { "node.kill" }.to_owned(),
+            ]),
+            disk_model: if self.disk_model == "posix" { DiskModel::Posix } else { DiskModel::Linux },
+            command_timeout: Some(Time(Duration::from_secs(3_600))),
+            ..ProgramTest::default()
+        })
     }
 
     pub fn execute(self, out: &mut impl Write) -> Result<u8, Failure> {
-        let (text, directory) = (self.test_file()?, self.out.clone().unwrap_or_else(paths::artifacts));
-        let path =
-            directory.join(format!("crash-{:08x}.toml", xxhash_rust::xxh3::xxh3_64(text.as_bytes()) as u32));
+        let (description, directory) =
+            (self.description()?, self.out.clone().unwrap_or_else(paths::artifacts));
+        let text = |test: &ProgramTest| {
+            test_file::write(test)
+                .map_err(|error| Failure::usage(format!("cannot write the test file: {error}")))
+        };
+        let hash = xxhash_rust::xxh3::xxh3_64(text(&description)?.as_bytes()) as u32;
+        let path = directory.join(format!("crash-{hash:08x}.toml"));
         files::create_directory(&directory)?;
+        // Workers and artifacts find the test by its file.
         let test = |points: u64, phase_ms: u64| {
-            files::write_text(
-                &path,
-                &format!("crash_points = {points}\nfault_phase = \"{phase_ms}ms\"\n{text}"),
-            )?;
-            load(&path.to_string_lossy())
+            let fault_phase = Some(Time(Duration::from_millis(phase_ms)));
+            let test = ProgramTest { crash_points: Some(points), fault_phase, ..description.clone() };
+            files::write_text(&path, &text(&test)?)?;
+            build(&path.to_string_lossy(), &test).map_err(|invalid| Failure::usage(invalid.message))
         };
         let undisturbed = test(0, 1)?;
         let case = undisturbed.case(0);

@@ -18,14 +18,16 @@ use super::proposals::{LAG, Proposals};
 use super::report::Exhibit;
 use super::tally::{self, Failed, Group, Tally};
 use super::{merge, paths};
-use crate::artifact::Artifact;
-use crate::guide::Guide;
-use crate::observer::describe;
-use crate::outcome::{Outcome, violation};
+use crate::execution::request::Attachment;
+use crate::execution::test::Test;
+use crate::execution::workers::SNAPSHOTS_VARIABLE;
 use crate::plan::Plan;
-use crate::system::{Attachment, Test};
-use crate::workers::SNAPSHOTS_VARIABLE;
-use crate::{Rng, story};
+use crate::recording::artifact::Artifact;
+use crate::recording::observer::describe;
+use crate::recording::outcome::{Outcome, violation};
+use crate::recording::story;
+use crate::rng::Rng;
+use crate::search::guide::Guide;
 
 const CHECK_DETERMINISM_PERCENT: u8 = 5;
 /// The length of a campaign that has neither `--seeds` nor `--seconds`.
@@ -173,8 +175,9 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
     };
     let limit = arguments.seconds.or(end.is_none().then_some(SECONDS_DEFAULT)).map(Duration::from_secs);
     // The seeds of a crash test already cover all of its cases.
-    let guides =
-        arguments.search == Strategy::Guided && seed_at(LAG).is_some() && test.config.crash_points.is_none();
+    let programs = test.config.kind.programs();
+    let is_crash_test = programs.is_some_and(|it| it.crash_points.is_some());
+    let guides = arguments.search == Strategy::Guided && seed_at(LAG).is_some() && !is_crash_test;
     let (progress, proposals, jobs) = (Progress::new(), Proposals::default(), super::jobs(arguments.jobs));
     let work = |position: u64| {
         let seed = seed_at(position)?;
@@ -225,13 +228,12 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
     failure.map_or(Ok(()), Err)?;
     (tally.seconds, tally.guided.1) = (progress.elapsed().as_secs_f64(), guide.states() as u64);
     let seconds =
-        arguments.shrink_seconds.unwrap_or(if test.config.has_programs { SHRINK_SECONDS_DEFAULT } else { 0 });
+        arguments.shrink_seconds.unwrap_or(if programs.is_some() { SHRINK_SECONDS_DEFAULT } else { 0 });
     if let Some(run) = last.as_ref().filter(|_| seconds > 0) {
         group(arguments, run, &mut Grouper { limit: 1, seconds, ..grouper }, &mut tally)?;
     }
     Progress::clear();
-    let is_small =
-        |it: &&Exhibit| last.is_some() && (it.needs.is_some() || test.config.crash_points.is_some());
+    let is_small = |it: &&Exhibit| last.is_some() && (it.needs.is_some() || is_crash_test);
     if let Some(exhibit) = tally.exhibits.iter().find(is_small) {
         output::line(
             out,

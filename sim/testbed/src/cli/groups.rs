@@ -7,9 +7,9 @@ use eraft_testbed_core::{Case, RunError};
 
 use super::artifacts::watch_shrinking;
 use super::tally::Group;
-use crate::outcome::{Outcome, can_repeat};
+use crate::execution::test::{AsSubject, Test};
 use crate::plan::{FaultKind, Plan};
-use crate::system::{AsSubject, Test};
+use crate::recording::outcome::{Outcome, can_repeat};
 
 /// The maximum number of runs for shrinking one failure.
 const RUNS_MAX: u64 = 300;
@@ -93,7 +93,7 @@ impl Grouper<'_> {
             Err(ShrinkError::Run(error)) => return Err(error),
             Err(ShrinkError::Another { .. }) => return Ok(None),
         };
-        search.repeat(crate::shrink::quick_round)?;
+        search.repeat(crate::search::shrink::quick_round)?;
         self.runs += search.runs;
         let needs = needs(&search.best.plan, &search.outcome);
         let is_new = known.iter().all(|group| group.needs != needs);

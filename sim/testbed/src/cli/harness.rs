@@ -9,7 +9,8 @@ use eraft_testbed_core::{files, output};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 use super::{artifacts, fuzz, paths};
-use crate::system::{Attachment, Test};
+use crate::execution::request::Attachment;
+use crate::execution::test::Test;
 
 pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
     let mut trials = Vec::new();

@@ -13,10 +13,12 @@ use eraft_checker::text;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output;
 use eraft_testbed_core::plural::count;
+use eraft_testbed_os::stored::Saved;
 
+use crate::execution::prepared::Tree;
+use crate::execution::request::{Attachment, Inspection};
+use crate::execution::test::Test;
 use crate::plan::DURATION_MAX;
-use crate::prepared::{Content, Tree};
-use crate::system::{Attachment, Inspection, Test};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("action").required(true)))]
@@ -82,14 +84,14 @@ fn write_tree(tree: &Tree, top: &Path, directory: &Path) -> io::Result<Vec<Strin
         let named = |error: io::Error| io::Error::other(format!("{}: {error}", real.display()));
         match content {
             // The owner must be able to fill and to remove a directory.
-            Content::Directory => fs::create_dir_all(&real).and_then(|()| {
+            Saved::Directory => fs::create_dir_all(&real).and_then(|()| {
                 fs::set_permissions(&real, Permissions::from_mode(permissions & 0o777 | 0o700))
             }),
-            Content::File(bytes) => fs::File::create_new(&real).and_then(|mut file| {
+            Saved::File(bytes) => fs::File::create_new(&real).and_then(|mut file| {
                 file.write_all(bytes)
                     .and_then(|()| file.set_permissions(Permissions::from_mode(permissions & 0o777)))
             }),
-            Content::Link(target) => {
+            Saved::Link(target) => {
                 match inner_target(top, path(name), path(target)) {
                     Some(target) => links.push((target, real.clone())),
                     None => left_out.push(format!("{} -> {}", path(name).display(), path(target).display())),
@@ -111,7 +113,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     let host = nodes.iter().position(|node| is_wanted(plan.host_names(*node)));
     let host = host.or((nodes.len() == 1 && arguments.host.is_none()).then_some(0));
     let host = host.ok_or_else(|| Failure::usage(format!("choose a --host from {}", plan.names(&nodes))))?;
-    if !test.config.has_kernel {
+    if test.config.kind.disks().is_none() {
         return Err(Failure::usage("the nodes of a sans-IO protocol have no files; use `replay --trace`"));
     } else if let Some(directory) = arguments
         .save
@@ -147,7 +149,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     let Some(directory) = &arguments.save else { return Ok(0) };
     let tree: Tree =
         bincode::deserialize(&outcome.attachment).map_err(|error| Failure::internal(error.to_string()))?;
-    if !matches!(tree.first(), Some((_, Content::Directory, _))) {
+    if !matches!(tree.first(), Some((_, Saved::Directory, _))) {
         return Err(Failure::usage(format!(
             "the host has no directory {} of its own; choose another --path",
             top.display()
@@ -156,7 +158,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     let left_out = write_tree(&tree, &top, directory)
         .map_err(|error| Failure::usage(format!("cannot save the files: {error}")))?;
     left_out.iter().for_each(|link| note(&format!("note: the link {link} leads outside, and is left out")));
-    let files = tree.iter().filter(|(_, content, _)| matches!(content, Content::File(_))).count();
+    let files = tree.iter().filter(|(_, content, _)| matches!(content, Saved::File(_))).count();
     output::line(
         out,
         format!("saved {} of {} into {}", count(files as u64, "file"), top.display(), directory.display()),
@@ -167,7 +169,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Rng;
+    use crate::rng::Rng;
 
     #[test]
     fn inner_target_never_climbs_above_the_saved_directory() {

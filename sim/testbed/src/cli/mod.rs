@@ -24,7 +24,8 @@ use eraft_checker::text;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 
-use crate::system::{Test, WORKER_VARIABLE};
+use crate::description::sim::Sim;
+use crate::execution::test::{Test, WORKER_VARIABLE};
 
 /// Runs simulation tests. Without a command, runs the saved regressions and a fixed number of seeds.
 #[derive(Debug, Parser)]
@@ -52,6 +53,17 @@ enum Command {
 #[must_use = "return the exit code from `main`, or a failed test counts as passed"]
 pub fn main(tests: impl IntoIterator<Item = Test>) -> ExitCode {
     run(tests.into_iter().collect()).unwrap_or_else(print_error)
+}
+
+impl<Kind> Sim<Kind> {
+    /// Runs the test, or the command on the command line. For several tests in one binary, use [`main`](crate::main).
+    #[must_use = "return the exit code from `main`, or a failed test counts as passed"]
+    pub fn main(self) -> ExitCode
+    where
+        Self: Into<Test>,
+    {
+        main([self.into()])
+    }
 }
 
 fn print_error(failure: Failure) -> ExitCode {

@@ -10,9 +10,10 @@ use eraft_testbed_core::output::Stream;
 use eraft_testbed_core::{RunResult, output};
 
 use super::{Command, artifacts, crash, inspect, paths};
-use crate::artifact::Artifact;
-use crate::service::programs::load;
-use crate::system::{Attachment, WORKER_VARIABLE};
+use crate::execution::request::Attachment;
+use crate::execution::test::WORKER_VARIABLE;
+use crate::programs::load;
+use crate::recording::artifact::Artifact;
 
 /// Run one seed with the programs' output, and write its artifact even if it passes.
 #[derive(Debug, Parser)]

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::system::lock;
+use crate::lock::lock;
 
 /// The time between two updates of a terminal's last line, and that between two lines in a log.
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];

@@ -8,8 +8,8 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 use eraft_testbed_core::Case;
 
+use crate::lock::lock;
 use crate::plan::Plan;
-use crate::system::lock;
 
 /// The first runs of a campaign are random, and at most this many run at a time.
 pub(super) const LAG: u64 = 64;

@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::paths;
 use super::tally::Tally;
-use crate::artifact::Artifact;
-use crate::outcome::can_repeat;
-use crate::story;
-use crate::system::{Attachment, Test};
+use crate::execution::request::Attachment;
+use crate::execution::test::Test;
+use crate::recording::artifact::Artifact;
+use crate::recording::outcome::can_repeat;
+use crate::recording::story;
 
 /// Further failures are listed without a timeline.
 const TIMELINES_MAX: usize = 24;

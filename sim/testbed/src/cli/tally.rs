@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::groups;
 use super::report::Exhibit;
-use crate::outcome::{Outcome, Remark};
 use crate::plan::Plan;
-use crate::property::{Claim, PROPERTIES_MAX, Property, Status};
+use crate::recording::outcome::{Outcome, Remark};
+use crate::recording::property::{Claim, PROPERTIES_MAX, Property, Status};
 
 /// Without `--details`, the summary names at most this many properties that were missed.
 const MISSED_LISTED_MAX: usize = 50;

@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::process::ExitStatus;
 
+pub use crate::stored::{DiskModel, Saved, Scope};
+
 /// The position of a host, in the order in which hosts were added.
 pub type Host = usize;
 
@@ -14,19 +16,6 @@ pub const SECTOR_BYTES: usize = 512;
 
 /// The default size of a disk.
 pub const DISK_BYTES: usize = 2 << 30;
-
-/// The guarantees that a file system gives for unsynced changes at a power loss. `docs/testbed/DISK.md` has the rules.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum DiskModel {
-    /// What both ext4 and XFS guarantee with their default options. Overwrites persist in any order, while appends to a file
-    /// and changes to directories keep theirs.
-    #[default]
-    Linux,
-    /// Only what a sync promises. An unsynced append can leave zeros or garbage, changes to directories persist in any
-    /// order, and a new file needs a sync of its directory.
-    Posix,
-}
 
 /// The operations of the further [`Event::Changed`] under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
 pub const STORE: &str = "store";
@@ -241,18 +230,6 @@ pub struct Switches {
     pub scope: Scope,
 }
 
-/// A set of system calls. Each includes the ones before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
-    /// Those that transfer data, or that use the name of a file that is not mounted.
-    #[default]
-    Data,
-    /// Those that other threads can affect or observe.
-    Shared,
-    /// Also those that only concern the caller, such as reads of mounted files.
-    All,
-}
-
 /// A system call of a program that has just ended.
 #[derive(Debug)]
 pub struct LastCall {
@@ -262,17 +239,6 @@ pub struct LastCall {
     pub thread: String,
     /// The name of the call, with its paths or data.
     pub text: String,
-}
-
-/// What a file on a disk holds.
-#[derive(Debug)]
-pub enum Saved {
-    /// It is a directory, whose entries are listed separately.
-    Directory,
-    /// The bytes of a regular file.
-    File(Vec<u8>),
-    /// The target of a symbolic link.
-    Link(Vec<u8>),
 }
 
 /// The end of a program.

@@ -62,7 +62,6 @@ pub use child::Child;
 pub(crate) use entry::{abandon, forked_call, is_booted, system_call};
 pub use interface::*;
 pub use network::Hold;
-pub use processes::ProgramSetup;
 pub(crate) use processes::is_forked;
 use signals::Reaction;
 
@@ -73,9 +72,9 @@ use crate::process::Resumed;
 pub struct Kernel(PhantomData<*mut ()>);
 
 impl Kernel {
-    /// Starts the simulation, which lasts for the rest of the process. The process must have one thread. With `programs`,
-    /// hosts can start a [`Child`].
-    pub fn boot(seed: u64, tracer: Tracer, programs: Option<ProgramSetup<'_>>) -> io::Result<Self> {
+    /// Starts the simulation, which lasts for the rest of the process. The process must have one thread. With `child_main`,
+    /// hosts can start a [`Child`], which runs that function in a copy of this process as it is at boot, and then exits.
+    pub fn boot(seed: u64, tracer: Tracer, child_main: Option<&dyn Fn()>) -> io::Result<Self> {
         crate::process::check_single_thread()?;
         native::mirror::raise_descriptor_limit();
         if is_booted() || !native::context::is_supported() {
@@ -89,7 +88,7 @@ impl Kernel {
             tracer,
             native::context::thread_pointer(),
         ));
-        programs.map_or(Ok(()), |setup| state.enable_programs(setup, || trap::apply_filter(true)))?;
+        child_main.map_or(Ok(()), |main| state.enable_programs(main, || trap::apply_filter(true)))?;
         entry::boot(state);
         clocks::capture_counter()?;
         trap::install().map(|()| Self(PhantomData))
@@ -100,9 +99,10 @@ impl Kernel {
         entry::with(|state| state.options = options);
     }
 
-    /// Adds a host whose names resolve to its address. The first one is its host name.
-    pub fn add_host(&mut self, names: Vec<String>) -> Host {
-        entry::with(|state| state.add_host(names))
+    /// Adds a host whose names resolve to its address. The first one is its host name. Its programs see the real
+    /// `mounts` under the same absolute paths, read-only.
+    pub fn add_host(&mut self, names: Vec<String>, mounts: &[PathBuf]) -> Host {
+        entry::with(|state| state.add_host(names, mounts))
     }
 
     /// Sets the guarantees and the size of a host's disk. `sector_bytes` is rounded up to a power of two, and is at most 4,096.
@@ -162,7 +162,7 @@ impl Kernel {
         entry::with(|state| state.save_tree(host, top, bytes_max))
     }
 
-    /// Shows further real paths on the disk of a host, like [`ProgramSetup::mounts`].
+    /// Shows further real paths on the disk of a host, like those of [`Self::add_host`].
     pub fn mount(&mut self, host: Host, paths: &[PathBuf]) {
         entry::with(|state| state.mount(host, paths));
     }

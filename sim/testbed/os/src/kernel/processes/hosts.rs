@@ -1,6 +1,6 @@
 //! Adds, starts and stops hosts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::system::MEMORY_BYTES;
 use super::{Population, Processes, Task};
@@ -41,10 +41,11 @@ const CONSTANT_FILES: [(&str, &str); 25] = [
 ];
 
 impl Processes {
-    pub fn add_host(&mut self, names: Vec<String>) -> Host {
+    pub fn add_host(&mut self, names: Vec<String>, mounts: &[PathBuf]) -> Host {
         let host = self.network.add_host(names);
         self.populations.push(Population::default());
         if self.has_programs() {
+            self.mount(host, mounts);
             self.prepare_disk(host);
         }
         self.change_address(host);
@@ -53,7 +54,6 @@ impl Processes {
 
     /// Adds the files that programs find on a new disk.
     fn prepare_disk(&mut self, host: Host) {
-        self.network.mount(host, &self.mounts);
         self.install_special_files(host);
         ["/run", "/var/tmp"]
             .into_iter()

@@ -41,16 +41,6 @@ use super::network::Network;
 use super::signals::{Signal, Signals};
 use super::waiting::{Process, Scheduler};
 
-/// What the kernel needs to run programs.
-#[allow(missing_debug_implementations, reason = "it contains a closure")]
-pub struct ProgramSetup<'a> {
-    /// The real files and directories that each host sees under the same absolute paths, read-only.
-    pub mounts: Vec<PathBuf>,
-    /// The function that each [`Child`](super::Child) runs, in a copy of this process as it is at boot. The child exits when it
-    /// returns.
-    pub main: &'a dyn Fn(),
-}
-
 /// This subsystem's part of a process. Only programs use more than the attributes.
 #[derive(Clone, Default)]
 struct Task {
@@ -114,7 +104,6 @@ pub(crate) struct Processes {
     /// The traced threads, by their numbers.
     traced: Vec<Option<Box<Traced>>>,
     populations: Vec<Population>,
-    mounts: Vec<PathBuf>,
     /// The places of `rdrand` in each real file that has been executed.
     random_instructions: BTreeMap<PathBuf, Vec<usize>>,
     template: Option<template::Template>,
@@ -130,13 +119,12 @@ rests_on!(Processes, network: Network);
 impl Processes {
     pub fn new(scheduler: Scheduler) -> Self {
         let network = Network::new(Files::new(Descriptors::new(Signals::new(scheduler))));
-        let (traced, populations, mounts, random_instructions, template, exit_status) = Default::default();
+        let (traced, populations, random_instructions, template, exit_status) = Default::default();
         Self {
             network,
             tasks: vec![Task::default()],
             traced,
             populations,
-            mounts,
             random_instructions,
             template,
             exit_status,
@@ -146,13 +134,8 @@ impl Processes {
     }
 
     /// `apply_filter` installs the seccomp filter of a program.
-    pub fn enable_programs(
-        &mut self,
-        setup: ProgramSetup<'_>,
-        apply_filter: fn() -> bool,
-    ) -> std::io::Result<()> {
-        (self.template, self.mounts) =
-            (Some(template::Template::start(setup.main, apply_filter)?), setup.mounts);
+    pub fn enable_programs(&mut self, main: &dyn Fn(), apply_filter: fn() -> bool) -> std::io::Result<()> {
+        self.template = Some(template::Template::start(main, apply_filter)?);
         Ok(())
     }
 

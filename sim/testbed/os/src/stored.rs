@@ -1,0 +1,41 @@
+//! The types of the kernel that tests, plans and results store. They also exist in a build without the kernel.
+
+use serde::{Deserialize, Serialize};
+
+/// The guarantees that a file system gives for unsynced changes at a power loss. `docs/testbed/DISK.md` has the rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum DiskModel {
+    /// What both ext4 and XFS guarantee with their default options. Overwrites persist in any order, while appends to a file
+    /// and changes to directories keep theirs.
+    #[default]
+    Linux,
+    /// Only what a sync promises. An unsynced append can leave zeros or garbage, changes to directories persist in any
+    /// order, and a new file needs a sync of its directory.
+    Posix,
+}
+
+/// A set of system calls. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// Those that transfer data, or that use the name of a file that is not mounted.
+    #[default]
+    Data,
+    /// Those that other threads can affect or observe.
+    Shared,
+    /// Also those that only concern the caller, such as reads of mounted files.
+    All,
+}
+
+/// What a file on a disk holds.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Saved {
+    /// It is a directory, whose entries are listed separately.
+    Directory,
+    /// The bytes of a regular file.
+    File(Vec<u8>),
+    /// The target of a symbolic link.
+    Link(Vec<u8>),
+}

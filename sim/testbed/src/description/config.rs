@@ -1,0 +1,210 @@
+//! The settings of a test, from which plans are generated.
+
+use std::time::Duration;
+
+use eraft_testbed_os::stored::DiskModel;
+
+use super::commands::Command;
+use super::nodes::Nodes;
+use super::oracles::Checks;
+use super::workload::Generate;
+use crate::plan::{DURATION_MAX, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
+
+/// The guarantees that a sans-IO protocol expects from its transport.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Network {
+    /// Each pair of nodes has an ordered connection, as with TCP. Messages are lost only when a partition, a reset or a crash
+    /// closes it. Both nodes get [`Protocol::reconnected`](crate::Protocol::reconnected) when it opens again.
+    Streams,
+    /// Messages can be lost, duplicated and reordered, as with UDP.
+    Datagrams,
+}
+
+/// The settings that all kinds of test have.
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    pub name: String,
+    pub kind: Kind,
+    pub nodes: Nodes,
+    pub checks: Checks,
+    pub has_script: bool,
+    /// The patterns of the enabled faults, or `None` for the default ones.
+    pub fault_patterns: Option<Vec<String>>,
+    pub leader_label: String,
+    /// The label of the node that performs actions, if it is not the leader.
+    pub action_label: Option<String>,
+    pub actions: Vec<String>,
+    pub latency_max: Duration,
+    pub fault_phase: Duration,
+    /// The shortest calm phase, if no oracle needs a longer one.
+    pub calm: Option<Duration>,
+    pub operations_max: u64,
+    pub clients: u64,
+    pub timeout: Duration,
+    pub retries: bool,
+    /// Generates the final operations, which then go to all members in turn.
+    pub final_operation: Option<Generate>,
+    pub seeds: u64,
+}
+
+/// The kind of a test, with the settings that only this kind has.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "each kind has its feature"))]
+pub(crate) enum Kind {
+    Protocol(ProtocolSettings),
+    Service(Disks),
+    Programs(ProgramSettings),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProtocolSettings {
+    pub network: Network,
+    pub tick: Duration,
+}
+
+/// The disks of the simulated kernel. Without a number, the kernel's default applies.
+#[derive(Clone, Copy, Debug, Default)]
+#[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "only the simulated kernel has such disks"))]
+pub(crate) struct Disks {
+    pub model: DiskModel,
+    /// The size of the unit that a disk writes atomically.
+    pub sector_bytes: Option<usize>,
+    pub bytes: Option<usize>,
+}
+
+/// What the plans of a test of programs depend on.
+#[derive(Clone, Debug)]
+pub(crate) struct ProgramSettings {
+    pub disks: Disks,
+    pub commands: Vec<Command>,
+    pub invocations_max: u64,
+    /// In a crash test, the number of file operations of the workload command.
+    pub crash_points: Option<u64>,
+    pub has_switches: bool,
+    pub has_precise_timers: bool,
+    pub counts_from_zero: bool,
+}
+
+impl ProgramSettings {
+    /// The commands that plans invoke, with their positions among all commands.
+    pub fn workloads(&self) -> Vec<(usize, &Command)> {
+        self.commands.iter().enumerate().filter(|(_, command)| command.stage.is_workload()).collect()
+    }
+}
+
+impl Kind {
+    /// The disks, if the test runs on the simulated kernel.
+    pub fn disks(&self) -> Option<Disks> {
+        match self {
+            Self::Protocol(_) => None,
+            Self::Service(disks) | Self::Programs(ProgramSettings { disks, .. }) => Some(*disks),
+        }
+    }
+
+    pub fn programs(&self) -> Option<&ProgramSettings> {
+        if let Self::Programs(settings) = self { Some(settings) } else { None }
+    }
+
+    fn supports(&self, fault: FaultKind) -> bool {
+        use FaultKind::*;
+        let Self::Protocol(ProtocolSettings { network, .. }) = self else { return true };
+        match fault {
+            Loss | Duplicate | HoldCopy => *network == Network::Datagrams,
+            Reset => *network == Network::Streams,
+            DiskSlow | DiskFull | DiskError | DnsSlow | Move | Terminate => false,
+            _ => true,
+        }
+    }
+}
+
+impl Config {
+    pub fn new(name: &str, kind: Kind) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            nodes: Nodes::default(),
+            checks: Checks::default(),
+            has_script: false,
+            fault_patterns: None,
+            leader_label: "leader".to_owned(),
+            action_label: None,
+            actions: Vec::new(),
+            latency_max: Duration::from_millis(10),
+            fault_phase: Duration::from_secs(5),
+            calm: None,
+            operations_max: 100,
+            clients: 0,
+            timeout: Duration::from_secs(1),
+            retries: false,
+            final_operation: None,
+            seeds: 100,
+        }
+    }
+
+    /// A service with three or five nodes and three clients.
+    #[cfg(test)]
+    pub fn example() -> Self {
+        let nodes = Nodes { sizes: vec![3, 5], ..Nodes::default() };
+        Self { nodes, clients: 3, ..Self::new("test", Kind::Service(Disks::default())) }
+    }
+
+    /// The faults that plans may contain.
+    pub fn fault_kinds(&self) -> Vec<FaultKind> {
+        let is_selected = |kind: &FaultKind| match &self.fault_patterns {
+            Some(patterns) => patterns.iter().any(|pattern| kind.matches(pattern)),
+            // Few systems promise to survive the first three, and a handled SIGTERM reaches all nodes.
+            None => !matches!(
+                kind,
+                FaultKind::DiskFull | FaultKind::DiskError | FaultKind::Move | FaultKind::Terminate
+            ),
+        };
+        self.supported().filter(is_selected).collect()
+    }
+
+    pub fn supported(&self) -> impl Iterator<Item = FaultKind> {
+        FaultKind::ALL.into_iter().filter(|kind| self.kind.supports(*kind))
+    }
+
+    /// The time without faults, after which the final operations start.
+    pub fn calm_phase(&self) -> Duration {
+        self.checks.recovery.max(self.checks.convergence).max(self.calm).unwrap_or(self.timeout)
+    }
+
+    /// Describes the first setting that is out of range.
+    pub fn validate(&self) -> Result<(), String> {
+        self.nodes.validate()?;
+        if self.operations_max > OPERATIONS_MAX {
+            return Err(format!("operations({}): use at most {OPERATIONS_MAX}", self.operations_max));
+        }
+        if self.kind.programs().is_some_and(|it| !(1..=INVOCATIONS_MAX).contains(&it.invocations_max)) {
+            return Err(format!("use from 1 to {INVOCATIONS_MAX} invocations"));
+        }
+        let sector_bytes = self.kind.disks().and_then(|disks| disks.sector_bytes);
+        if let Some(bytes) = sector_bytes.filter(|bytes| !bytes.is_power_of_two() || *bytes > 4_096) {
+            return Err(format!("sector_size({bytes}): use a power of two from 1 to 4096"));
+        }
+        let tick = if let Kind::Protocol(it) = self.kind { Some(("tick", it.tick)) } else { None };
+        let durations = [
+            ("latency", self.latency_max),
+            ("fault_phase", self.fault_phase),
+            ("timeout", self.timeout),
+            ("check", self.calm_phase()),
+        ];
+        let range = Duration::from_millis(1)..=DURATION_MAX;
+        if let Some((name, value)) = tick.iter().chain(&durations).find(|(_, value)| !range.contains(value)) {
+            return Err(format!("{name}({value:?}): use a duration from 1 ms to one day"));
+        }
+        let is_unknown = |pattern: &&String| !self.supported().any(|kind| kind.matches(pattern));
+        match self.fault_patterns.iter().flatten().find(is_unknown) {
+            Some(pattern) => {
+                let known: Vec<&str> = self.supported().map(FaultKind::id).collect();
+                Err(format!(
+                    "faults: `{pattern}` matches no fault of this test; use one of {}",
+                    known.join(", ")
+                ))
+            }
+            None => Ok(()),
+        }
+    }
+}

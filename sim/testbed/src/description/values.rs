@@ -1,0 +1,133 @@
+//! The values of a description that can be written in several ways: durations, sizes and commands.
+
+use std::time::Duration;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+use crate::plan::DURATION_MAX;
+
+/// The words that only a shell understands.
+const SHELL_OPERATORS: [&str; 9] = ["|", "||", "&", "&&", ";", "<", ">", ">>", "2>&1"];
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Strings {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// Shell commands.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Lines(pub Vec<String>);
+
+impl<'de> Deserialize<'de> for Lines {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Strings::deserialize(deserializer) {
+            Ok(Strings::One(line)) => Ok(Self(vec![line])),
+            Ok(Strings::Several(lines)) => Ok(Self(lines)),
+            Err(_) => {
+                Err(D::Error::custom("expected a shell command as a string, or a list of several commands"))
+            }
+        }
+    }
+}
+
+impl Serialize for Lines {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let [line] = &self.0[..] { line.serialize(serializer) } else { self.0.serialize(serializer) }
+    }
+}
+
+/// A program and its arguments.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct Words(pub Vec<String>);
+
+impl<'de> Deserialize<'de> for Words {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let line = match Strings::deserialize(deserializer) {
+            Ok(Strings::One(line)) => line,
+            Ok(Strings::Several(words)) => return Ok(Self(words)),
+            Err(_) => {
+                return Err(D::Error::custom("expected a command line as a string, or a list of its words"));
+            }
+        };
+        let words =
+            shlex::split(&line).ok_or_else(|| D::Error::custom("the command has an open quote; close it"))?;
+        match words.iter().find(|word| SHELL_OPERATORS.contains(&word.as_str())) {
+            Some(operator) => Err(D::Error::custom(format!(
+                "`{operator}` needs a shell; write sh -c '…', or a list of words"
+            ))),
+            None => Ok(Self(words)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Time(pub Duration);
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let time =
+            String::deserialize(deserializer).ok().and_then(|text| humantime::parse_duration(&text).ok());
+        let time = time.filter(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(time));
+        time.map(Self).ok_or_else(|| {
+            D::Error::custom(r#"expected a duration from 1 ms to one day, such as "5s" or "200ms""#)
+        })
+    }
+}
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&humantime::format_duration(self.0))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct Size(pub usize);
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let parse = |text: &str| {
+            let (number, unit) =
+                text.split_at(text.find(|it: char| it.is_alphabetic()).unwrap_or(text.len()));
+            let unit = unit.trim().to_lowercase();
+            let (base, prefix) =
+                unit.strip_suffix("ib").map_or((1e3, unit.trim_end_matches('b')), |prefix| (1_024.0, prefix));
+            let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == prefix)?;
+            Some(number.trim().parse::<f64>().ok()? * f64::powi(base, power as i32))
+        };
+        let bytes = match Value::deserialize(deserializer)? {
+            Value::String(text) => parse(&text),
+            other => other.as_u64().map(|bytes| bytes as f64),
+        };
+        let bytes = bytes.filter(|bytes| (1e6..=2e12).contains(bytes));
+        bytes.map(|bytes| Self(bytes as usize)).ok_or_else(|| {
+            D::Error::custom(r#"expected a size from 1 MB to 2 TB, such as "512MiB" or "8GB""#)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+
+    #[test]
+    fn size_has_the_value_of_its_unit_and_survives_random_edits() {
+        let (parse, mut rng) = (|text: &str| serde_json::from_value(text.into()).ok(), Rng::new(1, "sizes"));
+        for _ in 0..2_000 {
+            let (unit, bytes) =
+                rng.pick(&[("MB", 1_000_000), ("mib", 1 << 20), (" GiB", 1 << 30), ("G", 1_000_000_000)]);
+            let number = 1 + rng.below(1_000) as usize;
+            let mut text = format!("{number}{unit}");
+            assert_eq!(parse(&text), Some(Size(number * bytes)), "{text}");
+            text.insert_str(
+                rng.below(text.len() as u64) as usize,
+                rng.pick(&["-", "é", "e99", ".", "999999", "inf"]),
+            );
+            assert!(parse(&text).is_none_or(|it| (1_000_000..=2_000_000_000_000).contains(&it.0)), "{text}");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The start-up of a test of programs: the time until its hosts are ready and its warm-up is over.
+//!
+//! It often takes half of a run, so it has a seed of its own, which many plans share. A run knows nothing else of its plan until the
+//! start-up is over. It therefore has the same events whether it begins at time 0 or continues from a snapshot.
+
+use eraft_testbed_core::Case;
+
+use crate::description::config::{Config, ProgramSettings};
+use crate::generation::swarm;
+use crate::plan::{Plan, StartUp};
+use crate::rng::Rng;
+
+/// This many consecutive seeds share a start-up, except for a share that have their own.
+const SHARING_SEEDS: u64 = 512;
+const OWN_PERCENT: u64 = 5;
+/// The timer ticks that seeds choose from. Runtimes such as Go's poll in steps of microseconds, which a tick turns into one step.
+const TICKS_US: [u64; 10] = [0, 1_000, 1_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000];
+
+/// Chooses the start-up of a plan, and its timer tick.
+pub(super) fn add(config: &Config, settings: &ProgramSettings, plan: &mut Plan, seed: u64) {
+    let tick = |rng: &mut Rng| if settings.has_precise_timers { 0 } else { rng.pick(&TICKS_US) };
+    let mut rng = Rng::new(seed, "start-up");
+    plan.timer_tick_us = tick(&mut rng);
+    if !rng.percent(OWN_PERCENT) {
+        rng = Rng::new(seed / SHARING_SEEDS, "shared start-up");
+    }
+    plan.start_up = config.has_script.then(|| StartUp {
+        seed: rng.below(1 << 40),
+        latency_us: swarm::latency_us(config, &mut rng),
+        timer_tick_us: tick(&mut rng),
+    });
+}
+
+/// The case that determines the start-up of another one, besides the number of clients.
+pub(crate) fn case(case: &Case<Plan>) -> Option<Case<Plan>> {
+    let StartUp { seed, latency_us, timer_tick_us } = case.plan.start_up?;
+    let plan = Plan {
+        latency_us,
+        timer_tick_us,
+        settings_seed: seed,
+        fault_phase_ms: 0,
+        faults: Vec::new(),
+        operations: Vec::new(),
+        actions: Vec::new(),
+        invocations: Vec::new(),
+        switching: None,
+        switches: Vec::new(),
+        ..case.plan.clone()
+    };
+    Some(Case { seed, plan })
+}
+
+/// A hash that is equal for the cases with the same start-up.
+pub(crate) fn key(whole: &Case<Plan>) -> Option<u64> {
+    let text = serde_json::to_vec(&case(whole)?).ok()?;
+    Some(xxhash_rust::xxh3::xxh3_64_with_seed(&text, whole.plan.clients()))
+}

@@ -1,0 +1,126 @@
+//! A client that is an external program. It reads one operation per line, and prints one result per line, as JSON.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+
+use eraft_testbed_os::kernel;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use super::models::Model;
+use super::run::Run;
+use crate::hosts::Shared;
+use crate::hosts::{Call, Client, Error, Rejected};
+use crate::lock::lock;
+use crate::plan::RequestId;
+
+/// A message quotes at most this many characters of a line.
+const QUOTED_MAX: usize = 200;
+
+/// The operations that wait for their replies.
+pub(super) struct Waiting<T>(Mutex<BTreeMap<RequestId, oneshot::Sender<T>>>);
+
+impl<T> Waiting<T> {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::default()))
+    }
+
+    pub fn add(&self, id: RequestId) -> oneshot::Receiver<T> {
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.0).insert(id, sender);
+        receiver
+    }
+
+    /// Returns false if no such operation has been sent, or if it has had a reply. One that has timed out ignores its reply.
+    pub fn reply(&self, id: RequestId, reply: T) -> bool {
+        let sender = lock(&self.0).remove(&id);
+        sender.map(|sender| sender.send(reply)).is_some()
+    }
+}
+
+/// Fails the run because the calling host's program has broken the protocol, or has ended.
+pub(super) fn violate(shared: &Shared, oracle: &str, text: &str) {
+    let Some(host) = kernel::current_host() else { return };
+    let message = format!("{}: {text}", shared.lane(host));
+    shared.observe(|observer| observer.violate(shared.node(host), oracle, "", message));
+}
+
+pub(super) fn quote(line: &str) -> String {
+    format!("`{}`", line.chars().take(QUOTED_MAX).collect::<String>())
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Ok,
+    /// The operation has had no effect, and never will.
+    Fail,
+    #[serde(alias = "unknown")]
+    Info,
+}
+
+#[derive(Deserialize)]
+struct Reply {
+    id: RequestId,
+    #[serde(rename = "type")]
+    kind: Kind,
+    #[serde(default)]
+    value: Value,
+    error: Option<Value>,
+}
+
+/// The main function of a client.
+pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<(), Error> {
+    let table = kernel::current_host().and_then(|host| run.table(host));
+    let launch =
+        table.and_then(|table| table.main.clone()).ok_or("the test has no program for its clients")?;
+    let (shared, waiting) = (client.shared.clone(), Waiting::<Reply>::new());
+    let (child, input, lines) = launch.start_piped(&run)?;
+    let (reader, replies) = (shared.clone(), waiting.clone());
+    std::thread::spawn(move || {
+        for line in lines {
+            let error = match serde_json::from_str::<Reply>(&line).map(|reply| replies.reply(reply.id, reply))
+            {
+                Ok(true) => continue,
+                Ok(false) => "no operation with this ID waits for a result".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            let fix = r#"print one result such as {"id":7,"type":"ok","value":3} for each operation, and write logs to standard error"#;
+            return violate(
+                &reader,
+                "clients",
+                &format!("cannot use the line {}: {error}; {fix}", quote(&line)),
+            );
+        }
+        child
+            .wait()
+            .into_iter()
+            .for_each(|status| violate(&reader, "exit", &launch.describe_exit(&run, status)));
+    });
+    // The program would exit at the end of its input, while other clients are still running.
+    std::mem::forget(input.clone());
+    let send = async move |call: Call<M>| {
+        let (mut request, reply) = (M::request(&call.op), waiting.add(call.id));
+        (request["id"], request["node"]) = (call.id.into(), shared.plan.name(call.node).into());
+        input.send(request.to_string())?;
+        let Reply { kind, value, error, .. } = reply.await?;
+        let error = error.map(|error| error.as_str().map_or_else(|| error.to_string(), str::to_owned));
+        if let Some(error) = &error {
+            // This is the client's output, in `replay` and in the timeline.
+            let _ = std::io::stderr().write_all(format!("request {}: {error}\n", call.id).as_bytes());
+        }
+        match kind {
+            Kind::Ok => M::result(&call.op, &value).map_err(|expected| {
+                let text =
+                    format!("the value of {request} is {}; print {expected}", quote(&value.to_string()));
+                violate(&shared, "clients", &text);
+                text.into()
+            }),
+            Kind::Fail => Err(Rejected.into()),
+            Kind::Info => Err(error.unwrap_or_else(|| "the outcome is unknown".to_owned()).into()),
+        }
+    };
+    client.run(send).await
+}

@@ -1,0 +1,140 @@
+//! The files and the environment that all programs of a table share.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use eraft_testbed_os::kernel::{self, Host};
+use eraft_testbed_os::stored::Saved;
+
+use super::statements;
+use crate::description::programs::{Hosts, Invalid, PLACEHOLDERS, Place};
+use crate::execution::prepared;
+use crate::hosts::Shared;
+
+/// The limit for the files that are copied to one host.
+const COPIED_BYTES_MAX: u64 = 256 << 20;
+/// The directory in which Antithesis expects templates.
+const TEMPLATES: &str = "/opt/antithesis/test/v1";
+const STOP_FAULTS: &str = "/run/antithesis/stop-faults";
+/// The variables through which the Antithesis SDKs and templates find the testbed.
+pub(super) const SDK_ENVIRONMENT: [(&str, &str); 3] = [
+    ("ANTITHESIS_SDK_LOCAL_OUTPUT", statements::FILE),
+    ("ANTITHESIS_OUTPUT_DIR", "/run/antithesis"),
+    ("ANTITHESIS_STOP_FAULTS", STOP_FAULTS),
+];
+
+/// A file that is copied as it is, or a directory if it has no bytes.
+pub(super) struct Copy {
+    pub path: PathBuf,
+    pub bytes: Option<Vec<u8>>,
+    pub permissions: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Contents {
+    pub environment: Vec<(String, String)>,
+    /// The files with placeholders.
+    files: Vec<(PathBuf, String)>,
+    pub copies: Vec<Copy>,
+    /// The directory of the template on the host.
+    pub template: Option<PathBuf>,
+    /// The real files that have been copied.
+    pub inputs: Vec<PathBuf>,
+}
+
+/// Returns the function that replaces the placeholders with the values of a host.
+pub(super) fn filler(shared: &Shared, host: Host) -> impl Fn(&String) -> String + use<> {
+    let number = host
+        .checked_sub(shared.nodes.len())
+        .map_or_else(|| shared.plan.number(shared.node(host)), |it| it + 1);
+    let values = [shared.lane(host), number.to_string(), kernel::address(host).to_string()];
+    move |text| PLACEHOLDERS.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
+}
+
+impl Contents {
+    /// Reads the real files of the table at `place`. Relative paths begin in `directory`.
+    pub fn new(hosts: &Hosts, place: &Place, directory: &Path) -> Result<Self, Invalid> {
+        let environment = hosts.env.clone().into_iter().collect();
+        let files =
+            hosts.files.iter().map(|(path, text)| (Path::new("/data").join(path), text.clone())).collect();
+        let (mut contents, mut budget) = (Self { environment, files, ..Self::default() }, COPIED_BYTES_MAX);
+        let copies = hosts
+            .copy
+            .iter()
+            .enumerate()
+            .map(|(number, name)| (name, "/data", place.then("copy").then(number)));
+        let template = hosts.template.iter().map(|name| (name, TEMPLATES, place.then("template")));
+        for (name, parent, place) in copies.chain(template) {
+            let source = directory.join(name);
+            let target = source.file_name().map(|name| Path::new(parent).join(name));
+            let target =
+                target.ok_or_else(|| place.invalid("end the path with the name of a file or directory"))?;
+            contents.template = (parent == TEMPLATES).then(|| target.clone());
+            contents.copy(&source, target, &mut budget).map_err(|error| {
+                place.invalid(format!(
+                    "cannot copy {}: {error}; paths are relative to this file",
+                    source.display()
+                ))
+            })?;
+        }
+        Ok(contents)
+    }
+
+    fn copy(&mut self, source: &Path, target: PathBuf, budget: &mut u64) -> io::Result<()> {
+        let status = source.metadata()?;
+        let too_large = || io::Error::other("the copies exceed 256 MiB, so name large files under `mounts`");
+        *budget = budget.checked_sub(status.len().max(4_096)).ok_or_else(too_large)?;
+        let bytes = status.is_file().then(|| std::fs::read(source)).transpose()?;
+        self.copies.push(Copy { path: target.clone(), bytes, permissions: status.mode() & 0o7777 });
+        if status.is_file() {
+            self.inputs.push(source.to_owned());
+            return Ok(());
+        }
+        let names =
+            source.read_dir()?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<BTreeSet<_>>>()?;
+        names.iter().try_for_each(|name| self.copy(&source.join(name), target.join(name), budget))
+    }
+
+    /// The bytes of the file that a host has under a path, which may be relative to `/data`.
+    pub fn read(&self, path: &str) -> Option<&[u8]> {
+        let path = Path::new("/data").join(path);
+        let file = self.files.iter().find(|(other, _)| *other == path).map(|(_, text)| text.as_bytes());
+        file.or_else(|| self.copies.iter().find(|copy| copy.path == path)?.bytes.as_deref())
+    }
+
+    /// Puts the files on the disk of the calling host.
+    pub fn install(&self, shared: &Shared, host: Host) {
+        // The prepared files include what has become of the others.
+        let (tree, fill) = (prepared::of(host), filler(shared, host));
+        let is_needed = |path: &Path| tree.is_none() || !path.starts_with("/data");
+        for copy in self.copies.iter().filter(|copy| is_needed(&copy.path)) {
+            kernel::add_file(&copy.path, copy.bytes.as_deref(), copy.permissions);
+        }
+        for (path, text) in self.files.iter().filter(|(path, _)| is_needed(path)) {
+            kernel::add_file(
+                path,
+                Some(fill(text).as_bytes()),
+                if text.starts_with("#!") { 0o755 } else { 0o644 },
+            );
+        }
+        for (path, content, permissions) in tree.into_iter().flatten() {
+            let path = Path::new(OsStr::from_bytes(path));
+            match content {
+                Saved::Directory => kernel::add_file(path, None, *permissions),
+                Saved::File(bytes) => kernel::add_file(path, Some(bytes), *permissions),
+                Saved::Link(target) => kernel::add_link(path, target),
+            }
+        }
+        if shared.plan.tests_applications {
+            let script = format!(
+                "#!/bin/sh\necho \"{{\\\"eraft_stop_faults\\\":\\\"$1\\\"}}\" >>{}\n",
+                statements::FILE
+            );
+            kernel::add_file(STOP_FAULTS.as_ref(), Some(script.as_bytes()), 0o755);
+        }
+    }
+}

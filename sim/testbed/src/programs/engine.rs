@@ -1,0 +1,198 @@
+//! One run of a test of programs: its start-up, its plan and its checks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use eraft_testbed_core::Case;
+use eraft_testbed_os::kernel::{self, Kernel};
+use eraft_testbed_os::process::Resumed;
+
+use super::installation::Installation;
+use super::run::Run;
+use super::runner::Runner;
+use super::supervisor::Programs;
+use super::{launch, statements};
+use crate::description::commands::Stage;
+use crate::description::workload::Workload;
+use crate::execution::request::{Attachment, Job, Request};
+use crate::execution::script::Body;
+use crate::execution::test::seconds_max;
+use crate::execution::workers::SNAPSHOTS_VARIABLE;
+use crate::hosts::{Client, Driver, Main, Shared};
+use crate::lock::lock;
+use crate::plan::{MS, Plan};
+use crate::recording::clients::Clients;
+use crate::recording::observer::{Observer, WORLD};
+use crate::recording::outcome::Remark;
+use crate::rng::Rng;
+
+/// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
+pub(super) fn run<W: Workload>(
+    job: Job<'_>,
+    installation: &Arc<Installation>,
+    client: fn(Arc<Run>) -> Main<Client<W>>,
+    observer: Observer,
+) -> Result<Observer, String> {
+    let mut resumed = None;
+    let mut driver = boot(job, installation, observer)?;
+    if let Attachment::Preparation { .. } = driver.attachment {
+        return driver.prepare();
+    }
+    let mut sessions = driver.start_clients(&client(driver.supervisor.run.clone()))?;
+    if job.config.has_script {
+        let warm_up = installation.test.warm_up();
+        let script: Body<W> = Arc::new(move |script| script.sleep(warm_up));
+        driver.run_commands(|_, _| {})?;
+        driver.run_script(&script, &sessions)?;
+        driver.run_commands(|runner, _| runner.await_setup_complete())?;
+        if driver.plan.start_up.is_some() {
+            let other = if job.request.wants_snapshot { driver.take_snapshot()? } else { None };
+            let case = other.map_or(&job.request.case, |other| resumed.insert(other));
+            *lock(&sessions.clients) = Clients::new(job.config, &case.plan);
+            driver.end_start_up(case)?;
+        }
+        driver.run_first_commands()?;
+    }
+    driver.supervisor.runner.iter_mut().for_each(|runner| runner.begin_plan(driver.plan, kernel::now()));
+    driver.run_plan(&mut sessions)?;
+    driver.run_checks()?;
+    if let Attachment::Inspection(request) = driver.attachment {
+        return driver.inspect(request, |driver, line| driver.run_inspection(request.host, line));
+    }
+    let mut observer = driver.finish(kernel::now())?;
+    driver.supervisor.run.read_last_statements(&mut observer);
+    lock(&sessions.clients).finish(&mut observer);
+    driver.judge(&mut observer);
+    Ok(observer)
+}
+
+/// Adds the hosts, and starts the nodes.
+fn boot<'a>(
+    job: Job<'a>,
+    installation: &Arc<Installation>,
+    observer: Observer,
+) -> Result<Driver<'a, Programs<'a>>, String> {
+    let mut shared = Shared::new(job, observer);
+    shared.fails_on_warnings = installation.test.fail_on_warnings;
+    let run = Arc::new(Run::new(shared.register(), installation.clone()));
+    let (supervisor, traced) = (Programs::new(job, run.clone()), run.clone());
+    let trace = move |event: &kernel::Event<'_>, observer: &mut Observer| traced.trace(event, observer);
+    let mut driver = Driver::boot(job, run.shared.clone(), supervisor, trace, Some(&launch::child_main))?;
+    driver.supervisor.runner.iter().for_each(Runner::declare_commands);
+    for host in 0..run.shared.hosts() {
+        driver.add_host(host, &run.mounts(host));
+        if driver.plan.tests_applications {
+            driver.kernel.add_report_file(host, statements::FILE.as_ref());
+        }
+    }
+    driver.apply_faults().map(|()| driver)
+}
+
+/// A history without results is trivially correct, so a wrong port or a broken client would otherwise pass.
+fn require_an_answer(observer: &mut Observer) {
+    if matches!(observer.outcome.operations, (1.., 0)) {
+        let message = "no operation has succeeded, not even after the faults; `replay` shows the errors, \
+                       and a slow cluster needs a longer `warm_up` or `calm_phase`";
+        observer.violate(WORLD, "clients", "no answer", message.to_owned());
+    }
+}
+
+impl<'a> Driver<'a, Programs<'a>> {
+    /// Lets `queue` add commands, and runs the hosts until none is left.
+    fn run_commands(&mut self, queue: impl FnOnce(&mut Runner<'a>, &mut Kernel)) -> Result<(), String> {
+        let Some(runner) = &mut self.supervisor.runner else { return Ok(()) };
+        queue(runner, &mut self.kernel);
+        self.supervisor.awaits_commands = true;
+        // Each command has a time limit.
+        let result = self.run_until(u64::MAX / 2);
+        self.supervisor.awaits_commands = false;
+        result.map(drop)
+    }
+
+    /// Runs the `prepare` commands, and returns the observer with their files.
+    fn prepare(mut self) -> Result<Observer, String> {
+        self.run_commands(|_, _| {})?;
+        let trees = self
+            .supervisor
+            .runner
+            .take()
+            .map(|runner| runner.save_prepared(&mut self.kernel))
+            .unwrap_or_default();
+        let mut observer = self.finish(kernel::now())?;
+        if !observer.has_failed() {
+            observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
+        }
+        Ok(observer)
+    }
+
+    /// Takes a snapshot, if that is possible. This then returns once for each run that continues from it, with the
+    /// case of that run unless it is the first.
+    fn take_snapshot(&mut self) -> Result<Option<Case<Plan>>, String> {
+        if self.shared.has_failed() {
+            return Ok(None);
+        }
+        let resumed = self.kernel.serve_from_snapshot(seconds_max()).map_err(|error| {
+            format!(
+                "cannot continue from a snapshot: {error}; set {SNAPSHOTS_VARIABLE}=0 to run without them"
+            )
+        })?;
+        self.shared.observe(|observer| observer.outcome.is_from_snapshot = resumed.is_some());
+        let Some(Resumed::Request(bytes)) = resumed else { return Ok(None) };
+        serde_json::from_slice(&bytes).map(|it: Request| Some(it.case)).map_err(|error| error.to_string())
+    }
+
+    /// Replaces the seed and the plan of the start-up with those of the run.
+    fn end_start_up(&mut self, case: &'a Case<Plan>) -> Result<(), String> {
+        self.plan = &case.plan;
+        self.faults.replace_plan(self.plan, case.seed);
+        self.kernel.reseed(Rng::new(case.seed, "kernel").bits());
+        self.apply_options();
+        self.shared.observe(|observer| observer.reseed(case));
+        self.apply_faults()
+    }
+
+    /// Ends at a whole millisecond. No fault may undo what the commands so far have written.
+    fn run_first_commands(&mut self) -> Result<(), String> {
+        if self.supervisor.runner.is_some() {
+            let seed = self.plan.settings_seed;
+            self.run_commands(|runner, _| runner.queue_first(seed))?;
+            self.run_until(kernel::now().next_multiple_of(MS))?;
+        }
+        let mut commands = self.config.kind.programs().into_iter().flat_map(|it| &it.commands);
+        if commands.any(|it| matches!(it.stage, Stage::Setup | Stage::First | Stage::OneFirst)) {
+            (0..self.shared.nodes.len()).for_each(|host| self.kernel.sync_disk(host));
+        }
+        Ok(())
+    }
+
+    fn run_checks(&mut self) -> Result<(), String> {
+        if self.shared.has_failed() {
+            return Ok(());
+        }
+        let (mut checks, seed) = (Vec::new(), self.plan.settings_seed);
+        self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, seed))?;
+        let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
+        self.run_commands(|runner, _| runner.enqueue(checks))?;
+        self.shared.observe(|observer| observer.outcome.disk_operations = operations);
+        Ok(())
+    }
+
+    /// Applies the oracles and warnings that need the whole run, and records what the run has used.
+    fn judge(&mut self, observer: &mut Observer) {
+        let (run, nodes) = (self.supervisor.run.clone(), self.shared.nodes.len());
+        require_an_answer(observer);
+        if !self.plan.invocations.is_empty() && nodes > 1 && !run.has_traffic.load(Ordering::Relaxed) {
+            let text =
+                "no host has sent anything to another one; check the host names and ports in the commands";
+            observer.remark(Remark::Persistent, text.to_owned());
+        }
+        run.check_restart_loops(observer);
+        for host in 0..nodes {
+            self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
+        }
+        if observer.has_failed() || observer.wants_output {
+            let files = run.installation.inputs.iter().cloned().chain(self.kernel.real_files());
+            observer.outcome.files = files.map(|path| path.to_string_lossy().into_owned()).collect();
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Finds the programs and files that a test names on the real machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::contents::Contents;
+use super::launch::Launch;
+use super::lookup;
+use crate::description::commands::{Command, Stage};
+use crate::description::programs::{Hosts, Invalid, Place, ProgramTest};
+
+/// The prefixes of the Antithesis test composer.
+const PREFIXES: [(&str, Stage); 7] = [
+    ("first_", Stage::OneFirst),
+    ("parallel_driver_", Stage::Parallel),
+    ("serial_driver_", Stage::Serial),
+    ("singleton_driver_", Stage::Singleton),
+    ("anytime_", Stage::Anytime),
+    ("eventually_", Stage::Eventually),
+    ("finally_", Stage::Finally),
+];
+/// A command's name has at most this many characters of its line.
+const NAME_CHARS_MAX: usize = 80;
+
+fn name_of(line: &str) -> String {
+    let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
+    line.char_indices().nth(NAME_CHARS_MAX).map_or(line.clone(), |(end, _)| format!("{}…", &line[..end]))
+}
+
+/// What the hosts of one table have.
+pub(super) struct Table {
+    /// Their role, unless they are the clients.
+    pub role: Option<String>,
+    /// The real paths that only they see.
+    pub mounts: Vec<PathBuf>,
+    pub contents: Arc<Contents>,
+    pub main: Option<Arc<Launch>>,
+    pub labels: BTreeMap<String, String>,
+}
+
+pub(super) struct Installation {
+    pub test: ProgramTest,
+    /// Where relative paths begin.
+    pub directory: PathBuf,
+    pub tables: Vec<Table>,
+    /// The real paths that all hosts see: the system, the test's mounts, and the programs that any table names.
+    pub mounts: Vec<PathBuf>,
+    /// The directories of those programs.
+    pub directories: BTreeSet<String>,
+    /// The commands of all tables, in the order of the test's settings.
+    pub commands: Vec<Launch>,
+    /// The real files from which the test was read.
+    pub inputs: Vec<PathBuf>,
+}
+
+impl Installation {
+    /// Also returns the commands, for the test's settings. `path` is the file of the test.
+    pub fn new(path: &Path, test: &ProgramTest) -> Result<(Self, Vec<Command>), Invalid> {
+        let directory = path.parent().unwrap_or(Path::new("")).join(&test.directory);
+        let mounts =
+            [lookup::system_mounts(), lookup::mounts(&test.mounts, &Place::TOP, &directory)?].concat();
+        let (tables, directories, commands, mut described) = Default::default();
+        let mut all = Self {
+            test: test.clone(),
+            directory,
+            tables,
+            mounts,
+            directories,
+            commands,
+            inputs: vec![path.into()],
+        };
+        test.tables().try_for_each(|(place, hosts)| all.add_table(hosts, &place, &mut described))?;
+        Ok((all, described))
+    }
+
+    fn add_table(
+        &mut self,
+        hosts: &Hosts,
+        place: &Place,
+        described: &mut Vec<Command>,
+    ) -> Result<(), Invalid> {
+        let contents = Arc::new(Contents::new(hosts, place, &self.directory)?);
+        self.inputs.extend_from_slice(&contents.inputs);
+        let lines = hosts.commands().flat_map(|(stage, lines)| lines.0.iter().map(move |line| (stage, line)));
+        let mut commands: Vec<_> = lines
+            .map(|(stage, line)| {
+                (stage, name_of(line), Launch::of_line(line, contents.clone(), &self.directory))
+            })
+            .collect();
+        commands.extend(template_commands(&contents, &place.then("template"))?);
+        for (stage, name, launch) in commands {
+            self.provide(&launch);
+            self.commands.push(launch);
+            described.push(Command { role: hosts.name().to_owned(), stage, name });
+        }
+        let main = hosts.command.as_ref().map(|words| {
+            Launch::of_words(&words.0, hosts, contents.clone(), &self.directory).ok_or_else(|| {
+                let fix = "install it and add it to PATH, or give its path relative to this file; a script without \
+                           the executable bit needs its interpreter, as in `python3 client.py`";
+                place.then("command").invalid(format!("cannot find the program `{}`; {fix}", words.0[0]))
+            })
+        });
+        let main = main.transpose()?.inspect(|launch| self.provide(launch)).map(Arc::new);
+        let mounts = lookup::mounts(&hosts.mounts, place, &self.directory)?;
+        self.tables.push(Table {
+            role: hosts.name.clone(),
+            mounts,
+            contents,
+            main,
+            labels: hosts.labels.clone(),
+        });
+        Ok(())
+    }
+
+    fn provide(&mut self, launch: &Launch) {
+        self.mounts.extend_from_slice(&launch.needs.mounts);
+        self.directories.extend(launch.needs.directories.iter().cloned());
+    }
+}
+
+/// The stage, the name and the program of each command in the template at `place`, if there is one.
+fn template_commands(
+    contents: &Arc<Contents>,
+    place: &Place,
+) -> Result<Vec<(Stage, String, Launch)>, Invalid> {
+    let (Some(template), mut found) = (contents.template.as_deref(), Vec::new()) else {
+        return Ok(Vec::new());
+    };
+    for file in contents.copies.iter().filter(|it| it.bytes.is_some() && it.path.parent() == Some(template)) {
+        let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let Some((_, stage)) = PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)) else { continue };
+        if file.permissions & 0o100 == 0 {
+            return Err(
+                place.invalid(format!("the template's command {name} is not executable; run chmod +x on it"))
+            );
+        }
+        found.push((*stage, name, Launch::of_file(&file.path, contents.clone())));
+    }
+    if found.is_empty() {
+        let prefixes = PREFIXES.map(|(prefix, _)| prefix).join(", ");
+        return Err(place.invalid(format!(
+            "the template has no command; name a directory whose files begin with {prefixes}"
+        )));
+    }
+    Ok(found)
+}

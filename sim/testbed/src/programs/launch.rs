@@ -1,0 +1,225 @@
+//! Finds and starts one program of a table.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use eraft_testbed_core::files::shell_word;
+use eraft_testbed_os::kernel::{self, Child, Host};
+
+use super::contents::{self, Contents, SDK_ENVIRONMENT};
+use super::lookup;
+use super::run::Run;
+use crate::description::programs::{Hosts, Signal};
+use crate::hosts::{Error, Node, processes};
+use crate::lock::lock;
+use crate::recording::output::is_sdk_banner;
+
+const ENVIRONMENT: [(&str, &str); 3] = [("HOME", "/data"), ("LANG", "C.UTF-8"), ("PYTHONUNBUFFERED", "1")];
+const RESTART_DELAY: Duration = Duration::from_millis(200);
+
+pub(super) struct Launch {
+    executable: PathBuf,
+    arguments: Vec<String>,
+    /// The directories that precede the system's in its `PATH`.
+    directories: Vec<String>,
+    pub needs: Needs,
+    contents: Arc<Contents>,
+    restarts: bool,
+}
+
+/// What the hosts must have of the real machine to run a program.
+#[derive(Default)]
+pub(super) struct Needs {
+    pub mounts: Vec<PathBuf>,
+    /// The directories of the programs that it names.
+    pub directories: BTreeSet<String>,
+}
+
+/// The first message to a new process: the path of an executable, its arguments from the first on, and its environment.
+type Execution = (PathBuf, Vec<String>, Vec<(String, String)>);
+
+/// The main function of a new process. It replies only if the program cannot be executed.
+pub(super) fn child_main() {
+    let Some(((path, arguments, environment), [errors, _actions])) = processes::spawned::<Execution>() else {
+        return;
+    };
+    let mut command = Command::new(path);
+    command.arg0(&arguments[0]).args(&arguments[1..]).env_clear().envs(environment);
+    let _ = processes::send(&errors, &command.exec().to_string());
+}
+
+impl Launch {
+    /// The main program of a table, unless it cannot be found. Relative paths begin in `directory`.
+    pub fn of_words(
+        arguments: &[String],
+        hosts: &Hosts,
+        contents: Arc<Contents>,
+        directory: &Path,
+    ) -> Option<Self> {
+        let (name, rest) = arguments.split_first()?;
+        let in_data = Path::new("/data").join(name);
+        let installed =
+            hosts.files.keys().map(|path| Path::new("/data").join(path)).find(|it| *it == in_data);
+        let executable = lookup::executable(name, directory).or_else(|| installed.clone())?;
+        let helpers = lookup::helpers(&executable, rest);
+        let real = helpers.iter().chain((installed.as_ref() != Some(&executable)).then_some(&executable));
+        let parent = |it: &PathBuf| it.parent().unwrap_or(directory).display().to_string();
+        let needs = Needs {
+            mounts: real.flat_map(|it| lookup::installation(it)).collect(),
+            directories: helpers.iter().chain([&executable]).map(parent).collect(),
+        };
+        let (arguments, directories) = (arguments.to_vec(), vec![parent(&executable)]);
+        Some(Self { executable, arguments, directories, needs, contents, restarts: hosts.restart })
+    }
+
+    /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program.
+    pub fn of_line(line: &str, contents: Arc<Contents>, directory: &Path) -> Self {
+        let (mut line, mut programs) = (line.trim().to_owned(), Vec::new());
+        let first = line.split(lookup::is_separator).next().unwrap_or_default().to_owned();
+        if let Some(path) = lookup::executable(&first, directory)
+            .filter(|_| first.contains('/') && contents.read(&first).is_none())
+        {
+            line.replace_range(..first.len(), &shell_word(&path.to_string_lossy()));
+            programs = [lookup::named(&lookup::interpreter(&lookup::head(&path))), vec![path]].concat();
+        }
+        let scripts = line.split(lookup::is_separator).filter_map(|word| contents.read(word));
+        programs.extend(
+            scripts
+                .flat_map(|script| lookup::named(&lookup::interpreter(script)))
+                .chain(lookup::named(&line)),
+        );
+        Self::with("/bin/sh".into(), vec!["sh".to_owned(), "-ec".to_owned(), line], &programs, contents)
+    }
+
+    /// An executable among the `contents`.
+    pub fn of_file(path: &Path, contents: Arc<Contents>) -> Self {
+        let name = path.to_string_lossy().into_owned();
+        let programs = lookup::named(&lookup::interpreter(contents.read(&name).unwrap_or_default()));
+        Self::with(path.to_owned(), vec![name], &programs, contents)
+    }
+
+    /// Lets a command find the real `programs` under their names.
+    fn with(
+        executable: PathBuf,
+        arguments: Vec<String>,
+        programs: &[PathBuf],
+        contents: Arc<Contents>,
+    ) -> Self {
+        let mounts = programs.iter().flat_map(|program| lookup::installation(program)).collect();
+        let is_needed =
+            |directory: &PathBuf| programs.iter().any(|program| program.parent() == Some(directory));
+        let directories: Vec<_> =
+            lookup::directories().filter(is_needed).map(|it| it.display().to_string()).collect();
+        let needs = Needs { mounts, directories: directories.iter().cloned().collect() };
+        Self { executable, arguments, directories, needs, contents, restarts: false }
+    }
+
+    /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
+    pub fn start(&self, run: &Run, streams: [RawFd; 3], label: u32) -> Result<Child, Error> {
+        let host = kernel::current_host().ok_or("no host is running")?;
+        let fill = contents::filler(&run.shared, host);
+        if lock(&run.installed).insert(host) {
+            self.contents.install(&run.shared, host);
+        }
+        // The programs of all hosts are at the end of the `PATH`.
+        let mut path = [self.directories.as_slice(), &[lookup::SYSTEM_PATH.to_owned()]].concat().join(":");
+        for directory in &run.installation.directories {
+            if path.split(':').all(|it| it != directory) {
+                path += &format!(":{directory}");
+            }
+        }
+        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| run.shared.plan.tests_applications);
+        let defaults =
+            ENVIRONMENT.into_iter().chain([("PATH", &*path)]).chain(sdk).map(|(a, b)| (a.into(), b.into()));
+        let environment =
+            defaults.chain(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b)))).collect();
+        let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
+        // Programs such as Python find their installation through this path, and the working directory is another one.
+        if arguments[0].contains('/') {
+            arguments[0] = self.executable.display().to_string();
+        }
+        let start: Execution = (self.executable.clone(), arguments, environment);
+        let (child, [errors, _]) = processes::spawn(&start, streams, label)?;
+        match processes::receive::<String>(&errors) {
+            Some(error) => Err(format!("cannot execute {}: {error}", self.executable.display()).into()),
+            None => Ok(child),
+        }
+    }
+
+    /// Runs a command to its end on the calling host. Its output is the stream with the number of its label.
+    pub fn run_command(&self, run: &Run, label: u32) -> Result<ExitStatus, Error> {
+        let output = kernel::open_output(label as i32)?;
+        Ok(self.start(run, [0, output.as_raw_fd(), output.as_raw_fd()], label)?.wait()?)
+    }
+
+    /// Starts a program that exchanges lines. Returns it with the sender of its input, which never blocks, and its output.
+    pub fn start_piped(
+        &self,
+        run: &Run,
+    ) -> Result<(Child, mpsc::Sender<String>, impl Iterator<Item = String> + use<>), Error> {
+        let ((input, mut writer), (reader, output)) = (io::pipe()?, io::pipe()?);
+        let child = self.start(run, [input.as_raw_fd(), output.as_raw_fd(), 2], 0)?;
+        let (sender, receiver) = mpsc::channel::<String>();
+        std::thread::spawn(move || {
+            receiver.iter().try_for_each(|line| writer.write_all((line + "\n").as_bytes()))
+        });
+        let lines = BufReader::new(reader).split(b'\n').map_while(Result::ok);
+        let lines = lines.map(|line| String::from_utf8_lossy(&line).trim().to_owned());
+        Ok((child, sender, lines.filter(|line| !line.is_empty() && !is_sdk_banner(line))))
+    }
+
+    /// The main function of a node.
+    pub async fn run_node(self: Arc<Self>, node: Node, run: Arc<Run>) -> Result<(), Error> {
+        loop {
+            let child = self.start(&run, [0, 1, 2], 0)?;
+            let listener = node.clone();
+            let signals = tokio::task::spawn_local(async move {
+                loop {
+                    let (name, _) = listener.next_action().await;
+                    Signal::ALL
+                        .into_iter()
+                        .filter(|it| it.name() == name)
+                        .for_each(|it| child.signal_if_handled(it as i32));
+                }
+            });
+            let status = tokio::task::spawn_blocking(move || child.wait()).await??;
+            signals.abort();
+            let is_terminating = node.shared.is_terminating(node.identity.host);
+            if !is_terminating && !self.restarts && !status.success() {
+                return Err(self.describe_exit(&run, status).into());
+            }
+            // A program that has succeeded may have left a daemon, or have been a step of the setup.
+            let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
+            node.shared.observe(|observer| observer.note(node.id(), "note", &text));
+            if is_terminating || !self.restarts {
+                return Ok(());
+            }
+            self.count_failure(&run, node.identity.host, status);
+            tokio::time::sleep(RESTART_DELAY).await;
+        }
+    }
+
+    fn count_failure(&self, run: &Run, host: Host, status: ExitStatus) {
+        let (mut all, text) =
+            (lock(&run.failed_starts), format!("{} {}", self.arguments[0], processes::describe(status)));
+        let (mut times, _) = all.remove(&host).unwrap_or_default();
+        times.push(kernel::now());
+        all.extend((!status.success()).then_some((host, (times, text))));
+    }
+
+    /// Describes the unexpected end of the calling host's program.
+    pub fn describe_exit(&self, run: &Run, status: ExitStatus) -> String {
+        let line = kernel::current_host()
+            .and_then(|host| lock(&run.lines).remove(&host))
+            .map(|lines| lines.last)
+            .filter(|line| !line.is_empty() && !is_sdk_banner(line));
+        let line = line.map_or_else(String::new, |line| format!("; its last output was: {line}"));
+        format!("{} {}{line}", self.arguments[0], processes::describe(status))
+    }
+}

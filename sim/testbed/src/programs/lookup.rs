@@ -1,0 +1,118 @@
+//! Finds programs on the real machine, and chooses the real files that the hosts see.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::description::programs::{Invalid, Place};
+
+/// The system's programs and libraries. The rest of `/etc` describes the real machine.
+const SYSTEM: [&str; 10] = [
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib64",
+    "/etc/alternatives",
+    "/etc/ld.so.cache",
+    "/etc/protocols",
+    "/etc/services",
+    "/etc/ssl",
+];
+/// What belongs to a program in `PREFIX/bin`, such as one of a conda or Python environment.
+const INSTALLATION: [&str; 7] = ["bin", "conf", "lib", "lib64", "libexec", "share", "pyvenv.cfg"];
+/// The directories that must stay writable or simulated.
+const SIMULATED: [&str; 7] = ["/", "/data", "/dev", "/etc", "/proc", "/sys", "/tmp"];
+const HEAD_BYTES: usize = 256;
+pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The mounts that every host has.
+pub(super) fn system_mounts() -> Vec<PathBuf> {
+    // Debian's Java links to its settings.
+    let settings = Path::new("/etc").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let settings: BTreeSet<_> =
+        settings.filter(|path| path.to_string_lossy().starts_with("/etc/java-")).collect();
+    SYSTEM.map(PathBuf::from).into_iter().chain(settings).collect()
+}
+
+/// Returns the absolute paths of the mounts that a test names at `place`. Relative ones begin in `directory`.
+pub(super) fn mounts(named: &[PathBuf], place: &Place, directory: &Path) -> Result<Vec<PathBuf>, Invalid> {
+    let absolute = |(number, mount)| {
+        let path = directory.join(mount);
+        let failed = |why: &dyn std::fmt::Display| {
+            place.then("mounts").then(number).invalid(format!("cannot mount {}: {why}", path.display()))
+        };
+        let canonical = path.canonicalize().map_err(|error| failed(&error))?;
+        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| canonical.starts_with(it));
+        if is_device || SIMULATED.iter().any(|it| canonical == Path::new(it)) {
+            return Err(failed(
+                &"the hosts have their own; name a file or directory in /etc or /tmp, or use `files`",
+            ));
+        }
+        std::path::absolute(&path).map_err(|error| failed(&error))
+    };
+    named.iter().enumerate().map(absolute).collect()
+}
+
+/// The directories in which programs are looked up, in order.
+pub(super) fn directories() -> impl Iterator<Item = PathBuf> {
+    let path = format!("{}:{SYSTEM_PATH}", std::env::var("PATH").unwrap_or_default());
+    let (all, mut seen) = (std::env::split_paths(&path).collect::<Vec<_>>(), BTreeSet::new());
+    // The shims of pyenv and similar tools are scripts that need the user's home directory.
+    all.into_iter().filter(move |it| it.is_absolute() && !it.ends_with("shims") && seen.insert(it.clone()))
+}
+
+/// Finds an executable by its name, or by its path relative to `directory`.
+pub(super) fn executable(name: &str, directory: &Path) -> Option<PathBuf> {
+    let directories = if name.contains('/') { vec![directory.to_owned()] } else { directories().collect() };
+    let is_executable =
+        |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    std::path::absolute(directories.into_iter().map(|it| it.join(name)).find(is_executable)?).ok()
+}
+
+/// The mounts that an executable needs, besides those of the system.
+pub(super) fn installation(executable: &Path) -> Vec<PathBuf> {
+    let mut mounts = vec![executable.to_owned()];
+    for path in [executable.to_owned()].into_iter().chain(executable.canonicalize()) {
+        let prefix = path.parent().filter(|directory| directory.ends_with("bin")).and_then(Path::parent);
+        mounts.extend(prefix.into_iter().flat_map(|prefix| INSTALLATION.map(|name| prefix.join(name))));
+    }
+    mounts
+}
+
+/// Whether a character ends a word of a shell's command line.
+pub(super) fn is_separator(character: char) -> bool {
+    character.is_whitespace() || ";&|()`\"'".contains(character)
+}
+
+/// As much of a file as Linux reads to find its interpreter.
+pub(super) fn head(path: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
+    let _ = std::fs::File::open(path).and_then(|file| file.take(HEAD_BYTES as u64).read_to_end(&mut head));
+    head
+}
+
+/// The words after the `#!` of a script.
+pub(super) fn interpreter(script: &[u8]) -> String {
+    let line = script[..script.len().min(HEAD_BYTES)].strip_prefix(b"#!").unwrap_or_default();
+    String::from_utf8_lossy(line).lines().next().unwrap_or_default().to_owned()
+}
+
+/// The programs that the words of a command line name, by an absolute path or as in the `PATH`.
+pub(super) fn named(line: &str) -> Vec<PathBuf> {
+    let words: BTreeSet<_> =
+        line.split(is_separator).filter(|word| word.starts_with('/') || !word.contains('/')).collect();
+    words.into_iter().filter_map(|word| executable(word, Path::new("/"))).collect()
+}
+
+/// The other programs that a main program probably runs: the interpreter of a script, and those that the arguments name, as in
+/// `sh -c '…'`.
+pub(super) fn helpers(program: &Path, arguments: &[String]) -> Vec<PathBuf> {
+    let line = interpreter(&head(program));
+    let names = arguments.iter().flat_map(|it| it.split(is_separator)).filter(|word| !word.contains('/'));
+    let is_system =
+        |name: &&str| SYSTEM_PATH.split(':').any(|directory| Path::new(directory).join(name).exists());
+    let names = line.split_whitespace().chain(names).filter(|it| it.starts_with('/') || !is_system(it));
+    names.filter_map(|name| executable(name, Path::new("/"))).collect()
+}

@@ -1,0 +1,92 @@
+//! The engine for unmodified programs, which run as traced processes on the simulated kernel.
+
+mod client;
+mod contents;
+mod engine;
+mod installation;
+mod launch;
+mod lines;
+mod lookup;
+mod maelstrom;
+mod models;
+mod objects;
+mod properties;
+mod run;
+mod runner;
+mod statements;
+mod supervisor;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use eraft_testbed_core::failure::Failure;
+use installation::Installation;
+use models::{CasRegisters, Model};
+use objects::Linearizable;
+use run::Run;
+
+use crate::description::config::Config;
+use crate::description::programs::{Invalid, ModelName, ProgramTest, Protocol};
+use crate::description::test_file::{self, Mistake};
+use crate::description::workload::Workload;
+use crate::description::workloads::{ListAppend, Lists, NoOperations, Registers, RwRegister, Transactions};
+use crate::execution::test::Test;
+use crate::hosts::{Client, Main, erased};
+
+/// Reads the test in the file at `path`.
+pub(crate) fn load(path: &str) -> Result<Test, Failure> {
+    let text =
+        test_file::read(Path::new(path)).map_err(|error| Failure::usage(format!("{path}: {error}")))?;
+    parse(path, &text).map_err(|mistake| Failure::usage(mistake.describe(path, &text)))
+}
+
+fn parse(path: &str, text: &str) -> Result<Test, Mistake> {
+    let mut test = build(path, &test_file::parse(text)?).map_err(|invalid| Mistake::locate(invalid, text))?;
+    test.source_digest = Some(xxhash_rust::xxh3::xxh3_64(text.as_bytes()));
+    Ok(test)
+}
+
+/// Makes a test from its description. Its name is the `path` of the file from which workers and artifacts read it.
+pub(crate) fn build(path: &str, test: &ProgramTest) -> Result<Test, Invalid> {
+    test.check()?;
+    let (installation, commands) = Installation::new(Path::new(path), test)?;
+    let finish = match test.model.unwrap_or(ModelName::Register) {
+        _ if test.protocol == Protocol::Maelstrom => maelstrom::test,
+        _ if test.clients.is_none() => without_clients,
+        ModelName::Register => with_model::<Registers>,
+        ModelName::CasRegister => with_model::<CasRegisters>,
+        ModelName::List => with_model::<Lists>,
+        ModelName::ListAppend => with_model::<Transactions<ListAppend>>,
+        ModelName::RwRegister => with_model::<Transactions<RwRegister>>,
+        ModelName::Set => with_model::<Linearizable<objects::Set>>,
+        ModelName::Queue => with_model::<Linearizable<objects::Queue>>,
+        ModelName::Counter => with_model::<Linearizable<objects::Counter>>,
+        ModelName::Bank => with_model::<Linearizable<objects::Bank>>,
+    };
+    Ok(finish(test.config(path, commands)?, installation))
+}
+
+/// The words of a shell's command line, without regard to its quotes.
+pub(crate) fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split(|it| lookup::is_separator(it) || it == '<')
+}
+
+fn with_clients<W: Workload>(
+    config: Config,
+    installation: Installation,
+    client: fn(Arc<Run>) -> Main<Client<W>>,
+) -> Test {
+    let installation = Arc::new(installation);
+    Test::new::<W>(config, move |job, observer| engine::run(job, &installation, client, observer))
+}
+
+fn with_model<M: Model>(config: Config, installation: Installation) -> Test {
+    with_clients::<M>(config, installation, |run| erased(move |client| client::run(client, run.clone())))
+}
+
+fn without_clients(config: Config, installation: Installation) -> Test {
+    with_clients::<NoOperations>(config, installation, |_| erased(|_| async { Ok(()) }))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,112 @@
+//! The state that the programs of one run share with the driver, and the kernel's events that change it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use eraft_testbed_os::kernel::{Event, Host};
+
+use super::installation::{Installation, Table};
+use super::lines::Lines;
+use super::maelstrom::Services;
+use super::runner::{FIRST_LABEL, Inbox};
+use super::statements;
+use crate::hosts::Shared;
+use crate::lock::lock;
+use crate::recording::observer::Observer;
+
+/// A restart loop has at least this many failures in a row.
+const LOOP_FAILURES: usize = 3;
+
+pub(super) struct Run {
+    pub shared: Arc<Shared>,
+    pub installation: Arc<Installation>,
+    /// The hosts that have their files.
+    pub installed: Mutex<BTreeSet<Host>>,
+    /// The output of each host's main program.
+    pub lines: Mutex<BTreeMap<Host, Lines>>,
+    /// For each host whose program is restarted, the times of its last consecutive failures, and the last one's description.
+    pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
+    /// Whether a host has sent data to another one.
+    pub has_traffic: AtomicBool,
+    pub inbox: Mutex<Inbox>,
+    pub statements: Mutex<statements::Reader>,
+    pub maelstrom_services: Mutex<Services>,
+}
+
+impl Run {
+    pub fn new(shared: Arc<Shared>, installation: Arc<Installation>) -> Self {
+        let (installed, lines, failed_starts, has_traffic, inbox, statements, maelstrom_services) =
+            Default::default();
+        Self {
+            shared,
+            installation,
+            installed,
+            lines,
+            failed_starts,
+            has_traffic,
+            inbox,
+            statements,
+            maelstrom_services,
+        }
+    }
+
+    /// The table of a node or a client. Maelstrom's clients have none.
+    pub fn table(&self, host: Host) -> Option<&Table> {
+        let role = self.shared.nodes.get(host).and_then(|node| self.shared.plan.roles.get(node));
+        self.installation.tables.iter().find(|table| table.role.as_ref() == role)
+    }
+
+    /// The real paths that a host sees.
+    pub fn mounts(&self, host: Host) -> Vec<PathBuf> {
+        [&self.installation.mounts[..], self.table(host).map_or(&[], |table| &table.mounts)].concat()
+    }
+
+    /// Returns whether a program has asked for something that the driver must do.
+    pub fn trace(&self, event: &Event<'_>, observer: &mut Observer) -> bool {
+        match *event {
+            Event::Output(_, stream, bytes) if stream >= FIRST_LABEL as i32 => {
+                lock(&self.inbox).add_output(stream as u32, bytes)
+            }
+            Event::Output(host, stream, bytes) => self.read_output(observer, host, stream, bytes),
+            Event::Reported(host, description, bytes) => {
+                self.read_statements(observer, host, description, bytes);
+                return std::mem::take(&mut lock(&self.inbox).has_news);
+            }
+            Event::Packet { from, to, data: Some(_), .. } if from != to => {
+                self.has_traffic.store(true, Ordering::Relaxed)
+            }
+            // The fault explains the next exit, so that one does not continue a restart loop.
+            Event::DiskError(host, _) => _ = lock(&self.failed_starts).remove(&host),
+            _ => {}
+        }
+        false
+    }
+
+    /// Finds labels in the output of a program, and keeps its last line.
+    fn read_output(&self, observer: &mut Observer, host: Host, stream: i32, bytes: &[u8]) {
+        let table = self.table(host);
+        lock(&self.lines).entry(host).or_default().add(stream, bytes, |line, before| {
+            let mut labels = table.iter().flat_map(|table| &table.labels);
+            if let Some((label, _)) = labels.find(|(_, text)| line.contains(*text) && !before.contains(*text))
+            {
+                observer.label(self.shared.node(host), label);
+            }
+        });
+    }
+
+    /// At the end of a run, warns of each program that has kept failing since the faults ended.
+    pub fn check_restart_loops(&self, observer: &mut Observer) {
+        for (host, (times, text)) in
+            lock(&self.failed_starts).iter().filter(|(_, it)| it.0.len() >= LOOP_FAILURES)
+        {
+            // A program that has outlived all of its earlier attempts has recovered.
+            let (last, longest) =
+                (times[times.len() - 1], times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or(0));
+            if last >= observer.fault_phase.end && observer.now - last <= 2 * longest {
+                self.shared.warn(observer, *host, "restart loop", &format!("restart loop: {text}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! Starts the commands of a test when they are due, and checks how they end.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use eraft_testbed_os::kernel::{self, Host, Kernel};
+
+use super::run::Run;
+use crate::description::commands::{Command, Stage};
+use crate::description::config::ProgramSettings;
+use crate::execution::prepared::{self, Tree};
+use crate::hosts::{Shared, Start, processes};
+use crate::lock::lock;
+use crate::plan::{INVOCATIONS_MAX, MS, Plan};
+use crate::recording::observer::WORLD;
+use crate::recording::output::is_sdk_banner;
+use crate::recording::property::{Claim, Property};
+use crate::rng::Rng;
+
+/// A command's label is also the number of its output stream. That of an invocation is this number plus its ID.
+pub(super) const FIRST_LABEL: u32 = 16;
+/// The range of the pause between two attempts, which grows with the time since the first.
+const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
+const PREPARED_BYTES_MAX: usize = 1 << 30;
+/// A message quotes this many of the last lines, which are found in this many bytes.
+const QUOTED_LINES: usize = 3;
+const TAIL_BYTES: usize = 4_096;
+
+/// Chooses one of a template's commands for the whole run.
+fn choose(steps: &[(Host, usize)], seed: u64, purpose: &str) -> Option<(Host, usize)> {
+    steps.get(Rng::new(seed, purpose).below(steps.len() as u64) as usize).copied()
+}
+
+/// What the hosts tell the driver.
+#[derive(Default)]
+pub(super) struct Inbox {
+    ended: Vec<(u32, Result<ExitStatus, String>)>,
+    /// The end of the output of each running command.
+    tails: BTreeMap<u32, Vec<u8>>,
+    /// Whether a program has stated one of the following since the driver was last interrupted.
+    pub has_news: bool,
+    pub is_setup_complete: bool,
+    /// The time until which a program has asked for no faults.
+    pub quiet_until: Option<u64>,
+}
+
+impl Inbox {
+    pub fn add_output(&mut self, label: u32, bytes: &[u8]) {
+        let Some(tail) = self.tails.get_mut(&label) else { return };
+        tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        if tail.len() > 2 * TAIL_BYTES {
+            tail.drain(..tail.len() - TAIL_BYTES);
+        }
+    }
+
+    /// Ends a message about a command with its last output.
+    fn take_tail(&mut self, label: u32) -> String {
+        let text = String::from_utf8_lossy(&self.tails.remove(&label).unwrap_or_default()).into_owned();
+        let lines = text.lines().filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line));
+        let lines: Vec<String> = lines.map(|line| line.trim().chars().take(200).collect()).collect();
+        let last = lines[lines.len().saturating_sub(QUOTED_LINES)..].join(" | ");
+        if last.is_empty() { last } else { format!("; its last output was: {last}") }
+    }
+}
+
+enum Step {
+    /// Waits until the hosts before this one are ready.
+    AwaitHosts(Host),
+    AwaitSetupComplete,
+    /// Starts the main function of the queue's host.
+    Main(Start),
+    /// Runs the command at a position on a host.
+    Run(Host, usize),
+}
+
+/// Steps that run one after the other.
+#[derive(Default)]
+struct Queue {
+    steps: VecDeque<Step>,
+    /// The time at which the first step was first attempted.
+    since: Option<u64>,
+    retry_at: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Running {
+    host: Host,
+    command: usize,
+    /// The position of its queue, unless it is an invocation of the plan.
+    queue: Option<usize>,
+    since: u64,
+}
+
+pub(super) struct Runner<'a> {
+    settings: &'a ProgramSettings,
+    run: Arc<Run>,
+    shared: Arc<Shared>,
+    /// Whether the run has only the `prepare` commands.
+    is_preparation: bool,
+    /// The start-up of each node, followed by the queue of the commands before and after the faults.
+    queues: Vec<Queue>,
+    is_up: Vec<bool>,
+    running: BTreeMap<u32, Running>,
+    /// The invocations that have not started, each with its time, label, host and command.
+    pending: Vec<(u64, u32, Host, usize)>,
+    last_label: u32,
+    faults_end: u64,
+    /// Whether a fault has ended a workload command.
+    is_interrupted: bool,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(settings: &'a ProgramSettings, run: Arc<Run>, is_preparation: bool) -> Self {
+        let count = run.shared.nodes.len();
+        Self {
+            settings,
+            shared: run.shared.clone(),
+            run,
+            is_preparation,
+            queues: (0..=count).map(|_| Queue::default()).collect(),
+            is_up: vec![false; count],
+            running: BTreeMap::new(),
+            pending: Vec::new(),
+            last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
+            faults_end: 0,
+            is_interrupted: false,
+        }
+    }
+
+    /// Lists the commands among the properties, so that one that never runs is reported.
+    pub fn declare_commands(&self) {
+        // The preparation is a run of its own, and a crash test never lets its workload finish.
+        let is_expected = |it: &&Command| {
+            it.stage != Stage::Prepare && (self.settings.crash_points.is_none() || !it.stage.is_workload())
+        };
+        self.settings.commands.iter().filter(is_expected).for_each(|command| self.record(command, None));
+    }
+
+    /// The commands of a stage, each on all hosts that have it.
+    fn steps(&self, stage: Stage) -> Vec<(Host, usize)> {
+        let commands =
+            self.settings.commands.iter().enumerate().filter(|(_, command)| command.stage == stage);
+        let hosts = |role: &'a str| (0..self.is_up.len()).filter(move |host| self.role(*host) == Some(role));
+        commands.flat_map(|(place, command)| hosts(&command.role).map(move |host| (host, place))).collect()
+    }
+
+    fn role(&self, host: Host) -> Option<&str> {
+        self.shared.plan.roles.get(&self.shared.node(host)).map(String::as_str)
+    }
+
+    /// Takes over a host that has just been powered on, and starts `main` when it is due.
+    pub fn boot(&mut self, host: Host, is_first: bool, main: Start) {
+        let own = |stage| {
+            let steps = self.steps(stage).into_iter().filter(|(other, _)| *other == host);
+            steps.map(|(host, command)| Step::Run(host, command)).collect::<Vec<_>>()
+        };
+        if self.is_preparation {
+            self.queues[host].steps = own(Stage::Prepare).into();
+            self.is_up[host] = true;
+            return;
+        }
+        let (mut before, mut after) =
+            (own(if is_first { Stage::Setup } else { Stage::AfterRestart }), own(Stage::Ready));
+        if is_first && !before.is_empty() {
+            let first = (0..host).find(|other| self.role(*other) == self.role(host)).unwrap_or(host);
+            before.insert(0, Step::AwaitHosts(first));
+        } else if !after.is_empty() {
+            after.append(&mut before);
+        }
+        let steps = before.into_iter().chain([Step::Main(main)]).chain(after).collect();
+        (self.queues[host], self.is_up[host]) = (Queue { steps, ..Queue::default() }, true);
+    }
+
+    /// Forgets the commands of a host that has been stopped.
+    pub fn stop(&mut self, host: Host) {
+        (self.queues[host], self.is_up[host]) = (Queue::default(), false);
+        self.abandon(|running| running.host == host, "is interrupted");
+    }
+
+    fn abandon(&mut self, is_wanted: impl Fn(&Running) -> bool, how: &str) -> Vec<(u32, Running)> {
+        let (gone, kept): (Vec<_>, _) =
+            std::mem::take(&mut self.running).into_iter().partition(|(_, it)| is_wanted(it));
+        self.running = BTreeMap::from_iter(kept);
+        for (label, running) in &gone {
+            self.is_interrupted |= running.queue.is_none();
+            lock(&self.run.inbox).tails.remove(label);
+            self.draw_end(*label, how);
+        }
+        gone
+    }
+
+    /// Queues commands that run one after the other, each when its host is ready.
+    pub fn enqueue(&mut self, steps: impl IntoIterator<Item = (Host, usize)>) {
+        self.queues[self.is_up.len()]
+            .steps
+            .extend(steps.into_iter().map(|(host, command)| Step::Run(host, command)));
+    }
+
+    /// Ends the preparation. Returns the files in `/data` of each host that has taken part.
+    pub fn save_prepared(&self, kernel: &mut Kernel) -> Vec<Option<Tree>> {
+        let mut trees: Vec<_> = self.is_up.iter().map(|_| None).collect();
+        for (host, command) in self.steps(Stage::Prepare).into_iter().collect::<BTreeMap<_, _>>() {
+            let Some(files) = kernel.save_tree(host, "/data".as_ref(), PREPARED_BYTES_MAX) else {
+                let running = Running { host, command, queue: None, since: 0 };
+                self.fail(&running, "", "has left more than 1 GiB in /data; move it to `setup`");
+                break;
+            };
+            trees[host] = Some(prepared::tree(files));
+        }
+        trees
+    }
+
+    /// Queues the wait for a program's `setup_complete`, if the test has one.
+    pub fn await_setup_complete(&mut self) {
+        let awaits = self.run.installation.test.await_setup_complete;
+        self.queues[self.is_up.len()].steps.extend(awaits.then_some(Step::AwaitSetupComplete));
+    }
+
+    /// Queues what must happen when all hosts are ready.
+    pub fn queue_first(&mut self, seed: u64) {
+        let chosen = choose(&self.steps(Stage::OneFirst), seed, "first");
+        self.enqueue(self.steps(Stage::First).into_iter().chain(chosen));
+    }
+
+    pub fn begin_plan(&mut self, plan: &Plan, origin: u64) {
+        let workloads = self.settings.workloads();
+        self.faults_end = origin + plan.fault_phase_ms * MS;
+        for it in &plan.invocations {
+            let host = self.shared.nodes.iter().position(|node| *node == it.node).unwrap_or_default();
+            self.pending.push((
+                origin + it.at_us * 1_000,
+                FIRST_LABEL + it.id,
+                host,
+                workloads[it.workload].0,
+            ));
+        }
+        self.pending.sort_unstable();
+    }
+
+    /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the workloads.
+    pub fn end_workloads(&mut self, kernel: &mut Kernel, seed: u64) -> Vec<(Host, usize)> {
+        let finally = self.steps(Stage::Finally).into_iter().filter(|_| !self.is_interrupted);
+        let chosen = choose(&finally.chain(self.steps(Stage::Eventually)).collect::<Vec<_>>(), seed, "last");
+        if chosen.is_some_and(|(_, command)| self.settings.commands[command].stage == Stage::Eventually) {
+            self.pending.clear();
+            for (label, running) in self.abandon(|running| running.queue.is_none(), "is killed") {
+                kernel.kill_labelled(running.host, label);
+            }
+        }
+        self.steps(Stage::Check).into_iter().chain(chosen).collect()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.pending.is_empty() && self.queues.iter().all(|it| it.steps.is_empty())
+    }
+
+    /// Faults may delay a command for any time, so its limit counts from their end.
+    fn deadline(&self, since: u64) -> u64 {
+        since.max(self.faults_end) + self.run.installation.test.command_timeout().as_nanos() as u64
+    }
+
+    /// The next time at which [`Self::advance`] has something to do without news from a host.
+    pub fn next_at(&self) -> u64 {
+        let starts = self.pending.iter().map(|(at, ..)| *at).chain(self.queues.iter().map(|it| it.retry_at));
+        let begun =
+            self.running.values().map(|it| it.since).chain(self.queues.iter().filter_map(|it| it.since));
+        starts
+            .chain(begun.map(|since| self.deadline(since)))
+            .filter(|at| *at > kernel::now())
+            .min()
+            .unwrap_or(u64::MAX)
+    }
+
+    /// Checks the commands that have ended or are late, and starts those that are due.
+    pub fn advance(&mut self, kernel: &mut Kernel) -> std::io::Result<()> {
+        let (now, ended) = (kernel::now(), std::mem::take(&mut lock(&self.run.inbox).ended));
+        ended.into_iter().for_each(|(label, result)| self.finish(label, result));
+        if let Some((label, late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since)) {
+            let tail = lock(&self.run.inbox).take_tail(*label);
+            self.fail(late, " does not finish", &format!("has not finished {}{tail}", self.limit()));
+        }
+        if self.shared.has_failed() {
+            return Ok(());
+        }
+        for queue in 0..self.queues.len() {
+            self.advance_queue(kernel, queue)?;
+        }
+        let mut place = 0;
+        while let Some((_, label, host, command)) = self.pending.get(place).copied().filter(|it| it.0 <= now)
+        {
+            let stage = |command: usize| self.settings.commands[command].stage;
+            let excludes = |other: &Running| {
+                let both = [stage(command), stage(other.command)];
+                both.iter().all(|it| it.is_driver()) && both.contains(&Stage::Serial)
+            };
+            if self.is_ready(host) && !self.running.values().any(excludes) {
+                self.pending.remove(place);
+                self.start(kernel, label, Running { host, command, queue: None, since: now })?;
+            } else {
+                place += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_ready(&self, host: Host) -> bool {
+        self.is_up[host] && self.queues[host].steps.is_empty() && !self.shared.is_terminating(host)
+    }
+
+    fn advance_queue(&mut self, kernel: &mut Kernel, queue: usize) -> std::io::Result<()> {
+        let now = kernel::now();
+        while self.queues[queue].retry_at <= now && self.running.values().all(|it| it.queue != Some(queue)) {
+            match self.queues[queue].steps.front() {
+                None => break,
+                Some(Step::AwaitHosts(first)) if !(0..*first).all(|host| self.is_ready(host)) => break,
+                Some(Step::AwaitSetupComplete) if !lock(&self.run.inbox).is_setup_complete => {
+                    let since = *self.queues[queue].since.get_or_insert(now);
+                    if now >= self.deadline(since) {
+                        let text = format!("no program has called `setup_complete` {}", self.limit());
+                        self.shared
+                            .observe(|observer| observer.violate(WORLD, "ready", "setup_complete", text));
+                    }
+                    break;
+                }
+                Some(Step::Run(host, _)) if *host != queue && !self.is_ready(*host) => break,
+                Some(&Step::Run(host, command)) => {
+                    let since = *self.queues[queue].since.get_or_insert(now);
+                    self.last_label += 1;
+                    self.start(
+                        kernel,
+                        self.last_label,
+                        Running { host, command, queue: Some(queue), since },
+                    )?;
+                }
+                Some(_) => {
+                    if let Some(Step::Main(main)) = self.pop(queue) {
+                        kernel.spawn(queue, main)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self, queue: usize) -> Option<Step> {
+        self.queues[queue].since = None;
+        self.queues[queue].steps.pop_front()
+    }
+
+    fn start(&mut self, kernel: &mut Kernel, label: u32, running: Running) -> std::io::Result<()> {
+        let (run, Running { host, command, queue, .. }) = (self.run.clone(), running);
+        let Command { stage, name, .. } = &self.settings.commands[command];
+        let number = if queue.is_none() { format!(" #{}", label - FIRST_LABEL) } else { String::new() };
+        let short = format!("{}{number}", stage.word());
+        lock(&run.shared.command_names).insert(label, short.clone());
+        lock(&run.inbox).tails.insert(label, Vec::new());
+        run.shared.observe(|observer| {
+            let (node, text) = (run.shared.node(host), format!("{short}: {name}"));
+            observer.record(node, "command", short.as_bytes());
+            if *stage != Stage::Ready {
+                observer
+                    .outcome
+                    .commands
+                    .push((observer.now / 1_000, format!("{} runs {text}", observer.name(node))));
+                observer.drawing.iter_mut().for_each(|it| it.begin_command(observer.now, node, label, &text));
+            }
+        });
+        self.running.insert(label, running);
+        kernel.spawn(host, move || {
+            let result = run.installation.commands[command]
+                .run_command(&run, label)
+                .map_err(|error| error.to_string());
+            lock(&run.inbox).ended.push((label, result));
+            kernel::interrupt();
+        })
+    }
+
+    fn finish(&mut self, label: u32, result: Result<ExitStatus, String>) {
+        let Some(running) = self.running.remove(&label) else { return };
+        let (command, tail) =
+            (&self.settings.commands[running.command], lock(&self.run.inbox).take_tail(label));
+        let (now, is_success) = (kernel::now(), result.as_ref().is_ok_and(ExitStatus::success));
+        let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
+        self.draw_end(label, &how);
+        // A program may fail after SIGTERM or after an injected disk error.
+        let is_excused = self.shared.may_exit(running.host) && running.queue != Some(self.is_up.len());
+        match running.queue {
+            _ if is_success => {
+                self.record(command, Some(true));
+                running.queue.map(|queue| self.pop(queue));
+            }
+            Some(queue) if is_excused || command.stage == Stage::Ready => {
+                let retry_at = now + ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
+                self.queues[queue].retry_at = retry_at;
+                if retry_at >= self.deadline(running.since) {
+                    self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
+                }
+            }
+            None if is_excused => self.is_interrupted = true,
+            _ => self.fail(&running, "", &format!("{how}{tail}")),
+        }
+    }
+
+    fn limit(&self) -> String {
+        let limit = self.run.installation.test.command_timeout();
+        format!(
+            "within {limit:?}{} (`command_timeout`)",
+            if self.faults_end > 0 { " after the faults" } else { "" }
+        )
+    }
+
+    fn fail(&self, running: &Running, class: &str, text: &str) {
+        let command = &self.settings.commands[running.command];
+        let message = format!("`{}` on {} {text}", command.name, self.shared.lane(running.host));
+        let (node, class) = (self.shared.node(running.host), format!("{}{class}", command.name));
+        if !self.shared.has_failed() {
+            self.record(command, Some(false));
+            self.shared.observe(|observer| observer.violate(node, command.stage.word(), &class, message));
+        }
+    }
+
+    /// Each command counts as a property of the campaign.
+    fn record(&self, Command { role, stage, name }: &Command, is_success: Option<bool>) {
+        self.shared.observe(|observer| {
+            let entry = observer.outcome.properties.entry(format!("{}: {name}", stage.word()));
+            let property = entry.or_insert_with(|| Property::new(Claim::Command, role.clone()));
+            is_success.into_iter().for_each(|is_success| property.evaluate(is_success));
+        });
+    }
+
+    fn draw_end(&self, label: u32, how: &str) {
+        self.shared.observe(|observer| {
+            observer.drawing.iter_mut().for_each(|it| it.end_command(observer.now, label, how))
+        });
+    }
+}

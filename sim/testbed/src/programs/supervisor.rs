@@ -1,0 +1,118 @@
+//! Connects the driver of the hosts with the programs and commands of a test.
+
+use std::sync::{Arc, Mutex};
+
+use eraft_testbed_os::kernel::{self, Conditions, Host, Kernel, Options, Switches};
+use eraft_testbed_os::process::renew_time_limit;
+
+use super::launch::Launch;
+use super::maelstrom;
+use super::run::Run;
+use super::runner::Runner;
+use crate::description::programs::Protocol;
+use crate::execution::request::{Attachment, Job};
+use crate::execution::test::seconds_max;
+use crate::hosts::{Driver, Error, Main, Node, Start, Supervisor, erased, inspection, processes};
+use crate::lock::lock;
+use crate::plan::{Action, NodeId};
+
+/// The simulated time that the command may take, in nanoseconds.
+const COMMAND_MAX: u64 = 600_000_000_000;
+
+pub(super) struct Programs<'a> {
+    pub run: Arc<Run>,
+    /// In a test with commands, what runs them.
+    pub runner: Option<Runner<'a>>,
+    /// Whether the driver returns as soon as no command is running or due.
+    pub awaits_commands: bool,
+}
+
+impl<'a> Programs<'a> {
+    pub fn new(job: Job<'a>, run: Arc<Run>) -> Self {
+        let is_preparation = matches!(job.request.attachment, Attachment::Preparation { .. });
+        let settings = job.config.kind.programs();
+        let settings =
+            settings.filter(|it| !it.commands.is_empty() || run.installation.test.await_setup_complete);
+        let runner = settings.map(|settings| Runner::new(settings, run.clone(), is_preparation));
+        Self { run, runner, awaits_commands: false }
+    }
+}
+
+impl Supervisor for Programs<'_> {
+    fn main_of(&mut self, host: Host) -> Main<Node> {
+        // A large server needs much of the limit for each start, and the plan bounds the number of starts.
+        renew_time_limit(seconds_max());
+        let run = self.run.clone();
+        lock(&run.lines).remove(&host);
+        lock(&run.failed_starts).remove(&host);
+        match (run.table(host).and_then(|table| table.main.clone()), run.installation.test.protocol) {
+            (Some(launch), Protocol::Maelstrom) => {
+                erased(move |node| maelstrom::node(node, launch.clone(), run.clone()))
+            }
+            (Some(launch), Protocol::Native) => {
+                erased(move |node| launch.clone().run_node(node, run.clone()))
+            }
+            (None, _) => erased(|_| async { Ok(()) }),
+        }
+    }
+
+    fn boot(&mut self, host: Host, is_first: bool, start: Start) -> Option<Start> {
+        let Some(runner) = &mut self.runner else { return Some(start) };
+        runner.boot(host, is_first, start);
+        None
+    }
+
+    fn stop(&mut self, host: Host) {
+        self.runner.iter_mut().for_each(|runner| runner.stop(host));
+    }
+
+    /// An action is a signal to the program of its subject.
+    fn performer(&self, action: &Action, _: Option<NodeId>) -> NodeId {
+        action.subject
+    }
+
+    fn take_quiet_time(&mut self) -> Option<u64> {
+        lock(&self.run.inbox).quiet_until.take()
+    }
+
+    fn advance(&mut self, kernel: &mut Kernel) -> Result<Option<u64>, String> {
+        let Some(runner) = &mut self.runner else { return Ok(Some(u64::MAX)) };
+        runner.advance(kernel).map_err(|error| format!("cannot start a command: {error}"))?;
+        Ok((!self.awaits_commands || !runner.is_idle()).then(|| runner.next_at()))
+    }
+}
+
+impl Driver<'_, Programs<'_>> {
+    /// Runs the command of an inspection. The other hosts keep running, under the faults that are active. A host that is down
+    /// starts without its programs.
+    pub(super) fn run_inspection(&mut self, host: Host, line: &str) -> Result<(), Error> {
+        let (run, is_up) = (self.supervisor.run.clone(), self.is_up(host));
+        let table = run.table(host).ok_or("the test file no longer has this host")?;
+        let launch = Launch::of_line(line, table.contents.clone(), &run.installation.directory);
+        let kernel = &mut self.kernel;
+        // The command's programs are mounted only now, so that they do not change the run.
+        kernel.mount(host, &launch.needs.mounts);
+        kernel.set_options(Options { continues_at_unknown: true, ..Options::default() });
+        kernel.set_switches(Switches::default());
+        kernel.set_conditions(host, Conditions::default());
+        let ended = Arc::new(Mutex::new(None));
+        let result = ended.clone();
+        let main = move || {
+            let status = launch.run_command(&run, inspection::LABEL);
+            *lock(&result) = Some(status);
+            kernel::interrupt();
+        };
+        if is_up { kernel.spawn(host, main) } else { kernel.start(host, main) }?;
+        let limit = kernel::now() + COMMAND_MAX;
+        while lock(&ended).is_none() && kernel::now() < limit {
+            kernel.run_until(limit);
+        }
+        let status =
+            lock(&ended).take().ok_or("the command has not finished within ten simulated minutes")??;
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("the command {}", processes::describe(status)).into())
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! Records a run for its timeline, under the names that the tested code uses.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use eraft_checker::text::message;
+use eraft_testbed_core::timeline::lexicon::Words;
+use eraft_testbed_core::timeline::{Asked, Colour, Column, Family, Page, Scene, States};
+
+use crate::plan::events::message_kind;
+use crate::plan::{FaultKind, NodeId, Plan};
+use crate::recording::outcome::Outcome;
+use crate::recording::output::{Line, is_sdk_banner};
+use crate::recording::routine;
+
+/// The colors of message kinds, which are used in turn.
+const MESSAGE_COLOURS: [Colour; 6] =
+    [Colour::Blue, Colour::Brown, Colour::Teal, Colour::Purple, Colour::Green, Colour::Amber];
+/// The colors of labels other than the leader's.
+const LABEL_COLOURS: [Colour; 5] =
+    [Colour::LightGrey, Colour::Amber, Colour::Teal, Colour::Purple, Colour::Blue];
+/// The evidence has at most this many events of each sort of context, such as restarts or lost messages.
+const CONTEXT_MAX: usize = 12;
+/// Only this many of the last switches and of the last uses of files are drawn.
+#[cfg(feature = "tokio")]
+const FILE_USES_MAX: usize = 5_000;
+const SWITCHES_MAX: usize = 50;
+/// The oracles that wait for a time after the faults.
+const LIVENESS: [&str; 2] = ["recovery", "convergence"];
+/// The first column of a node's state, and the text of a field that has no value.
+const LABEL: &str = "label";
+const NO_VALUE: &str = "–";
+
+pub(crate) struct Drawing {
+    pub scene: Scene,
+    pub operations: Vec<Asked>,
+    /// The log index on which nodes disagree.
+    pub disputed: Option<u64>,
+    /// The time at which the cause of the violation began, if the oracle knows it.
+    pub cause: Option<u64>,
+    /// The largest latency of a healthy link, in microseconds.
+    latency_us: u64,
+    nodes: Vec<String>,
+    names: BTreeMap<NodeId, String>,
+    fields: Words,
+    /// For each field, its values.
+    values: Vec<Words>,
+    states: States,
+    message_kinds: BTreeSet<String>,
+    files: VecDeque<(u64, NodeId, String)>,
+}
+
+impl Drawing {
+    pub fn new(plan: &Plan) -> Self {
+        let nodes: Vec<String> = plan.nodes().into_iter().map(|node| plan.name(node)).collect();
+        let clients: BTreeSet<u64> = plan.operations.iter().map(|operation| operation.client).collect();
+        let lanes = nodes.iter().cloned().chain(clients.iter().map(|client| format!("c{client}")));
+        let (operations, fields, values, states, message_kinds) = Default::default();
+        let scene = Scene::new(lanes);
+        let mut drawing = Self {
+            scene,
+            operations,
+            disputed: None,
+            cause: None,
+            latency_us: plan.latency_us,
+            names: plan.nodes().into_iter().zip(nodes.clone()).collect(),
+            nodes,
+            fields,
+            values,
+            states,
+            message_kinds,
+            files: VecDeque::new(),
+        };
+        drawing.column(LABEL);
+        drawing
+    }
+
+    /// Adds an event. One that belongs to no node is drawn on the first node.
+    pub fn event(&mut self, now: u64, node: NodeId, kind: &str, text: &str) {
+        let lane = self.names.get(&node).unwrap_or(&self.nodes[0]);
+        self.scene.happened(now / 1_000, lane, kind, &message(text), 0, (0, 0));
+    }
+
+    /// Notes that the last event is about a log index.
+    pub fn mark_index(&mut self, index: u64) {
+        if let Some(last) = self.scene.happenings.last_mut() {
+            last.indexes = (index, index);
+        }
+    }
+
+    /// Adds a message that has arrived or was lost. Its kind is the first word of `text`.
+    pub fn message(&mut self, (sent, ended): (u64, u64), from: &str, to: &str, fate: &str, text: &str) {
+        let kind = message_kind(text);
+        if !self.message_kinds.contains(kind) {
+            self.message_kinds.insert(kind.to_owned());
+        }
+        self.scene.message((sent / 1_000, ended / 1_000), from, to, kind, fate, &message(text));
+    }
+
+    pub fn fault(&mut self, now: u64, place: usize, kind: FaultKind, nodes: &[NodeId], text: &str) {
+        // The downtime of a node is drawn separately.
+        if !matches!(kind, FaultKind::Crash | FaultKind::Kill | FaultKind::Move) {
+            let lanes: Vec<&str> = nodes.iter().map(|node| self.names[node].as_str()).collect();
+            self.scene.begin(now / 1_000, &lanes, kind.id(), &format!("fault {place}"), text);
+            self.event(now, nodes.first().copied().unwrap_or_default(), "fault", text);
+        }
+    }
+
+    #[cfg(feature = "programs")]
+    pub fn begin_command(&mut self, now: u64, node: NodeId, label: u32, text: &str) {
+        self.event(now, node, "command", &format!("runs {text}"));
+        let lane = format!("{} commands", self.names[&node]);
+        self.scene.begin(now / 1_000, &[&lane], "operation", &format!("command {label}"), &message(text));
+    }
+
+    #[cfg(feature = "programs")]
+    pub fn end_command(&mut self, now: u64, label: u32, how: &str) {
+        self.scene.finish(now / 1_000, &format!("command {label}"), &message(how));
+    }
+
+    /// Keeps the last uses of files. A program that reads byte by byte gets one for all of them.
+    #[cfg(feature = "tokio")]
+    pub fn file_used(&mut self, now: u64, node: NodeId, text: &str) {
+        if self.files.back().is_none_or(|last| (last.0, last.1, last.2.as_str()) != (now, node, text)) {
+            self.files.push_back((now, node, text.to_owned()));
+            self.files.drain(..self.files.len().saturating_sub(FILE_USES_MAX));
+        }
+    }
+
+    fn add_switches(&mut self, outcome: &Outcome) {
+        for taken in &outcome.switches[outcome.switches.len().saturating_sub(SWITCHES_MAX)..] {
+            let text = taken.describe();
+            self.scene.begin(taken.began, &[&self.names[&taken.node]], "switch", "switch", &message(&text));
+            self.scene.finish(taken.ended.min(self.scene.end), "switch", "");
+            self.event(taken.began * 1_000, taken.node, "switch", &text);
+        }
+    }
+
+    pub fn label(&mut self, now: u64, node: NodeId, label: &str) {
+        self.show(now, node, LABEL, label);
+    }
+
+    pub fn show(&mut self, now: u64, node: NodeId, field: &str, value: &str) {
+        let column = self.column(field);
+        let value = self.values[column].place(&message(value)) as u64;
+        let samples = self.states.entry(self.scene.lane(&self.names[&node])).or_default();
+        let mut state = samples.last().map(|(_, state)| state.clone()).unwrap_or_default();
+        if state.get(column) == Some(&value) {
+            return;
+        }
+        state.resize(state.len().max(column + 1), 0);
+        state[column] = value;
+        samples.pop_if(|(at, _)| *at == now / 1_000);
+        samples.push((now / 1_000, state));
+    }
+
+    fn column(&mut self, field: &str) -> usize {
+        let column = self.fields.place(field);
+        if column == self.values.len() {
+            self.values.push(Words::default());
+            self.values[column].place(NO_VALUE);
+        }
+        column
+    }
+
+    /// Adds the lines that the hosts have printed.
+    pub fn add_output(&mut self, lines: Vec<Line>) {
+        for line in lines.iter().filter(|line| !line.text.trim().is_empty() && !is_sdk_banner(&line.text)) {
+            // A command's lines have its name after that of the host.
+            let (host, prefix) = line
+                .host
+                .split_once('/')
+                .map_or((&*line.host, String::new()), |(host, it)| (host, format!("{it}: ")));
+            self.scene.happened(line.at / 1_000, host, "output", &message(&(prefix + &line.text)), 0, (0, 0));
+        }
+    }
+
+    /// The interval from the first fault, switch or conflicting operation to the violation, in microseconds. A liveness violation is
+    /// reported long after its cause, so the interval then ends with the faults.
+    fn opening(&self, outcome: &Outcome) -> Option<(u64, u64)> {
+        let switches = outcome.switches.iter().rev().take(CONTEXT_MAX).map(|taken| taken.began);
+        let first = outcome.hits.values().map(|hit| hit.began).chain(switches).min()?;
+        let commands = outcome.commands.iter().rev().take(CONTEXT_MAX).map(|(began, _)| *began);
+        let first = commands.filter(|began| *began > outcome.origin_ms * 1_000).fold(first, u64::min);
+        let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
+        let times: Vec<u64> = conflicting.flat_map(|it| [it.begin, it.end.unwrap_or(it.begin)]).collect();
+        let is_liveness = outcome.violation.as_ref().is_some_and(|it| LIVENESS.contains(&it.oracle.as_str()));
+        let last = match times.iter().max() {
+            _ if is_liveness => outcome.hits.values().map(|hit| hit.ended.unwrap_or(hit.began)).max()?,
+            Some(last) => first.max(*last),
+            // A final check fails long after the commands that have caused its failure.
+            None if outcome.violation.as_ref().is_some_and(|it| it.oracle == "check") => {
+                let faults = outcome.hits.values().map(|hit| hit.ended.unwrap_or(hit.began));
+                faults.chain(outcome.switches.iter().map(|taken| taken.ended)).max()?
+            }
+            None => self.scene.end,
+        };
+        let first = times.into_iter().fold(first, u64::min);
+        let margin = (last.saturating_sub(first) / 8).max(10 * self.latency_us);
+        Some((first.saturating_sub(margin), last + margin))
+    }
+
+    /// Completes `page` with the nodes' states and the evidence, and renders it.
+    pub fn render(mut self, mut page: Page, now: u64, outcome: &Outcome, leader_label: &str) -> String {
+        self.scene.close(now / 1_000);
+        self.scene.flights.sort_by_key(|flight| flight.ended);
+        self.add_switches(outcome);
+        std::mem::take(&mut self.files)
+            .into_iter()
+            .for_each(|(at, node, text)| self.event(at, node, "file", &text));
+        routine::note_losses(&mut self.scene);
+        self.scene.happenings.sort_by_key(|event| event.at);
+        let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
+        self.scene.trim(self.operations.iter().find(is_unplaceable).map(|operation| operation.begin));
+        page.evidence = self.evidence();
+        page.labels_messages = true;
+        page.opening = self.opening(outcome);
+        page.focus = self
+            .cause
+            .map(|at| at / 1_000)
+            .map(|at| (at.saturating_sub(self.latency_us), at + 5 * self.latency_us));
+        for (field, values) in self.fields.iter().zip(&self.values) {
+            let mut column = Column::new(field);
+            column.texts = (0..).zip(values.iter().map(str::to_owned)).collect();
+            page.columns.push(column);
+        }
+        let mut colours = LABEL_COLOURS.into_iter().cycle();
+        // The label that most nodes have at the end gets the quietest color.
+        let mut labels: Vec<(u64, &str)> = (0..).zip(self.values[0].iter()).skip(1).collect();
+        let last = || self.states.values().filter_map(|samples| samples.last()?.1.first());
+        labels.sort_by_key(|(value, _)| std::cmp::Reverse(last().filter(|last| *last == value).count()));
+        for (value, label) in labels {
+            let colour = if label == leader_label { Some(Colour::Green) } else { colours.next() };
+            page.role_colours.extend(colour.map(|colour| (value, colour)));
+        }
+        // A band shows the label, if there is one, and the first field.
+        page.band = (usize::from(page.role_colours.is_empty())..page.columns.len().min(2)).collect();
+        let mut colours = MESSAGE_COLOURS.into_iter().cycle();
+        for kind in &self.message_kinds {
+            let is_hidden = kind.to_lowercase().contains("heartbeat");
+            let mut family =
+                Family::new(kind, &[kind], if is_hidden { Some(Colour::Grey) } else { colours.next() });
+            family.is_hidden = is_hidden;
+            page.families.push(family);
+        }
+        if routine::fold(&mut self.scene) {
+            let mut family = Family::new("routine traffic", &[routine::ROUTINE], Some(Colour::Grey));
+            family.is_hidden = true;
+            page.families.push(family);
+        }
+        page.families.push(Family::new("log", &["decided"], None));
+        let mut files = Family::new("file operations", &["file"], None);
+        files.is_hidden = true;
+        page.families.extend(self.scene.kinds.iter().any(|kind| kind == "file").then_some(files));
+        page.families.push(Family::new("output", &["output"], None));
+        (page.nodes, page.states) = (self.nodes, Some(self.states));
+        page.render(&self.scene, &self.operations)
+    }
+
+    /// Selects the violation, the decisions that contradict each other, and what power losses have undone. Their context is the
+    /// last faults, lost messages, switches, commands, restarts and changes of label before the violation.
+    fn evidence(&self) -> Vec<usize> {
+        let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
+        let end = conflicting.filter_map(|operation| operation.end).max().unwrap_or(u64::MAX);
+        let (mut evidence, mut context) = (Vec::new(), [0; 4]);
+        for (place, event) in self.scene.happenings.iter().enumerate().rev() {
+            let mut is_recent = |sort: usize| {
+                context[sort] += usize::from(event.at <= end);
+                event.at <= end && context[sort] <= CONTEXT_MAX
+            };
+            let is_evidence = match self.scene.kinds.word(event.kind) {
+                "violation" | "lost" => true,
+                "decided" => self.disputed == Some(event.indexes.0),
+                "label" | "down" | "up" | "action" if event.at > 0 => is_recent(0),
+                "fault" | "call" => is_recent(1),
+                routine::DROPPED => is_recent(2),
+                "switch" | "command" => is_recent(3),
+                _ => false,
+            };
+            evidence.extend(is_evidence.then_some(place));
+        }
+        evidence.reverse();
+        evidence
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::description::config::Config;
+
+    #[test]
+    fn evidence_has_the_faults_and_lost_messages_before_the_conflict() {
+        let mut drawing = Drawing::new(&crate::generation::swarm::plan(&Config::example(), |_, _| None, 0));
+        drawing.fault(1_000, 0, FaultKind::Partition, &[1], "partition n1");
+        drawing.message((2_000, 3_000), "n1", "n2", "lost", "RPUSH 1 3");
+        drawing.fault(9_000, 1, FaultKind::Pause, &[2], "pause n2");
+        drawing.operations.push(Asked {
+            end: Some(5),
+            role: Some(eraft_checker::Role::Unplaceable),
+            ..Asked::default()
+        });
+        routine::note_losses(&mut drawing.scene);
+        let text = |place: usize| drawing.scene.texts.word(drawing.scene.happenings[place].text);
+        let texts: Vec<&str> = drawing.evidence().into_iter().map(text).collect();
+        assert_eq!(texts, ["partition n1", "loses 1 message to n2, beginning with: RPUSH 1 3"]);
+    }
+}

@@ -1,0 +1,169 @@
+//! The result of a run, which its process sends to the campaign.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eraft_testbed_core::comparison::Recorded;
+use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
+use eraft_testbed_core::verdict::{Verdict, Violation};
+use eraft_testbed_core::{RunResult, campaign};
+use serde::{Deserialize, Serialize};
+
+use crate::plan::{NodeId, Switch};
+use crate::recording::coverage::Reached;
+use crate::recording::property::Property;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub violation: Option<Violation>,
+    /// Whether `violation` only says that the checker reached its limit.
+    pub is_undecided: bool,
+    pub events: Events,
+    /// The faults that began, by their positions in the plan. Those of a script come after the plan's.
+    pub hits: BTreeMap<usize, Hit>,
+    /// The time at which the script ended and the plan began.
+    pub origin_ms: u64,
+    /// What power losses have undone and what the script has done, with times in microseconds.
+    pub notes: Vec<(u64, String)>,
+    /// What the run has reached, if that was requested.
+    pub reached: Reached,
+    /// The settings that nodes asked for.
+    pub settings: BTreeMap<String, Setting>,
+    /// The numbers of operations that started and that succeeded.
+    pub operations: (u64, u64),
+    /// In a failed or drawn run, the start time in microseconds and the description of each operation.
+    pub calls: Vec<(u64, String)>,
+    /// For each assertion, how often it was evaluated and how often it held.
+    pub assertions: Vec<(u64, u64)>,
+    /// The properties that programs have stated, and the test's commands, by their names.
+    pub properties: BTreeMap<String, Property>,
+    /// The start time in microseconds and the description of each command.
+    pub commands: Vec<(u64, String)>,
+    pub switches: Vec<Taken>,
+    /// The number of disk operations from the start of the plan to the final checks, and the time of the last one in microseconds.
+    pub disk_operations: (u64, u64),
+    /// In a failed or replayed run of programs, the real files that it has used.
+    pub files: Vec<String>,
+    /// What the user should know about the run, whatever its verdict.
+    pub remarks: BTreeSet<(Remark, String)>,
+    /// Whether the run has continued from a snapshot, which its worker then holds.
+    pub is_from_snapshot: bool,
+    pub sim_seconds: f64,
+    pub core_seconds: f64,
+    /// The whole trace or the HTML timeline, if one was requested.
+    pub attachment: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Remark {
+    /// A system call has asked for a feature that real kernels may lack too.
+    Absent,
+    /// A system call that is not simulated has returned an error.
+    Unknown,
+    Warning,
+    /// The checker has neither found an anomaly in the transactions nor proved their model.
+    Unproved,
+    /// A warning that counts only if all runs of a campaign have it, because faults can cause it in some.
+    Persistent,
+}
+
+impl Remark {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Absent => "absent",
+            Self::Unknown => "unknown",
+            Self::Warning | Self::Persistent => "warning",
+            Self::Unproved => "unproved",
+        }
+    }
+}
+
+/// A fault as it has happened. Times are in microseconds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Hit {
+    pub nodes: Vec<NodeId>,
+    pub text: String,
+    pub began: u64,
+    pub ended: Option<u64>,
+}
+
+/// A switch as it has happened. Times are in microseconds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Taken {
+    pub switch: Switch,
+    pub node: NodeId,
+    pub began: u64,
+    pub ended: u64,
+    pub thread: String,
+    /// The system call after which the thread was held back.
+    pub call: String,
+}
+
+impl Taken {
+    pub fn describe(&self) -> String {
+        let milliseconds = (self.ended - self.began) as f64 / 1e3;
+        format!("{} is held back for {milliseconds} ms after {}", self.thread, self.call)
+    }
+}
+
+/// The oracle for a run that exceeds its limit of real time.
+pub(crate) const STUCK: &str = "stuck";
+
+/// Whether a failure of this kind can be run again. A stuck run would take as long again.
+pub(crate) fn can_repeat(fingerprint: &str) -> bool {
+    ![STUCK, campaign::DETERMINISM].contains(&fingerprint.split(':').next().unwrap_or_default())
+}
+
+impl Outcome {
+    /// Whether the run has exceeded its limit of real time. It then has no events.
+    pub fn is_timed_out(&self) -> bool {
+        self.violation.as_ref().is_some_and(|violation| violation.oracle == STUCK) && self.events.records == 0
+    }
+}
+
+/// The record of a run's events. A passing run that is not traced has only the first two fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Events {
+    #[serde(with = "hex")]
+    pub digest: u64,
+    pub records: u64,
+    pub checkpoints: Vec<Checkpoint>,
+    pub trail: Trail,
+}
+
+impl Events {
+    pub fn recorded(&self) -> Recorded<'_> {
+        let Self { digest, records, checkpoints, trail } = self;
+        Recorded { digest: *digest, records: *records, checkpoints, trail, tail: &[] }
+    }
+}
+
+/// The value that was chosen for a setting.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    pub position: usize,
+    pub text: String,
+}
+
+impl RunResult for Outcome {
+    fn verdict(&self) -> Verdict {
+        match self.violation {
+            None => Verdict::Pass,
+            Some(_) if self.is_undecided => Verdict::Undecided,
+            Some(_) => Verdict::Fail,
+        }
+    }
+
+    fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    fn digest(&self) -> u64 {
+        self.events.digest
+    }
+}
+
+/// Creates a violation. Violations with the same `oracle` and `class` count as the same failure when a run is shrunk.
+pub(crate) fn violation(oracle: &str, class: &str, message: String) -> Violation {
+    let fingerprint = if class.is_empty() { oracle.to_owned() } else { format!("{oracle}: {class}") };
+    Violation { oracle: oracle.to_owned(), fingerprint, message }
+}

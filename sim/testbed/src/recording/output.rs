@@ -1,0 +1,126 @@
+//! Collects what the tested code prints, line by line, with its host and the simulated time.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::sync::Mutex;
+
+use eraft_testbed_os::ambient;
+
+use crate::lock::lock;
+
+/// A longer line is split.
+const LINE_BYTES_MAX: usize = 1 << 16;
+/// A timeline gets only this many of the last lines.
+const LINES_MAX: usize = 10_000;
+
+/// One line of a host.
+pub(crate) struct Line {
+    /// The time in nanoseconds.
+    pub at: u64,
+    pub host: String,
+    pub text: String,
+}
+
+struct Output {
+    /// Copies of standard output and error, if the lines are printed. `std::io::stdout` may be borrowed by the tested code.
+    streams: Option<[File; 2]>,
+    /// The sans-IO node that is running, and the time.
+    running: (String, u64),
+    /// The incomplete line of each host and stream, with the time of its last part.
+    partial: BTreeMap<(String, i32), (u64, Vec<u8>)>,
+    lines: Vec<Line>,
+}
+
+static OUTPUT: Mutex<Option<Output>> = Mutex::new(None);
+
+/// Collects the output for the rest of the process. If it `is_printed`, no line is kept.
+pub(crate) fn capture(is_printed: bool) -> io::Result<()> {
+    let copies = [io::stdout().as_fd().try_clone_to_owned()?, io::stderr().as_fd().try_clone_to_owned()?];
+    let (running, partial, lines) = Default::default();
+    *lock(&OUTPUT) =
+        Some(Output { streams: is_printed.then(|| copies.map(File::from)), running, partial, lines });
+    let _ = ambient::OUTPUT.set(intercept);
+    Ok(())
+}
+
+/// Attributes the following output to a sans-IO node.
+pub(crate) fn set_running(host: &str, now: u64) {
+    if let Some(output) = &mut *lock(&OUTPUT) {
+        output.running = (host.to_owned(), now);
+    }
+}
+
+/// The handler of the timeout prints too, and may have interrupted this function.
+fn intercept(stream: i32, bytes: &[u8]) -> bool {
+    let Ok(mut output) = OUTPUT.try_lock() else { return false };
+    let Some(output) = output.as_mut().filter(|output| !output.running.0.is_empty()) else { return false };
+    let (host, now) = output.running.clone();
+    output.add(host, now, stream, bytes);
+    true
+}
+
+/// Adds the output of a host of the simulated kernel.
+#[cfg(feature = "tokio")]
+pub(crate) fn write(host: &str, now: u64, stream: i32, bytes: &[u8]) {
+    if let Some(output) = &mut *lock(&OUTPUT) {
+        output.add(host.to_owned(), now, stream, bytes);
+    }
+}
+
+/// Ends the capture, and returns the lines.
+pub(crate) fn finish() -> Vec<Line> {
+    let Some(mut output) = lock(&OUTPUT).take() else { return Vec::new() };
+    for ((host, stream), (at, bytes)) in std::mem::take(&mut output.partial) {
+        output.emit(&host, at, stream, &bytes);
+    }
+    output.lines.split_off(output.lines.len().saturating_sub(LINES_MAX))
+}
+
+impl Output {
+    fn add(&mut self, host: String, now: u64, stream: i32, bytes: &[u8]) {
+        let key = (host, stream);
+        let (_, mut line) = self.partial.remove(&key).unwrap_or_default();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            line.extend_from_slice(part);
+            if line.pop_if(|byte| *byte == b'\n').is_some() || line.len() >= LINE_BYTES_MAX {
+                self.emit(&key.0, now, stream, &std::mem::take(&mut line));
+            }
+        }
+        if !line.is_empty() {
+            self.partial.insert(key, (now, line));
+        }
+    }
+
+    fn emit(&mut self, host: &str, at: u64, stream: i32, bytes: &[u8]) {
+        if let Some(streams) = &mut self.streams {
+            let prefix = format!("[{:.6} {host}] ", at as f64 / 1e9);
+            let _ = streams[usize::from(stream == 2)].write_all(&[prefix.as_bytes(), bytes, b"\n"].concat());
+            return;
+        }
+        if self.lines.len() == 2 * LINES_MAX {
+            self.lines.drain(..LINES_MAX);
+        }
+        self.lines.push(Line {
+            at,
+            host: host.to_owned(),
+            text: without_colors(&String::from_utf8_lossy(bytes)),
+        });
+    }
+}
+
+/// Whether a line is the one that the Antithesis SDK for Python prints on standard output when it is imported.
+pub(crate) fn is_sdk_banner(line: &str) -> bool {
+    line.starts_with("Assertion output will be sent to: ")
+}
+
+/// Removes the escape sequences with which loggers set colors.
+fn without_colors(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |plain, part| {
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';');
+        plain + rest.strip_prefix('m').unwrap_or(part)
+    })
+}

@@ -1,0 +1,109 @@
+//! Describes a plan in sentences.
+
+use crate::plan::{Fault, FaultKind, NodeId, Plan};
+use crate::recording::outcome::Outcome;
+
+/// More operations, commands or switches than this are only counted.
+const LISTED_MAX: usize = 20;
+
+/// Describes `fault` as it hits `nodes`. `source` is the node of the event that has triggered it.
+pub(crate) fn fault(plan: &Plan, fault: &Fault, nodes: &[NodeId], source: Option<NodeId>) -> String {
+    let mut text = effect(plan, fault, &plan.names(nodes));
+    if let Some(trigger) = &fault.trigger {
+        let source = source.map_or_else(|| "a node".to_owned(), |source| plan.name(source));
+        text += &format!(" when {source} {}", trigger.event);
+    }
+    fault.until.iter().fold(text, |text, event| format!("{text} until a node {event}"))
+}
+
+fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
+    let amount = fault.amount;
+    let messages = fault.messages.as_ref().map_or_else(String::new, |it| {
+        let peer = it.peer.map_or_else(|| "any host".to_owned(), |peer| plan.name(peer));
+        let (from, to) = if it.is_inbound { (peer.as_str(), who) } else { (who, peer.as_str()) };
+        format!("{} messages from {from} to {to}", if it.kind == "*" { "all" } else { &it.kind })
+    });
+    match fault.kind {
+        FaultKind::Crash => format!("power loss on {who}"),
+        FaultKind::CrashAtSync => format!("power loss on {who} during the next sync"),
+        FaultKind::Kill => format!("kill {who}"),
+        FaultKind::Terminate => format!("send SIGTERM to {who}"),
+        FaultKind::Pause => format!("pause {who}"),
+        FaultKind::Partition => format!("partition {who} from the other nodes"),
+        FaultKind::Link => format!("cut the link between {who}"),
+        FaultKind::BlockIn => format!("block traffic to {who}"),
+        FaultKind::BlockOut => format!("block traffic from {who}"),
+        FaultKind::Delay => format!("delay the traffic of {who} by up to {amount} ms"),
+        FaultKind::Loss => format!("lose {amount}% of the messages of {who}"),
+        FaultKind::Duplicate => format!("duplicate {amount}% of the messages of {who}"),
+        FaultKind::Reset => format!("reset the connections of {who}"),
+        FaultKind::Drift => format!("run the clock of {who} at {amount}% of its speed"),
+        FaultKind::Jump => format!("shift the wall clock of {who} by {amount} ms"),
+        FaultKind::DiskSlow => format!("delay each sync of {who} by up to {amount} ms"),
+        FaultKind::DiskFull => format!("fill the disk of {who}"),
+        FaultKind::DiskError => format!("fail {amount}% of the writes and syncs of {who}"),
+        FaultKind::DnsSlow => format!("delay each name lookup of {who} by {amount} ms"),
+        FaultKind::Move => format!("kill {who} and change its IP address"),
+        FaultKind::Hold => format!("hold back {messages}"),
+        FaultKind::HoldCopy => format!("hold back copies of {messages}"),
+    }
+}
+
+/// Describes the setup, and then the events of the plan in the order of time.
+pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+    let spares =
+        if plan.spares.is_empty() { String::new() } else { format!("; spares {}", plan.names(&plan.spares)) };
+    let settings = outcome.settings.iter().map(|(name, setting)| format!("; {name} = {}", setting.text));
+    let tick = Some(plan.timer_tick_us as f64 / 1e3).filter(|ms| *ms > 0.0);
+    let settings = tick.map(|ms| format!("; timers up to {ms} ms late")).into_iter().chain(settings);
+    let mut story = vec![format!(
+        "nodes {}{spares}; latency up to {} ms{}",
+        plan.names(&[&plan.members[..], &plan.others].concat()),
+        plan.latency_us as f64 / 1e3,
+        settings.collect::<String>()
+    )];
+    let (origin, mut events) = (outcome.origin_ms * 1_000, Vec::new());
+    let (end, faults_end) = ((outcome.sim_seconds * 1e6) as u64, origin + plan.fault_phase_ms * 1_000);
+    let switches =
+        outcome.switches.iter().map(|it| (it.began, format!("{}: {}", plan.name(it.node), it.describe())));
+    for (number, what, listed) in [
+        (plan.operations.len(), "client operations", outcome.calls.clone()),
+        (outcome.commands.len(), "commands", outcome.commands.clone()),
+        (outcome.switches.len(), "thread switches", switches.collect()),
+    ] {
+        if number > LISTED_MAX {
+            story.push(format!("{number} {what}"));
+        } else {
+            events.extend(listed);
+        }
+    }
+    for (place, hit) in &outcome.hits {
+        let planned = plan.faults.get(*place);
+        let due = planned.map(|it| faults_end.min(hit.began + it.duration_ms * 1_000));
+        let length = match hit.ended.or(due.filter(|due| *due >= hit.began)) {
+            Some(ended) if !planned.is_some_and(|it| it.is_lasting) => {
+                format!("for {} ms", (ended - hit.began).div_ceil(1_000))
+            }
+            _ => "to the end".to_owned(),
+        };
+        events.push((hit.began, format!("{}, {length}", hit.text)));
+    }
+    // A run whose process has died reports nothing.
+    for planned in plan.faults.iter().filter(|_| outcome.events.records == 0) {
+        let text = format!("{}, for {} ms", fault(plan, planned, &planned.nodes, None), planned.duration_ms);
+        events.push((planned.at_ms * 1_000, text));
+    }
+    events.extend(outcome.notes.iter().cloned());
+    events.extend(
+        plan.actions
+            .iter()
+            .map(|it| (origin + it.at_ms * 1_000, format!("{} {}", it.name, plan.name(it.subject)))),
+    );
+    if !outcome.hits.is_empty() && faults_end < end {
+        let which = if plan.faults.iter().any(|fault| fault.is_lasting) { "all other" } else { "all" };
+        events.push((faults_end, format!("{which} faults have ended")));
+    }
+    events.sort_by_key(|(at_us, _)| *at_us);
+    story.extend(events.into_iter().map(|(at_us, text)| format!("{:.3} s: {text}", at_us as f64 / 1e6)));
+    story
+}

@@ -1,0 +1,5 @@
+//! Looks for failures near earlier runs, and makes failures small.
+
+pub(crate) mod guide;
+mod mutation;
+pub(crate) mod shrink;

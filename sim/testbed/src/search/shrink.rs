@@ -1,0 +1,280 @@
+//! The shrinking passes, which propose smaller plans to the search.
+
+use eraft_testbed_core::RunError;
+use eraft_testbed_core::shrink::Search;
+
+use crate::description::config::Config;
+use crate::execution::test::AsSubject;
+use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
+use crate::recording::outcome::Outcome;
+
+/// While a plan has more faults and operations than this, removals are also tried with other seeds. A removal shifts message
+/// timings, and another seed may restore the interleaving that matters.
+const SMALL_ENOUGH: usize = 6;
+const OTHER_SEEDS: u64 = 8;
+/// Only this many of the last switches are tried alone.
+const ALONE_MAX: usize = 32;
+
+/// The passes that only remove faults, operations and unusual settings.
+pub(crate) fn quick_round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
+    search.each(|plan, _| edit(plan, |plan| plan.switching = None))?;
+    remove_parts(search, 0)?;
+    remove_switches(search)?;
+    search.each(|plan, _| simpler_kinds(plan))?;
+    search.each(simpler_settings)
+}
+
+/// One round of all passes.
+pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    let config = &search.subject.0.config;
+    search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
+    search.each(|plan, _| edit(plan, |plan| plan.switching = None))?;
+    remove_parts(search, 0)?;
+    remove_switches(search)?;
+    search.each(|plan, _| fewer_nodes(plan, config))?;
+    search.each(simpler_settings)?;
+    search.each(|plan, _| simpler_kinds(plan))?;
+    search.each(|plan, _| simpler_faults(plan))?;
+    search.each(|plan, _| shorter(plan))?;
+    let (faults, operations) = search.best.plan.size();
+    if faults + operations > SMALL_ENOUGH {
+        remove_parts(search, OTHER_SEEDS)?;
+    }
+    Ok(())
+}
+
+fn remove_parts(search: &mut Search<'_, AsSubject<'_>>, other_seeds: u64) -> Result<(), RunError> {
+    search.remove(
+        other_seeds,
+        |plan| plan.faults.len(),
+        |plan, range| with(plan, |it| _ = it.faults.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.actions.len(),
+        |plan, range| with(plan, |it| _ = it.actions.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.operations.len(),
+        |plan, range| with(plan, |it| _ = it.operations.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.invocations.len(),
+        |plan, range| with(plan, |it| _ = it.invocations.drain(range)),
+    )
+}
+
+fn remove_switches(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    search.each(|plan, outcome| edit(plan, |plan| *plan = with_listed_switches(plan, outcome)))?;
+    search.remove(
+        0,
+        |plan| plan.switches.len(),
+        |plan, range| with(plan, |it| _ = it.switches.drain(range)),
+    )?;
+    search.each(|plan, _| one_long_hold(plan))
+}
+
+/// Returns the plan with the switches of its run as a list.
+fn with_listed_switches(plan: &Plan, outcome: &Outcome) -> Plan {
+    let switches = outcome.switches.iter().map(|taken| taken.switch).collect();
+    Plan { switching: None, switches, ..plan.clone() }
+}
+
+/// Returns plans with only one long hold. Many short holds are often needed only to bring another thread to the same place in time.
+fn one_long_hold(plan: &Plan) -> Vec<Plan> {
+    let hold_us =
+        plan.switches.iter().map(|switch| switch.hold_us).sum::<u64>().min(plan.fault_phase_ms * 1_000);
+    let candidates = plan.switches.iter().rev().take(if plan.switches.len() > 1 { ALONE_MAX } else { 0 });
+    candidates.map(|switch| Plan { switches: vec![Switch { hold_us, ..*switch }], ..plan.clone() }).collect()
+}
+
+fn with(plan: &Plan, change: impl FnOnce(&mut Plan)) -> Plan {
+    let mut plan = plan.clone();
+    change(&mut plan);
+    plan
+}
+
+/// Returns the changed plan, or nothing if the change has no effect.
+fn edit(plan: &Plan, change: impl FnOnce(&mut Plan)) -> Vec<Plan> {
+    Some(with(plan, change)).filter(|changed| changed != plan).into_iter().collect()
+}
+
+/// Removes what was planned for after the violation, and replaces "the leader" by the nodes that were hit.
+fn drop_unused(plan: &mut Plan, outcome: &Outcome) {
+    let end_ms = ((outcome.sim_seconds * 1e3) as u64).saturating_sub(outcome.origin_ms);
+    for (place, fault) in plan.faults.iter_mut().enumerate() {
+        if let Some(hit) = outcome.hits.get(&place) {
+            (fault.nodes, fault.hits_leader) = (hit.nodes.clone(), false);
+        }
+        fault.duration_ms = fault.duration_ms.min(plan.fault_phase_ms.saturating_sub(fault.at_ms));
+    }
+    plan.faults.retain(|fault| fault.at_ms <= end_ms);
+    plan.actions.retain(|action| action.at_ms <= end_ms);
+    plan.invocations.retain(|invocation| invocation.at_us / 1_000 <= end_ms);
+    let ends_early = end_ms < plan.fault_phase_ms;
+    plan.operations.retain(|it| if it.is_final { !ends_early } else { it.at_us / 1_000 <= end_ms });
+}
+
+/// Removes each run of consecutive members that leads to a smaller permitted size.
+fn fewer_nodes(plan: &Plan, config: &Config) -> Vec<Plan> {
+    let count = plan.members.len();
+    let without = |size: usize, first: usize| {
+        let gone: Vec<NodeId> = plan.members.iter().cycle().skip(first).take(count - size).copied().collect();
+        with(plan, |plan| {
+            plan.members.retain(|member| !gone.contains(member));
+            plan.roles.retain(|node, _| !gone.contains(node));
+            let replace = |node: &mut NodeId| {
+                if gone.contains(node) {
+                    *node = plan.members[*node as usize % size];
+                }
+            };
+            plan.operations.iter_mut().for_each(|operation| replace(&mut operation.node));
+            plan.actions.iter_mut().flat_map(|it| [&mut it.node, &mut it.subject]).for_each(replace);
+            plan.faults
+                .iter_mut()
+                .filter_map(|fault| fault.messages.as_mut()?.peer.as_mut())
+                .for_each(replace);
+            plan.faults.iter_mut().for_each(|fault| fault.nodes.retain(|node| !gone.contains(node)));
+            plan.faults.retain(|fault| !fault.nodes.is_empty());
+            if !config.nodes.has_sparse_ids {
+                renumber(plan);
+            }
+        })
+    };
+    let smaller = config.nodes.sizes.iter().filter(|size| **size < count);
+    smaller.flat_map(|size| (0..count).map(|first| without(*size, first))).collect()
+}
+
+/// Gives the nodes the IDs 1 to n.
+fn renumber(plan: &mut Plan) {
+    let old = plan.nodes();
+    let number = |node: NodeId| 1 + old.iter().position(|id| *id == node).unwrap_or_default() as NodeId;
+    let faults = plan.faults.iter_mut().flat_map(|fault| {
+        fault.nodes.iter_mut().chain(fault.messages.as_mut().and_then(|messages| messages.peer.as_mut()))
+    });
+    let operations = plan.operations.iter_mut().map(|operation| &mut operation.node);
+    let actions = plan.actions.iter_mut().flat_map(|action| [&mut action.node, &mut action.subject]);
+    let nodes = plan.members.iter_mut().chain(&mut plan.spares).chain(&mut plan.others);
+    nodes.chain(faults).chain(operations).chain(actions).for_each(|node| *node = number(*node));
+    plan.roles =
+        std::mem::take(&mut plan.roles).into_iter().map(|(node, role)| (number(node), role)).collect();
+}
+
+fn simpler_settings(plan: &Plan, outcome: &Outcome) -> Vec<Plan> {
+    let unusual = outcome.settings.iter().filter(|(_, setting)| setting.position > 0);
+    let mut plans: Vec<Plan> =
+        unusual.map(|(name, _)| with(plan, |it| _ = it.settings.insert(name.clone(), 0))).collect();
+    plans.extend(edit(plan, |plan| plan.operations.iter_mut().for_each(|operation| operation.client = 1)));
+    plans
+}
+
+/// Makes one fault be of a more ordinary kind.
+fn simpler_kinds(plan: &Plan) -> Vec<Plan> {
+    let simpler = |(place, fault): (usize, &Fault)| {
+        let kind = match fault.kind {
+            FaultKind::CrashAtSync => FaultKind::Crash,
+            FaultKind::Crash | FaultKind::Terminate => FaultKind::Kill,
+            _ => return None,
+        };
+        Some(with(plan, |plan| plan.faults[place].kind = kind))
+    };
+    plan.faults.iter().enumerate().filter_map(simpler).collect()
+}
+
+/// Makes one fault hit fewer nodes, last less long, or depend on fewer events.
+fn simpler_faults(plan: &Plan) -> Vec<Plan> {
+    let mut plans = Vec::new();
+    for (place, fault) in plan.faults.iter().enumerate() {
+        if fault.nodes.len() > 1 {
+            plans.extend(
+                (0..fault.nodes.len()).map(|node| with(plan, |it| _ = it.faults[place].nodes.remove(node))),
+            );
+        }
+        plans.extend(edit(plan, |plan| plan.faults[place].until = None));
+        plans.extend(edit(plan, |plan| plan.faults[place].trigger = None));
+        plans.extend(edit(plan, |plan| plan.faults[place].duration_ms = fault.duration_ms.div_ceil(2)));
+    }
+    plans
+}
+
+/// Removes nearly all, or else half, of each long interval in which the plan has no event.
+fn shorter(plan: &Plan) -> Vec<Plan> {
+    /// Shorter intervals are kept. Shifts are multiples of it, so that events keep their position between ticks.
+    const STEP_MS: u64 = 100;
+    let faults = plan.faults.iter().flat_map(|fault| [fault.at_ms, fault.at_ms + fault.duration_ms]);
+    let operations = plan.operations.iter().filter(|it| !it.is_final).map(|it| it.at_us / 1_000);
+    let actions = plan.actions.iter().map(|action| action.at_ms);
+    let actions = actions.chain(plan.invocations.iter().map(|invocation| invocation.at_us / 1_000));
+    let mut times: Vec<u64> =
+        faults.chain(operations).chain(actions).chain([0, plan.fault_phase_ms]).collect();
+    times.sort_unstable();
+    let shift = |from_ms: u64, by_ms: u64| {
+        let moved = |ms: u64| if ms >= from_ms { ms - by_ms } else { ms };
+        with(plan, |plan| {
+            for fault in &mut plan.faults {
+                let (begin, end) = (moved(fault.at_ms), moved(fault.at_ms + fault.duration_ms));
+                (fault.at_ms, fault.duration_ms) = (begin, end - begin);
+            }
+            let operations = plan.operations.iter_mut().filter(|it| !it.is_final).map(|it| &mut it.at_us);
+            for at_us in operations.chain(plan.invocations.iter_mut().map(|it| &mut it.at_us)) {
+                *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000;
+            }
+            plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
+            plan.fault_phase_ms = moved(plan.fault_phase_ms);
+        })
+    };
+    let cuts = |pair: &[u64]| {
+        let steps = (pair[1] - pair[0]) / STEP_MS;
+        let most = steps.checked_sub(1).filter(|most| *most > steps / 2);
+        let counts = most.into_iter().chain([steps / 2]).filter(|count| *count > 0);
+        counts.map(|count| shift(pair[1], count * STEP_MS)).collect::<Vec<_>>()
+    };
+    times.windows(2).flat_map(cuts).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generation::swarm;
+
+    #[test]
+    fn fewer_nodes_keeps_contiguous_ids() {
+        let mut config = Config::example();
+        (config.nodes.sizes, config.nodes.spares) = (vec![5], 1);
+        let plan = swarm::plan(&config, |_, id| Some(id.into()), 1);
+        config.nodes.sizes = vec![3, 5];
+        let nodes: Vec<_> =
+            fewer_nodes(&plan, &config).iter().map(|plan| (plan.validate(), plan.nodes())).collect();
+        assert_eq!(nodes, vec![(Ok(()), vec![1, 2, 3, 4]); 5]);
+    }
+
+    #[test]
+    fn shorter_tries_the_whole_idle_interval_before_its_half() {
+        let mut plan = swarm::plan(&Config::example(), |_, _| None, 1);
+        (plan.faults, plan.fault_phase_ms) = (Vec::new(), 1_050);
+        assert_eq!(shorter(&plan).iter().map(|plan| plan.fault_phase_ms).collect::<Vec<_>>(), [150, 550]);
+    }
+
+    #[test]
+    fn shrink_candidates_are_valid_plans() {
+        let mut config = Config::example();
+        (config.nodes.sizes, config.nodes.has_sparse_ids, config.actions) =
+            (vec![1, 3, 5], true, vec!["add".to_owned()]);
+        let mut count = 0;
+        for seed in 0..50 {
+            let plan = swarm::plan(&config, |_, id| Some(id.into()), seed);
+            for candidate in
+                [fewer_nodes(&plan, &config), simpler_kinds(&plan), simpler_faults(&plan), shorter(&plan)]
+                    .concat()
+            {
+                assert_eq!(candidate.validate(), Ok(()), "seed {seed}");
+                assert_ne!(candidate, plan, "seed {seed}");
+                count += 1;
+            }
+        }
+        assert!(count > 500, "{count}");
+    }
+}
