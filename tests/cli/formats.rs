@@ -1,7 +1,9 @@
-//! Tests that the features that releases daa4fd08 and 6d821b65 added to data directories and backups still load.
+//! Tests that the features that releases daa4fd08, 6d821b65 and 458bd485 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
+
+use serde_json::Value;
 
 use crate::http::call;
 use crate::support::Single;
@@ -21,14 +23,54 @@ fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
     (home, opened, restored)
 }
 
+/// A response that a client of the sample received.
+fn saved(home: &tempfile::TempDir, name: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(home.path().join(name)).unwrap()).unwrap()
+}
+
+fn json(node: &Single, request: &str) -> Value {
+    call(node.port, request, &[], "").json()
+}
+
+#[test]
+fn lock_queue_of_458bd485_keeps_its_order() {
+    let (home, opened, restored) = open("458bd485", "queues");
+    let queue = saved(&home, "queue.json");
+    let lease = |place: usize| queue[place]["lease"].as_str().unwrap();
+    let token = |place| {
+        json(&opened, &format!("POST /v1/locks/job?lease={}&wait=100ms", lease(place)))["token"].as_u64()
+    };
+    let mut previous = token(0);
+    assert_eq!(previous, Some(queue[0]["token"].as_u64().unwrap()));
+
+    // The waiters send no request before their turn, so their places and values can only come from the stored queue.
+    for (place, value) in [(1, "first"), (2, "second")] {
+        call(opened.port, &format!("DELETE /v1/leases/{}", lease(place - 1)), &[], "").is(204, "");
+        call(opened.port, "GET /v1/kv/job", &[], "").is(200, value);
+        let next = token(place);
+        assert!(next > previous, "{next:?} follows {previous:?}");
+        previous = next;
+    }
+
+    call(restored.port, "GET /v1/kv/plain", &[], "").is(200, "kept");
+    assert_eq!(json(&restored, "GET /v1/kv/job")["code"], "key_not_found");
+}
+
 #[test]
 fn versions_leases_and_events_of_6d821b65_open_whole() {
-    let (home, opened, restored) = open("6d821b65", "versions");
-    let saved = |name| {
-        serde_json::from_slice::<serde_json::Value>(&std::fs::read(home.path().join(name)).unwrap()).unwrap()
-    };
-    let (watch, lease, txn) = (saved("watch.json"), saved("lease.json"), saved("txn.json"));
-    let json = |node: &Single, request: &str| call(node.port, request, &[], "").json();
+    assert_eq!(restored_from_versions("6d821b65").len(), 1);
+}
+
+#[test]
+fn versions_leases_and_events_of_458bd485_open_whole() {
+    let items = restored_from_versions("458bd485");
+    assert!(items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0), "{items:?}");
+}
+
+/// Checks the sample `versions` of a release, and returns the items that its backup restores.
+fn restored_from_versions(release: &str) -> Vec<Value> {
+    let (home, opened, restored) = open(release, "versions");
+    let [watch, lease, txn] = ["watch.json", "lease.json", "txn.json"].map(|name| saved(&home, name));
     let append = r#"{"then":[{"op":"append","key":"plain","value":"+"}]}"#;
     assert_eq!(call(opened.port, "POST /v1/txn", &["Idempotency-Key: kept"], append).json(), txn);
 
@@ -45,8 +87,10 @@ fn versions_leases_and_events_of_6d821b65_open_whole() {
     call(opened.port, &format!("DELETE /v1/leases/{id}"), &[], "").is(204, "");
     assert_eq!(json(&opened, "GET /v1/kv/leased")["code"], "key_not_found");
 
-    let plain = &json(&restored, "GET /v1/kv?versions")["items"][0];
+    let copies = json(&restored, "GET /v1/kv?versions")["items"].as_array().unwrap().clone();
+    let plain = copies.last().unwrap();
     assert!(plain["value"] == "old+" && plain["version"].as_u64() > items[2]["version"].as_u64(), "{plain}");
+    copies
 }
 
 #[test]
