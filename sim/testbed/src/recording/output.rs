@@ -1,6 +1,6 @@
 //! Collects what the tested code prints, line by line, with its host and the simulated time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -14,6 +14,8 @@ use crate::lock::lock;
 const LINE_BYTES_MAX: usize = 1 << 16;
 /// A timeline gets only this many of the last lines.
 const LINES_MAX: usize = 10_000;
+/// A timeline gets only this much of the last output, so that a flood of it is neither kept nor split into lines.
+const BYTES_MAX: usize = 4 << 20;
 
 /// One line of a host.
 pub(crate) struct Line {
@@ -23,6 +25,15 @@ pub(crate) struct Line {
     pub text: String,
 }
 
+/// One write of a host.
+struct Chunk {
+    at: u64,
+    host: String,
+    stream: i32,
+    bytes: Vec<u8>,
+}
+
+#[derive(Default)]
 struct Output {
     /// Copies of standard output and error, if the lines are printed. `std::io::stdout` may be borrowed by the tested code.
     streams: Option<[File; 2]>,
@@ -30,6 +41,9 @@ struct Output {
     running: (String, u64),
     /// The incomplete line of each host and stream, with the time of its last part.
     partial: BTreeMap<(String, i32), (u64, Vec<u8>)>,
+    /// The last writes if the lines are not printed, and their total size.
+    chunks: VecDeque<Chunk>,
+    chunk_bytes: usize,
     lines: Vec<Line>,
 }
 
@@ -38,9 +52,8 @@ static OUTPUT: Mutex<Option<Output>> = Mutex::new(None);
 /// Collects the output for the rest of the process. If it `is_printed`, no line is kept.
 pub(crate) fn capture(is_printed: bool) -> io::Result<()> {
     let copies = [io::stdout().as_fd().try_clone_to_owned()?, io::stderr().as_fd().try_clone_to_owned()?];
-    let (running, partial, lines) = Default::default();
     *lock(&OUTPUT) =
-        Some(Output { streams: is_printed.then(|| copies.map(File::from)), running, partial, lines });
+        Some(Output { streams: is_printed.then(|| copies.map(File::from)), ..Output::default() });
     let _ = ambient::OUTPUT.set(intercept);
     Ok(())
 }
@@ -71,15 +84,34 @@ pub(crate) fn write(host: &str, now: u64, stream: i32, bytes: &[u8]) {
 
 /// Ends the capture, and returns the lines.
 pub(crate) fn finish() -> Vec<Line> {
-    let Some(mut output) = lock(&OUTPUT).take() else { return Vec::new() };
-    for ((host, stream), (at, bytes)) in std::mem::take(&mut output.partial) {
-        output.emit(&host, at, stream, &bytes);
-    }
-    output.lines.split_off(output.lines.len().saturating_sub(LINES_MAX))
+    let output = lock(&OUTPUT).take();
+    output.map_or(Vec::new(), Output::finish)
 }
 
 impl Output {
-    fn add(&mut self, host: String, now: u64, stream: i32, bytes: &[u8]) {
+    fn add(&mut self, host: String, at: u64, stream: i32, bytes: &[u8]) {
+        if self.streams.is_some() {
+            return self.split(host, at, stream, bytes);
+        }
+        let bytes = bytes[bytes.len().saturating_sub(BYTES_MAX)..].to_vec();
+        self.chunk_bytes += bytes.len();
+        self.chunks.push_back(Chunk { at, host, stream, bytes });
+        while self.chunk_bytes > BYTES_MAX {
+            self.chunk_bytes -= self.chunks.pop_front().map_or(0, |chunk| chunk.bytes.len());
+        }
+    }
+
+    fn finish(mut self) -> Vec<Line> {
+        for Chunk { at, host, stream, bytes } in std::mem::take(&mut self.chunks) {
+            self.split(host, at, stream, &bytes);
+        }
+        for ((host, stream), (at, bytes)) in std::mem::take(&mut self.partial) {
+            self.emit(&host, at, stream, &bytes);
+        }
+        self.lines.split_off(self.lines.len().saturating_sub(LINES_MAX))
+    }
+
+    fn split(&mut self, host: String, now: u64, stream: i32, bytes: &[u8]) {
         let key = (host, stream);
         let (_, mut line) = self.partial.remove(&key).unwrap_or_default();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -123,4 +155,22 @@ fn without_colors(text: &str) -> String {
         let rest = part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';');
         plain + rest.strip_prefix('m').unwrap_or(part)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeline_gets_only_the_end_of_a_flood_of_output() {
+        let (mut output, line) = (Output::default(), [&[b'x'; 4_095][..], b"\n"].concat());
+        (0..3_000).for_each(|at| output.add("a".to_owned(), at, 1, &line));
+        output.add("b".to_owned(), 3_000, 1, b"the ");
+        output.add("b".to_owned(), 3_001, 1, b"end");
+        let lines = output.finish();
+        assert_eq!(
+            (lines.len(), lines.last().map(|it| &*it.text)),
+            (BYTES_MAX / line.len(), Some("the end"))
+        );
+    }
 }
