@@ -26,7 +26,8 @@ jobs:
           SEEDS: ${{ inputs.seeds || '20000' }}
         run: |
           # Each day since the Unix epoch has its own range of a million seeds.
-          first=$(( $(date -u +%s) / 86400 * 1000000 ))
+          day=$(( $(date -u +%s) / 86400 ))
+          first=$((day * 1000000))
           cargo sim-release fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \
             --summary out/summary-${{ matrix.part }}.json --github

@@ -10,7 +10,9 @@ jobs:
     steps:
       # Each day since the Unix epoch has its own range of a million seeds.
       - id: day
-        run: echo "first=$(( $(date -u +%s) / 86400 * 1000000 ))" >>"$GITHUB_OUTPUT"
+        run: |
+          day=$(( $(date -u +%s) / 86400 ))
+          echo "first=$((day * 1000000))" >>"$GITHUB_OUTPUT"
   shard:
     needs: seeds
     runs-on: ubuntu-latest

@@ -7,6 +7,7 @@
 pub mod ambient;
 pub mod clock;
 pub mod debugger;
+pub mod interrupt;
 #[cfg(all(feature = "kernel", target_os = "linux", target_env = "gnu", target_arch = "x86_64"))]
 pub mod kernel;
 #[cfg(all(feature = "kernel", not(all(target_os = "linux", target_env = "gnu", target_arch = "x86_64"))))]

@@ -60,6 +60,7 @@ impl Worker {
     /// worker cannot be used again.
     pub fn run(&mut self, request: &[u8], seconds: u32) -> io::Result<Ended> {
         self.socket.write_all(&[&seconds.to_le_bytes()[..], &frame(request)].concat())?;
+        crate::interrupt::await_response(&self.socket)?;
         let mut response = None;
         while read::<1>(&mut self.socket)? == [RESPONSE] {
             response = Some(read_frame(&mut self.socket)?);

@@ -1,12 +1,15 @@
 //! Groups the failures of one oracle by what their shrunk plans need, so that a frequent bug does not hide a rare one.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use eraft_testbed_core::shrink::{Effort, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunError};
+use eraft_testbed_os::interrupt;
 
 use super::artifacts::watch_shrinking;
-use super::tally::Group;
+use super::tally::Tally;
+use super::trial::{Origin, Trial};
 use crate::execution::test::{AsSubject, Test};
 use crate::plan::{FaultKind, Plan};
 use crate::recording::outcome::{Outcome, can_repeat};
@@ -49,54 +52,52 @@ pub(super) fn describe(needs: &[String]) -> String {
     if needs.is_empty() { "no fault".to_owned() } else { needs.join(" + ") }
 }
 
-/// A shrunk failure that belongs to no known group.
-pub(super) struct Novelty {
+pub(super) struct Shrunk {
     pub needs: Vec<String>,
     pub case: Case<Plan>,
     pub outcome: Outcome,
+    /// The number of runs that shrinking has used.
+    pub runs: u64,
 }
 
-pub(super) struct Grouper<'a> {
-    pub test: &'a Test,
+pub(super) struct Grouper {
     pub jobs: usize,
     /// The maximum number of groups of each kind of failure.
     pub limit: usize,
-    /// The number of runs that shrinking has used.
-    pub runs: u64,
     /// The time limit for shrinking one failure.
     pub seconds: u64,
 }
 
-impl Grouper<'_> {
-    /// Shrinks a failure, unless a known group may explain it and shrinking has used a third of all runs.
-    pub fn classify(
-        &mut self,
-        (case, outcome): (&Case<Plan>, &Outcome),
-        groups: &[Group],
-        campaign_runs: u64,
-    ) -> Result<Option<Novelty>, RunError> {
-        let Some(violation) = outcome.violation.as_ref() else { return Ok(None) };
-        let known: Vec<&Group> = groups.iter().filter(|it| it.fingerprint == violation.fingerprint).collect();
-        let present = needs(&case.plan, outcome);
-        let is_explained = known.iter().any(|group| group.needs.iter().all(|need| present.contains(need)));
-        if known.len() >= self.limit
-            || (is_explained && 2 * self.runs > campaign_runs)
-            || !can_repeat(&violation.fingerprint)
-        {
+impl Grouper {
+    /// Whether to shrink a failure. It is not if a known group may explain it and shrinking has used a third of all runs.
+    pub fn wants(&self, trial: &Trial, outcome: &Outcome, tally: &Tally, runs: u64) -> bool {
+        let Some(violation) = outcome.violation.as_ref() else { return false };
+        let known: Vec<_> = tally.groups_of(&violation.fingerprint).collect();
+        let present = needs(&trial.case.plan, outcome);
+        let is_explained = known.iter().any(|group| group.iter().all(|need| present.contains(need)));
+        let is_over_budget = tally.shrinking_runs > runs / 2 && trial.origin != Origin::Shrunk;
+        known.len() < self.limit && !(is_explained && is_over_budget) && can_repeat(&violation.fingerprint)
+    }
+
+    /// Returns `None` if the failure does not repeat, or if no group is wanted.
+    pub fn shrink(&self, test: &Test, trial: &Trial, fingerprint: &str) -> Result<Option<Shrunk>, RunError> {
+        if self.limit == 0 {
             return Ok(None);
         }
-        let (subject, effort) = (AsSubject(self.test), Effort { jobs: self.jobs, runs_max: RUNS_MAX });
-        let progress = watch_shrinking(self.seconds);
-        let mut search = match Search::new(&subject, case.clone(), &violation.fingerprint, effort, &progress)
-        {
+        let (subject, effort) = (AsSubject(test), Effort { jobs: self.jobs, runs_max: RUNS_MAX });
+        let watch = watch_shrinking(self.seconds);
+        let progress = |runs, plan: &Plan| {
+            if interrupt::is_requested() { ControlFlow::Break(()) } else { watch(runs, plan) }
+        };
+        let mut search = match Search::new(&subject, trial.case.clone(), fingerprint, effort, &progress) {
             Ok(search) => search,
             Err(ShrinkError::Run(error)) => return Err(error),
             Err(ShrinkError::Another { .. }) => return Ok(None),
         };
-        search.repeat(crate::search::shrink::quick_round)?;
-        self.runs += search.runs;
+        if trial.origin != Origin::Shrunk {
+            search.repeat(crate::search::shrink::quick_round)?;
+        }
         let needs = needs(&search.best.plan, &search.outcome);
-        let is_new = known.iter().all(|group| group.needs != needs);
-        Ok(is_new.then_some(Novelty { needs, case: search.best, outcome: search.outcome }))
+        Ok(Some(Shrunk { needs, runs: search.runs, case: search.best, outcome: search.outcome }))
     }
 }

@@ -23,8 +23,9 @@ pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
             trials
                 .push(trial(format!("{name}::regression::{stem}"), move |out| regression(&test, &path, out)));
         }
-        trials.push(trial(format!("{name}::seeds"), move |out| {
-            fuzz::execute(&fuzz::Arguments::fixed(test.config.seeds), std::slice::from_ref(&*test), out)
+        trials.push(trial(format!("{name}::seeds"), move |out| match test.config.seeds {
+            0 => Ok(0),
+            seeds => fuzz::execute(&fuzz::Arguments::fixed(seeds), std::slice::from_ref(&*test), out),
         }));
     }
     Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())

@@ -6,12 +6,18 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::results::Reader;
+use eraft_testbed_core::seeds::Shard;
 use eraft_testbed_core::{files, output};
 
+use super::log::{self, Head};
 use super::tally::{self, Tally};
 
-/// The end of the name of a part's results.
-const SUFFIX: &str = ".results";
+/// Only this many missing parts are named.
+const MISSING_LISTED_MAX: usize = 16;
+const NO_RESULTS: &str = "the directories have no results of";
+const HINT: &str = "run `fuzz` with --shard and --out";
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -29,72 +35,107 @@ pub(super) struct Arguments {
     details: bool,
 }
 
-/// Stores the results of one part in `directory`.
-pub(super) fn write(directory: &Path, tally: &Tally) -> Result<(), Failure> {
-    files::create_directory(directory)?;
-    let name = files::file_word(&format!("{}-{}-of-{}", tally.test, tally.shard.part, tally.shard.parts));
-    Ok(files::write_text(&directory.join(name + SUFFIX), &files::json_text(tally)?)?)
+struct Part {
+    path: PathBuf,
+    /// Releases before 0.1.5 store only the tally.
+    head: Option<Head>,
+    tally: Tally,
 }
 
-fn read(directory: &Path) -> Result<Vec<(PathBuf, Tally)>, Failure> {
-    let failed =
-        |path: &Path, why: &dyn std::fmt::Display| Failure::usage(format!("{}: {why}", path.display()));
-    let mut parts = Vec::new();
-    for entry in directory.read_dir().map_err(|error| failed(directory, &error))? {
-        let path = entry.map_err(|error| failed(directory, &error))?.path();
-        if path.to_string_lossy().ends_with(SUFFIX) {
-            let text = files::read_text(&path).map_err(|error| failed(&path, &error))?;
-            let tally = serde_json::from_str(&text).map_err(|error| failed(&path, &error))?;
-            parts.push((path, tally));
+fn logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let paths = directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> =
+        paths.map_err(|error| Failure::usage(format!("{}: {error}", directory.display())))?;
+    paths.retain(|path| path.to_string_lossy().ends_with(log::SUFFIX));
+    paths.sort();
+    Ok(paths)
+}
+
+impl Part {
+    /// Returns `None` for the log of a campaign that was not split.
+    fn read(path: PathBuf) -> Result<Option<Self>, Failure> {
+        let (head, mut reader) = match Reader::open::<Head>(&path) {
+            Ok((head, _)) if head.shard.is_none() => return Ok(None),
+            Ok(opened) => opened,
+            Err(error) => {
+                let tally = files::read_text(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
+                let stored = tally.filter(|tally: &Tally| !tally.test.is_empty()).ok_or(error)?;
+                let mut tally = stored.successor();
+                tally.append(stored);
+                super::warn(format_args!(
+                    "{} is from an earlier release, so its test file and version cannot be checked",
+                    path.display()
+                ));
+                return Ok(Some(Self { path, head: None, tally }));
+            }
+        };
+        let mut tally = log::total(&head, &mut reader)?;
+        if !reader.is_over() {
+            let (how, fix) = match log::is_running(&path) {
+                true => ("is still running", "wait for it"),
+                false => ("was killed or interrupted", "continue it with `fuzz --resume`"),
+            };
+            let (Shard { part, parts, .. }, runs) = (tally.shard, count(tally.runs, "run"));
+            tally.gaps.push(format!("part {part}/{parts} {how} after {runs} ({}); {fix}", path.display()));
+        }
+        Ok(Some(Self { path, head: Some(head), tally }))
+    }
+
+    /// Describes why `other` cannot be merged with this part.
+    fn conflict(&self, other: &Self) -> Option<String> {
+        let (own, theirs) = (&self.tally, &other.tally);
+        let difference = self.head.as_ref().zip(other.head.as_ref()).and_then(|(own, it)| own.difference(it));
+        let (first, second) = (self.path.display(), other.path.display());
+        if let Some(difference) = difference {
+            Some(format!("{second} belongs to another campaign than {first}: {difference}"))
+        } else if (own.first_seed, own.shard.parts) != (theirs.first_seed, theirs.shard.parts) {
+            Some(format!("{first} and {second} are parts of different campaigns"))
+        } else {
+            (own.shard == theirs.shard).then(|| format!("{first} and {second} are the same part"))
         }
     }
-    Ok(parts)
+}
+
+/// Adds up the parts of one test, by their numbers.
+fn whole(parts: BTreeMap<u64, Part>) -> Option<Tally> {
+    let planned = parts.values().next()?.tally.shard.parts;
+    let missing = (1..=planned).filter(|part| !parts.contains_key(part)).take(MISSING_LISTED_MAX);
+    let missing: Vec<String> = missing.map(|part| format!("{part}/{planned}")).collect();
+    let mut parts = parts.into_values().map(|part| part.tally);
+    let mut whole = parts.next()?;
+    parts.for_each(|part| whole.merge(part));
+    if !missing.is_empty() {
+        let (word, missing) = (if missing.len() == 1 { "part" } else { "parts" }, missing.join(", "));
+        whole.gaps.push(format!("{NO_RESULTS} {word} {missing} of the test `{}`; {HINT}", whole.test));
+    }
+    Some(whole)
 }
 
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
-    let mut tests = BTreeMap::<String, BTreeMap<u64, (PathBuf, Tally)>>::new();
+    let mut tests = BTreeMap::<String, BTreeMap<u64, Part>>::new();
     for directory in &arguments.directories {
-        for (path, tally) in read(directory)? {
-            let parts = tests.entry(tally.test.clone()).or_default();
-            let campaign = |it: &Tally| (it.first_seed, it.shard.parts);
-            let clashes = |it: &Tally| it.shard.part == tally.shard.part || campaign(it) != campaign(&tally);
-            if let Some((other, _)) = parts.values().find(|(_, other)| clashes(other)) {
-                return Err(Failure::usage(format!(
-                    "{} and {} are the same part, or parts of different campaigns; pass each part of one campaign once",
-                    other.display(),
-                    path.display()
-                )));
+        for path in logs(directory)? {
+            let Some(part) = Part::read(path)? else { continue };
+            let parts = tests.entry(part.tally.test.clone()).or_default();
+            if let Some(conflict) = parts.values().find_map(|other| other.conflict(&part)) {
+                return Err(Failure::usage(format!("{conflict}; pass each part of one campaign once")));
             }
-            parts.insert(tally.shard.part, (path, tally));
+            parts.insert(part.tally.shard.part, part);
         }
     }
-    let (mut tallies, mut missing) = (Vec::new(), None);
-    for parts in tests.into_values() {
-        let absent = (1..).find(|part| !parts.contains_key(part)).unwrap_or(0);
-        let mut parts = parts.into_values().map(|(_, tally)| tally);
-        let Some(mut whole) = parts.next() else { continue };
-        parts.for_each(|part| whole.merge(part));
-        if absent <= whole.shard.parts {
-            missing = Some(format!("part {absent}/{} of the test `{}`", whole.shard.parts, whole.test));
-        }
-        // Only the first failure of each kind in each part has an artifact, and so several commands.
-        for failed in whole.failures.iter().filter(|failed| failed.commands.len() > 1) {
-            super::fuzz::print_failure(&whole.test, failed, out)?;
-        }
+    let tallies: Vec<Tally> = tests.into_values().filter_map(whole).collect();
+    for whole in &tallies {
+        whole.print_failures(out)?;
         whole.print(arguments.details, out)?;
         output::line(
             out,
-            format!("wrote {}", super::report::write(&whole, &arguments.directories)?.display()),
+            format!("wrote {}", super::report::write(whole, &arguments.directories)?.display()),
         )?;
-        tallies.push(whole);
     }
     let code = tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)?;
-    let missing = missing.or_else(|| tallies.is_empty().then(|| "any part".to_owned()));
-    let missing = missing
-        .map(|what| format!("the directories have no results of {what}; run `fuzz` with --shard and --out"));
-    match (code, missing) {
-        (1, Some(missing)) => output::line(out, missing).map(|()| 1),
-        (_, Some(missing)) => Err(Failure::usage(missing)),
-        (code, None) => Ok(code),
+    match tallies.iter().flat_map(|tally| &tally.gaps).next() {
+        None if tallies.is_empty() => Err(Failure::usage(format!("{NO_RESULTS} any part; {HINT}"))),
+        Some(gap) if code != 1 => Err(Failure::usage(gap)),
+        _ => Ok(code),
     }
 }

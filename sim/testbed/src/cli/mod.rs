@@ -1,12 +1,15 @@
 //! The command line of a test binary. Without a command, it behaves like the standard test harness.
 
 mod artifacts;
+mod campaign;
+mod corpus;
 #[cfg(feature = "programs")]
 mod crash;
 mod fuzz;
 mod groups;
 mod harness;
 mod inspect;
+mod log;
 mod merge;
 mod paths;
 #[cfg(feature = "programs")]
@@ -15,6 +18,7 @@ mod progress;
 mod proposals;
 mod report;
 mod tally;
+mod trial;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -29,7 +33,9 @@ use crate::execution::test::{Test, WORKER_VARIABLE};
 
 /// Runs simulation tests. Without a command, runs the saved regressions and a fixed number of seeds.
 #[derive(Debug, Parser)]
-#[command(after_help = "Exit codes: 0 pass, 1 violation, 2 usage error, 5 undecided, 70 internal error")]
+#[command(
+    after_help = "Exit codes: 0 pass, 1 violation, 2 usage error, 5 undecided or incomplete, 70 internal error"
+)]
 enum Command {
     /// Run many seeds in parallel, and write an artifact for each failure.
     Fuzz(fuzz::Arguments),
@@ -69,6 +75,12 @@ impl<Kind> Sim<Kind> {
 fn print_error(failure: Failure) -> ExitCode {
     let _ = writeln!(std::io::stderr(), "error: {}", text::message(&failure.message));
     ExitCode::from(failure.code)
+}
+
+/// Prints a line on standard error about something that does not change the result.
+fn warn(what: impl std::fmt::Display) {
+    progress::Progress::clear();
+    let _ = writeln!(std::io::stderr(), "warning: {}", text::message(&what.to_string()));
 }
 
 fn serve(test: &Test) -> Result<ExitCode, Failure> {

@@ -19,8 +19,10 @@ use crate::recording::story;
 /// Further failures are listed without a timeline.
 const TIMELINES_MAX: usize = 24;
 
-/// The run that stands for a group of failures.
-#[derive(Serialize, Deserialize)]
+/// The run that stands for a group of failures, which are of one kind and whose shrunk plans need the same things. A kind without
+/// a group has an unshrunk one.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Exhibit {
     pub fingerprint: String,
     /// What the failure needs, if its plan has been shrunk.
@@ -43,16 +45,18 @@ impl Exhibit {
     }
 }
 
-/// Writes the timeline of each exhibit beside its artifact.
-pub(super) fn draw(test: &Test, exhibits: &mut [Exhibit]) -> Result<(), Failure> {
+/// Writes the timeline of each exhibit that has none beside its artifact in `directory`.
+pub(super) fn draw(test: &Test, directory: &Path, exhibits: &mut [Exhibit]) -> Result<(), Failure> {
     for exhibit in exhibits.iter_mut().filter(|it| can_repeat(&it.fingerprint)).take(TIMELINES_MAX) {
-        let case = Artifact::read(&exhibit.artifact)?.case;
+        // The directory of a resumed campaign may have been moved, or cleaned up.
+        let path = directory.join(exhibit.artifact.file_name().unwrap_or_default());
+        let is_missing = !exhibit.has_timeline && path.exists();
+        let Some(Artifact { case, .. }) = is_missing.then(|| Artifact::read(&path)).transpose()? else {
+            continue;
+        };
         let outcome = test.execute(&case, &Attachment::Timeline(exhibit.commands.clone()))?;
         if !outcome.attachment.is_empty() {
-            files::write_text(
-                &exhibit.artifact.with_extension("html"),
-                &String::from_utf8_lossy(&outcome.attachment),
-            )?;
+            files::write_text(&path.with_extension("html"), &String::from_utf8_lossy(&outcome.attachment))?;
             (exhibit.story, exhibit.has_timeline) = (story::of(&case.plan, &outcome), true);
         }
     }
@@ -111,6 +115,9 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
     let missed = properties.iter().filter(|(_, it)| it.status().is_missed());
     let missed: Vec<String> = missed.map(|(name, it)| format!("{name} ({})", it.status().word())).collect();
     let (class, verdict) = match (tally.failures.len() as u64, missed.len()) {
+        (0, _) if tally.incomplete().next().is_some() => {
+            ("never", format!("Incomplete after {}", count(tally.runs, "run")))
+        }
         (0, 0) => ("passed", format!("{} passed", count(tally.runs, "run"))),
         (0, missed) => {
             ("never", format!("{} passed; {missed} never reached or never true", count(tally.runs, "run")))
@@ -134,8 +141,9 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
         .facts(true)
         .into_iter()
         .map(|(name, value)| row(vec![element("th", "", name), element("td", "", &value)]));
-    let failures =
-        tally.exhibits.iter().enumerate().map(|(place, it)| failure(tally, it, place == 0, directories));
+    // A group from an earlier release may have nothing to show.
+    let exhibits = tally.exhibits.iter().filter(|it| !it.commands.is_empty());
+    let failures = exhibits.enumerate().map(|(place, it)| failure(tally, it, place == 0, directories));
     let parts = [
         format!(
             "<header>{}{}</header>",

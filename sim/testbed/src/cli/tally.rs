@@ -23,7 +23,10 @@ use crate::recording::property::{Claim, PROPERTIES_MAX, Property, Status};
 /// Without `--details`, the summary names at most this many properties that were missed.
 const MISSED_LISTED_MAX: usize = 50;
 
+/// The results of some runs. A new counter is filled in [`Tally::add`] and added up in [`Tally::add_counts`]; the results log,
+/// `--resume` and `merge` need nothing else.
 #[derive(Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Tally {
     pub test: String,
     pub first_seed: u64,
@@ -32,30 +35,34 @@ pub(super) struct Tally {
     /// The number of runs that have continued another one, and the number of abstract states that were reached.
     pub guided: (u64, u64),
     pub failures: Vec<Failed>,
-    pub groups: Vec<Group>,
-    #[serde(default)]
+    /// Earlier releases list the shrunk exhibits a second time, or only here.
+    #[serde(skip_serializing)]
+    groups: Vec<Exhibit>,
     pub exhibits: Vec<Exhibit>,
+    /// The number of runs that shrinking has used. They are not among `runs`.
+    pub shrinking_runs: u64,
+    /// The reasons why results are missing.
+    #[serde(skip)]
+    pub gaps: Vec<String>,
+    /// The age of the campaign.
     pub seconds: f64,
-    /// Combines the digests of all runs.
+    /// Combines the digests of all runs, including those of earlier lines of the log.
     #[serde(with = "hex")]
     digest: u64,
     events: u64,
     operations: (u64, u64),
     faults: BTreeMap<String, u64>,
     assertions: Vec<Assertion>,
-    #[serde(default)]
     properties: BTreeMap<String, Property>,
     /// The number of runs with each remark, and the seed of the first one.
-    #[serde(default)]
     remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
     /// The number of runs that have continued from a snapshot.
-    #[serde(default)]
     from_snapshots: u64,
     sim_seconds: f64,
     core_seconds: f64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Failed {
     pub seed: u64,
     pub verdict: Verdict,
@@ -63,15 +70,9 @@ pub(super) struct Failed {
     /// The commands that reproduce it.
     pub commands: Vec<String>,
     pub core_seconds: f64,
-}
-
-/// Failures of one kind whose shrunk plans need the same things.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Group {
-    pub fingerprint: String,
-    pub needs: Vec<String>,
-    /// The shrunk artifact of the first one.
-    pub artifact: String,
+    /// The hash of its case, if that comes from the corpus.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corpus_id: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,9 +90,18 @@ impl Failed {
     pub fn run(&self) -> FailedRun {
         FailedRun::new(self.seed, self.verdict, Some(&self.violation), &self.commands)
     }
+
+    pub fn print(&self, test: &str, out: &mut impl Write) -> Result<(), Failure> {
+        let Self { seed, verdict, violation: Violation { oracle, message, .. }, commands, .. } = self;
+        let origin = if self.corpus_id.is_some() { " from the corpus" } else { "" };
+        let message = eraft_checker::text::message(message);
+        output::line(out, format!("{test}, seed {seed}{origin}: {}: {oracle}: {message}", verdict.word()))?;
+        commands.iter().try_for_each(|command| output::line(out, format!("  {command}")))
+    }
 }
 
-/// Writes the JUnit report of several campaigns, and returns their exit code. A violation (1) outranks an undecided run (5).
+/// Writes the JUnit report of several campaigns, and returns their exit code. A violation (1) outranks an undecided run and an
+/// incomplete campaign (5).
 pub(super) fn conclude(
     tallies: &[Tally],
     junit: Option<&Path>,
@@ -100,10 +110,18 @@ pub(super) fn conclude(
     if let Some(path) = junit {
         ci::junit(path, "eraft-testbed", tallies.iter().map(|tally| tally.suite(fails_unreached)))?;
     }
+    let is_incomplete = |tally: &Tally| tally.incomplete().next().is_some();
+    let incomplete = tallies.iter().any(is_incomplete).then_some(Verdict::Undecided);
     let has_missed = |tally: &Tally| tally.all_properties().iter().any(|(_, it)| it.status().is_missed());
     let missed = (fails_unreached && tallies.iter().any(has_missed)).then_some(Verdict::Fail);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
-    Ok(verdicts.chain(missed).map(Verdict::exit_code).min().unwrap_or(0))
+    Ok(verdicts.chain(missed).chain(incomplete).map(Verdict::exit_code).min().unwrap_or(0))
+}
+
+impl Default for Tally {
+    fn default() -> Self {
+        Self::new("", 0, Shard::WHOLE)
+    }
 }
 
 impl Tally {
@@ -128,6 +146,8 @@ impl Tally {
             failures: Vec::new(),
             groups: Vec::new(),
             exhibits: Vec::new(),
+            shrinking_runs: 0,
+            gaps: Vec::new(),
             seconds: 0.0,
             digest: 0,
             events: 0,
@@ -142,10 +162,35 @@ impl Tally {
         }
     }
 
+    /// An empty tally for the runs that follow those of this one.
+    pub fn successor(&self) -> Self {
+        Self { digest: self.digest, ..Self::new(&self.test, self.first_seed, self.shard) }
+    }
+
+    /// The number of seeds that have run.
+    pub fn seeds(&self) -> u64 {
+        self.runs.saturating_sub(self.failures.iter().filter(|it| it.corpus_id.is_some()).count() as u64)
+    }
+
+    /// What each group of a kind of failure needs.
+    pub fn groups_of(&self, fingerprint: &str) -> impl Iterator<Item = &Vec<String>> {
+        self.exhibits.iter().filter(move |it| it.fingerprint == fingerprint).flat_map(|it| &it.needs)
+    }
+
+    /// The reasons why the campaign cannot pass, even without a failure.
+    pub fn incomplete(&self) -> impl Iterator<Item = &str> {
+        let is_empty = self.runs == 0 && self.gaps.is_empty();
+        self.gaps
+            .iter()
+            .map(String::as_str)
+            .chain(is_empty.then_some("no seed has run, so nothing was tested"))
+    }
+
     pub fn add(&mut self, seed: u64, plan: &Plan, outcome: &Outcome) {
         self.runs += 1;
         self.from_snapshots += u64::from(outcome.is_from_snapshot);
-        self.add_totals(outcome.digest(), outcome.events.records, outcome.operations);
+        self.add_digest(outcome.digest());
+        self.add_totals(outcome.events.records, outcome.operations);
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
         for fault in outcome.hits.keys().filter_map(|place| plan.faults.get(*place)) {
@@ -197,8 +242,24 @@ impl Tally {
         *total = (total.0.saturating_add(runs), total.1.min(seed));
     }
 
-    fn add_totals(&mut self, digest: u64, events: u64, operations: (u64, u64)) {
+    fn add_digest(&mut self, digest: u64) {
         self.digest = xxhash_rust::xxh3::xxh3_64_with_seed(&digest.to_le_bytes(), self.digest);
+    }
+
+    /// Keeps one exhibit for each group, and an unshrunk one only for a kind of failure that has no other.
+    fn add_exhibit(&mut self, new: Exhibit) {
+        let is_kin = |it: &Exhibit| it.fingerprint == new.fingerprint;
+        self.exhibits.retain(|it| !is_kin(it) || it.needs.is_some() || new.needs.is_none());
+        match self.exhibits.iter_mut().find(|it| is_kin(it) && (it.needs == new.needs || new.needs.is_none()))
+        {
+            // It has been drawn since, or comes from the list of groups.
+            Some(known) if known.artifact == new.artifact => *known = new,
+            Some(_) => {}
+            None => self.exhibits.push(new),
+        }
+    }
+
+    fn add_totals(&mut self, events: u64, operations: (u64, u64)) {
         self.events = self.events.saturating_add(events);
         self.operations =
             (self.operations.0.saturating_add(operations.0), self.operations.1.saturating_add(operations.1));
@@ -206,28 +267,28 @@ impl Tally {
 
     /// Adds another part of the same campaign.
     pub fn merge(&mut self, other: Self) {
+        self.add_digest(other.digest);
+        self.add_counts(other);
+    }
+
+    /// Adds a [`successor`](Self::successor).
+    pub fn append(&mut self, other: Self) {
+        self.digest = other.digest;
+        self.add_counts(other);
+    }
+
+    fn add_counts(&mut self, other: Self) {
         self.runs = self.runs.saturating_add(other.runs);
         self.guided = (self.guided.0.saturating_add(other.guided.0), self.guided.1.max(other.guided.1));
-        self.add_totals(other.digest, other.events, other.operations);
+        self.add_totals(other.events, other.operations);
+        self.shrinking_runs = self.shrinking_runs.saturating_add(other.shrinking_runs);
+        self.gaps.extend(other.gaps);
         self.seconds = self.seconds.max(other.seconds);
         self.from_snapshots = self.from_snapshots.saturating_add(other.from_snapshots);
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
         self.failures.extend(other.failures);
-        for group in other.groups {
-            let is_known = self
-                .groups
-                .iter()
-                .any(|it| (&it.fingerprint, &it.needs) == (&group.fingerprint, &group.needs));
-            self.groups.extend((!is_known).then_some(group));
-        }
-        for exhibit in other.exhibits {
-            let is_known = self
-                .exhibits
-                .iter()
-                .any(|it| (&it.fingerprint, &it.needs) == (&exhibit.fingerprint, &exhibit.needs));
-            self.exhibits.extend((!is_known).then_some(exhibit));
-        }
+        other.groups.into_iter().chain(other.exhibits).for_each(|exhibit| self.add_exhibit(exhibit));
         self.add_properties(&other.properties, other.first_seed);
         for (kind, count) in other.faults {
             let total = self.faults.entry(kind).or_default();
@@ -236,8 +297,13 @@ impl Tally {
         for (remark, texts) in other.remarks {
             texts.into_iter().for_each(|(text, runs)| self.add_remark(remark, text, runs));
         }
-        for theirs in other.assertions {
-            match self.assertions.iter_mut().find(|it| (&it.file, it.line) == (&theirs.file, theirs.line)) {
+        for (place, theirs) in other.assertions.into_iter().enumerate() {
+            // A line can have several assertions, and another build can list them in another order.
+            let is_same =
+                |it: &Assertion| (it.line, &it.name, &it.file) == (theirs.line, &theirs.name, &theirs.file);
+            let place = self.assertions.get(place).is_some_and(is_same).then_some(place);
+            let place = place.or_else(|| self.assertions.iter().position(is_same));
+            match place.map(|place| &mut self.assertions[place]) {
                 Some(ours) => {
                     (ours.reached, ours.held) =
                         (ours.reached.saturating_add(theirs.reached), ours.held.saturating_add(theirs.held))
@@ -250,7 +316,10 @@ impl Tally {
     fn suite(&self, fails_unreached: bool) -> Suite {
         let mut suite = Suite::new(&self.test);
         self.failures.iter().for_each(|failed| suite.add_failed(&failed.run(), failed.core_seconds));
-        suite.add_passed(self.runs.saturating_sub(self.failures.len() as u64), self.seconds);
+        if self.runs > 0 {
+            suite.add_passed(self.runs.saturating_sub(self.failures.len() as u64), self.seconds);
+        }
+        self.incomplete().for_each(|why| suite.add_error("the campaign is complete", "incomplete", why));
         for (name, property) in self.all_properties() {
             match property.status() {
                 status if status.is_missed() && fails_unreached => suite.add_failure(&name, status.word()),
@@ -262,6 +331,11 @@ impl Tally {
             }
         }
         suite
+    }
+
+    /// Prints the first failure of each kind in each part. Only those have several commands.
+    pub fn print_failures(&self, out: &mut impl Write) -> Result<(), Failure> {
+        self.failures.iter().filter(|it| it.commands.len() > 1).try_for_each(|it| it.print(&self.test, out))
     }
 
     pub fn print(&self, details: bool, out: &mut impl Write) -> Result<(), Failure> {
@@ -287,16 +361,17 @@ impl Tally {
         self.failures
             .iter()
             .for_each(|it| *failures.entry(it.violation.fingerprint.clone()).or_default() += 1);
+        let from_corpus = Some(self.runs - self.seeds()).filter(|runs| *runs > 0);
+        let from_corpus = from_corpus.map_or(String::new(), |runs| format!(", and {runs} from the corpus"));
         let mut facts = vec![
             ("test", self.test.clone()),
-            ("runs", format!("{} from seed {}", self.runs, self.first_seed)),
+            ("runs", format!("{} from seed {}{from_corpus}", self.seeds(), self.first_seed)),
             ("failures", output::counts(&failures)),
         ];
-        facts.extend(self.groups.iter().map(|group| {
-            (
-                "group",
-                format!("{} with {}: {}", group.fingerprint, groups::describe(&group.needs), group.artifact),
-            )
+        facts.extend(self.incomplete().map(|why| ("incomplete", why.to_owned())));
+        facts.extend(self.exhibits.iter().filter_map(|it| {
+            let needs = groups::describe(it.needs.as_ref()?);
+            Some(("group", format!("{} with {needs}: {}", it.fingerprint, it.artifact.display())))
         }));
         facts.extend([
             ("time", format!("{:.0} s simulated in {:.2} core-seconds", self.sim_seconds, self.core_seconds)),

@@ -69,6 +69,17 @@ impl Nodes {
         plan.roles.get(&node).is_some_and(|role| self.exempt.contains(role))
     }
 
+    /// Whether the nodes of a plan have numbers and roles that this test can have.
+    pub fn admits(&self, plan: &Plan) -> bool {
+        let with = |role| plan.others.iter().filter(|node| plan.roles.get(node) == Some(role)).count();
+        let counts: Vec<usize> = self.roles.iter().map(|(role, _)| with(role)).collect();
+        self.sizes.contains(&plan.members.len())
+            && plan.spares.len() <= self.spares
+            && plan.servers().iter().all(|node| plan.roles.get(node) == self.member_role.as_ref())
+            && self.roles.iter().zip(&counts).all(|((_, sizes), count)| sizes.contains(count))
+            && counts.iter().sum::<usize>() == plan.others.len()
+    }
+
     fn validate_roles(&self) -> Result<(), String> {
         let names: Vec<&String> =
             self.member_role.iter().chain(self.roles.iter().map(|(name, _)| name)).collect();

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -52,7 +53,7 @@ pub struct Test {
     pub(crate) generate: Generate,
     /// Checks that a stored operation belongs to the workload.
     validate: fn(&serde_json::Value) -> serde_json::Result<()>,
-    /// A hash of the test file's text.
+    /// A hash of the test file's text, and of the files that it copies.
     pub(crate) source_digest: Option<u64>,
     engine: Box<Engine>,
     workers: Mutex<Workers>,
@@ -188,7 +189,8 @@ impl Test {
         command.env(WORKER_VARIABLE, &self.config.name);
         files.into_iter().for_each(|file| prepared::pass(file, &mut command));
         if !self.shows_output.load(Ordering::Relaxed) {
-            command.stdout(Stdio::null()).stderr(Stdio::null());
+            // Ctrl-C must reach only the campaign, which still needs its workers for the report.
+            command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         }
         Worker::spawn(command)
     }

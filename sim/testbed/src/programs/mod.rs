@@ -24,6 +24,7 @@ use installation::Installation;
 use models::{CasRegisters, Model};
 use objects::Linearizable;
 use run::Run;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::description::config::Config;
 use crate::description::programs::{Invalid, ModelName, ProgramTest, Protocol};
@@ -42,7 +43,7 @@ pub(crate) fn load(path: &str) -> Result<Test, Failure> {
 
 fn parse(path: &str, text: &str) -> Result<Test, Mistake> {
     let mut test = build(path, &test_file::parse(text)?).map_err(|invalid| Mistake::locate(invalid, text))?;
-    test.source_digest = Some(xxhash_rust::xxh3::xxh3_64(text.as_bytes()));
+    test.source_digest = test.source_digest.map(|copies| xxh3_64_with_seed(text.as_bytes(), copies));
     Ok(test)
 }
 
@@ -63,7 +64,12 @@ pub(crate) fn build(path: &str, test: &ProgramTest) -> Result<Test, Invalid> {
         ModelName::Counter => with_model::<Linearizable<objects::Counter>>,
         ModelName::Bank => with_model::<Linearizable<objects::Bank>>,
     };
-    Ok(finish(test.config(path, commands)?, installation))
+    let copies = installation.tables.iter().flat_map(|table| &table.contents.copies);
+    let digest =
+        copies.flat_map(|copy| &copy.bytes).fold(0, |digest, bytes| xxh3_64_with_seed(bytes, digest));
+    let mut test = finish(test.config(path, commands)?, installation);
+    test.source_digest = Some(digest);
+    Ok(test)
 }
 
 /// The words of a shell's command line, without regard to its quotes.

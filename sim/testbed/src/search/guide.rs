@@ -1,6 +1,6 @@
 //! Guided search: keeps a run for each abstract state, and continues from the states that few runs have reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use eraft_testbed_core::Case;
@@ -38,6 +38,14 @@ pub(crate) struct Guide {
 impl Guide {
     pub fn states(&self) -> usize {
         self.states.len()
+    }
+
+    /// The cases from which the search continues, those with the rarest states first.
+    pub fn cases(&self) -> impl Iterator<Item = &Case<Plan>> {
+        let mut states: Vec<&State> = self.states.iter().collect();
+        states.sort_by_key(|state| state.runs);
+        let mut seen = BTreeSet::new();
+        states.into_iter().filter(move |it| seen.insert(Arc::as_ptr(&it.parent))).map(|it| &it.parent.case)
     }
 
     /// Adds a run that has passed. `seed` is its number in the campaign.

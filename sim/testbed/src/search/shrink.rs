@@ -171,14 +171,19 @@ fn simpler_settings(plan: &Plan, outcome: &Outcome) -> Vec<Plan> {
     plans
 }
 
+/// The more ordinary kind that shrinking tries in place of `kind`, even if the test does not enable it.
+pub(crate) fn simpler_kind(kind: FaultKind) -> Option<FaultKind> {
+    match kind {
+        FaultKind::CrashAtSync => Some(FaultKind::Crash),
+        FaultKind::Crash | FaultKind::Terminate => Some(FaultKind::Kill),
+        _ => None,
+    }
+}
+
 /// Makes one fault be of a more ordinary kind.
 fn simpler_kinds(plan: &Plan) -> Vec<Plan> {
     let simpler = |(place, fault): (usize, &Fault)| {
-        let kind = match fault.kind {
-            FaultKind::CrashAtSync => FaultKind::Crash,
-            FaultKind::Crash | FaultKind::Terminate => FaultKind::Kill,
-            _ => return None,
-        };
+        let kind = simpler_kind(fault.kind)?;
         Some(with(plan, |plan| plan.faults[place].kind = kind))
     };
     plan.faults.iter().enumerate().filter_map(simpler).collect()

@@ -1,0 +1,416 @@
+//! The campaign of one test: it runs the corpus and then the seeds, and records each result before it continues.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::seeds::Shard;
+use eraft_testbed_core::{Case, RunError, RunResult, campaign, files, output};
+use eraft_testbed_os::interrupt;
+
+use super::corpus::{self, Corpus, Entry};
+use super::fuzz::{Arguments, Caller, Strategy};
+use super::groups::Grouper;
+use super::log::Log;
+use super::progress::Progress;
+use super::proposals::{LAG, Proposals};
+use super::report::{self, Exhibit};
+use super::tally::{Failed, Tally};
+use super::trial::{Origin, Trial, run_twice};
+use super::{paths, warn};
+use crate::execution::request::Attachment;
+use crate::execution::test::Test;
+use crate::plan::Plan;
+use crate::recording::artifact::Artifact;
+use crate::recording::outcome::Outcome;
+use crate::recording::story;
+use crate::rng::Rng;
+use crate::search::guide::Guide;
+
+/// The share of the time limit in which the plans of the corpus may run.
+const PLANS_SHARE: f64 = 0.25;
+/// The time between two updates of the corpus's plans.
+const KEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// The time for drawing timelines after an interrupt.
+const DRAWING_GRACE: Duration = Duration::from_secs(5);
+/// The maximum number of artifacts for the failures of one kind that no `fuzz` command can repeat.
+const ARTIFACTS_MAX: usize = 100;
+
+struct Campaign<'a, W> {
+    arguments: &'a Arguments,
+    test: &'a Test,
+    out: &'a mut W,
+    log: Log,
+    corpus: Option<Corpus<'a>>,
+    /// The time limit in seconds, which counts from `begun`.
+    limit: Option<f64>,
+    begun: Instant,
+    guide: Option<Guide>,
+    /// The plans of the corpus for which there was no time. They stay in it.
+    unused_plans: Vec<Case<Plan>>,
+    /// Whether the same command would repeat the guided runs, which holds without a corpus and without an interruption.
+    is_repeatable: bool,
+    progress: Progress,
+}
+
+pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally, Failure> {
+    let shard = arguments.shard.unwrap_or(Shard::WHOLE);
+    let corpus = arguments.corpus.as_deref().map(|root| Corpus::open(root, test, shard)).transpose()?;
+    let log = arguments.open_log(test)?;
+    log.total.print_failures(out)?;
+    // The seeds of a crash test already cover all of its cases.
+    let guides = arguments.search == Strategy::Guided
+        && (log.head.seed_at(LAG).is_some() || corpus.is_some())
+        && !is_crash_test(test);
+    let mut campaign = Campaign {
+        arguments,
+        test,
+        out,
+        limit: arguments.limit(&log.head).map(|limit| limit - log.seconds_used()),
+        begun: Instant::now(),
+        guide: guides.then(Guide::default),
+        unused_plans: Vec::new(),
+        is_repeatable: log.total.runs == 0 && corpus.is_none(),
+        progress: Progress::new(),
+        log,
+        corpus,
+    };
+    let result = campaign.search();
+    // An interrupt cancels the runs in progress, which then end with errors.
+    if !interrupt::is_requested() {
+        result?;
+    }
+    campaign.conclude()
+}
+
+fn is_crash_test(test: &Test) -> bool {
+    test.config.kind.programs().is_some_and(|it| it.crash_points.is_some())
+}
+
+impl<W: Write> Campaign<'_, W> {
+    fn search(&mut self) -> Result<(), Failure> {
+        self.shrink()?;
+        self.run_corpus()?;
+        self.run_seeds()?;
+        self.shrink()
+    }
+
+    /// Whether a failure has ended the campaign.
+    fn has_stopped(&self) -> bool {
+        self.log.total.failures.iter().any(|it| self.arguments.stops_at(&it.violation.fingerprint))
+    }
+
+    fn jobs(&self) -> usize {
+        super::jobs(self.arguments.jobs)
+    }
+
+    fn attachment(&self) -> Attachment {
+        if self.guide.is_some() { Attachment::Coverage } else { Attachment::None }
+    }
+
+    /// Does `work` for each position until `limit`, and passes the results in order to `each`, which returns whether to go on.
+    fn in_parallel<T: Send>(
+        &mut self,
+        limit: Option<f64>,
+        work: impl Fn(u64) -> Option<Result<T, RunError>> + Sync,
+        mut each: impl FnMut(&mut Self, T) -> Result<bool, Failure>,
+        on_break: impl Fn(),
+    ) -> Result<(), Failure> {
+        let (begun, has_stopped, mut result) = (self.begun, self.has_stopped(), Ok(true));
+        let is_late = || limit.is_some_and(|limit| begun.elapsed().as_secs_f64() >= limit);
+        let is_stopped = || has_stopped || is_late() || interrupt::is_requested();
+        campaign::run(self.jobs(), 0, is_stopped, work, |finished| {
+            // The signal may also have reached the processes of the run, and made it fail.
+            result = if interrupt::is_requested() { Ok(false) } else { each(self, finished) };
+            if let Ok(true) = result {
+                return ControlFlow::Continue(());
+            }
+            on_break();
+            ControlFlow::Break(())
+        })?;
+        result.map(drop)
+    }
+
+    fn run_corpus(&mut self) -> Result<(), Failure> {
+        let Some(corpus) = &self.corpus else { return Ok(()) };
+        let (failures, plans) =
+            (corpus.failures(), self.guide.as_ref().map_or(Vec::new(), |_| corpus.plans()));
+        self.unused_plans = plans.iter().map(|entry| entry.trial.case.clone()).collect();
+        let failures = self.run_entries(&failures, self.limit)? as u64;
+        let plans = self.run_entries(&plans, self.limit.map(|limit| limit * PLANS_SHARE))?;
+        self.unused_plans.drain(..plans);
+        Progress::clear();
+        let (failures, plans) = (count(failures, "earlier failure"), count(plans as u64, "plan"));
+        output::line(self.out, format!("ran {failures} and {plans} from the corpus"))
+    }
+
+    /// Runs cases of the corpus, of which only those that fail count as runs. Returns how many it has got through.
+    fn run_entries(&mut self, entries: &[Entry], limit: Option<f64>) -> Result<usize, Failure> {
+        let (test, arguments, attachment) = (self.test, self.arguments, self.attachment());
+        let work = |position: u64| {
+            let entry = entries.get(position as usize)?;
+            let mut trial = entry.trial.clone();
+            trial.case.plan.continues_on_unknown = arguments.continue_on_unknown;
+            let run = if entry.runs_twice { run_twice } else { Test::execute };
+            Some(Ok((entry, run(test, &trial.case, &attachment), trial)))
+        };
+        let mut done = 0;
+        let each = |this: &mut Self, (entry, outcome, trial): (&Entry, Result<Outcome, _>, Trial)| {
+            done += 1;
+            this.progress.show(|| format!("{} of the corpus", count(done as u64, "run")));
+            match outcome {
+                Err(error) => warn(format_args!("skipped a plan of {}: {error}", entry.file.display())),
+                Ok(outcome) if outcome.violation.is_none() => {
+                    if let Some(guide) = this.guide.as_mut().filter(|_| entry.guides) {
+                        guide.learn(done as u64, trial.case, outcome.reached);
+                    }
+                }
+                Ok(outcome) if this.has_counted(&trial, &outcome) => {}
+                Ok(outcome) => return this.record(&trial, &outcome),
+            }
+            Ok(true)
+        };
+        self.in_parallel(limit, work, each, || {})?;
+        Ok(done)
+    }
+
+    /// Whether a failure from the corpus is known already. A resumed campaign finds its own failures there.
+    fn has_counted(&self, trial: &Trial, outcome: &Outcome) -> bool {
+        let (total, id) = (&self.log.total, trial.corpus_id());
+        let had_seeds = total.seeds() > 0;
+        total.failures.iter().any(|it| {
+            it.corpus_id == id
+                || (had_seeds && Some(it.violation.fingerprint.as_str()) == outcome.fingerprint())
+        })
+    }
+
+    fn run_seeds(&mut self) -> Result<(), Failure> {
+        let (test, arguments, attachment) = (self.test, self.arguments, self.attachment());
+        let (head, done) = (self.log.head.clone(), self.log.total.seeds());
+        let seed_at = |position: u64| head.seed_at(done.checked_add(position)?);
+        let (guides, proposals) = (self.guide.is_some(), Proposals::default());
+        let work = |position: u64| {
+            let seed = seed_at(position)?;
+            let proposal = if guides { proposals.take(position)? } else { None };
+            let origin = if proposal.is_some() { Origin::Guided } else { Origin::Seed };
+            let mut case = proposal.unwrap_or_else(|| test.case(seed));
+            case.plan.continues_on_unknown = arguments.continue_on_unknown;
+            // The first seed always runs twice, so that even a short campaign notices nondeterminism.
+            let (percent, is_first) = (u64::from(arguments.check_determinism), (done, position) == (0, 0));
+            let twice = (is_first && percent > 0) || Rng::new(seed, "determinism").percent(percent);
+            let outcome = if twice { run_twice } else { Test::execute }(test, &case, &attachment);
+            let outcome = outcome.inspect_err(|_| proposals.close());
+            Some(outcome.map(|outcome| (position, Trial { seed, origin, case }, outcome)))
+        };
+        let mut kept = Instant::now();
+        let each = |this: &mut Self, (position, trial, outcome): (u64, Trial, Outcome)| {
+            let goes_on = this.record(&trial, &outcome)?;
+            if let Some(guide) = this.guide.as_mut().filter(|_| goes_on) {
+                let next = seed_at(position + LAG);
+                // The continuations of a failed run would only repeat its failure.
+                if outcome.violation.is_none() && (next.is_some() || this.corpus.is_some()) {
+                    guide.learn(trial.seed, trial.case, outcome.reached);
+                }
+                next.into_iter().for_each(|seed| proposals.put(position + LAG, guide.propose(test, seed)));
+                this.log.recent.guided.1 = guide.states() as u64;
+            }
+            if kept.elapsed() >= KEEP_INTERVAL {
+                this.keep_plans();
+                kept = Instant::now();
+            }
+            Ok(goes_on)
+        };
+        self.in_parallel(self.limit, work, each, || proposals.close())
+    }
+
+    fn keep_plans(&self) {
+        if let (Some(corpus), Some(guide)) = (&self.corpus, &self.guide) {
+            corpus.keep_plans(guide.cases().chain(&self.unused_plans));
+        }
+    }
+
+    /// Counts a run. Returns whether the campaign goes on.
+    fn record(&mut self, trial: &Trial, outcome: &Outcome) -> Result<bool, Failure> {
+        self.log.recent.add(trial.seed, &trial.case.plan, outcome);
+        self.log.recent.guided.0 += u64::from(trial.origin == Origin::Guided);
+        let Some(fingerprint) = outcome.fingerprint() else {
+            self.log.write_if_due()?;
+            self.show_progress();
+            return Ok(true);
+        };
+        let runs = self.log.total.runs.saturating_add(self.log.recent.runs);
+        let shrinks = self.grouper(fingerprint).wants(trial, outcome, &self.log.total, runs);
+        self.log.unshrunk = shrinks.then(|| trial.clone());
+        self.report(trial, outcome)?;
+        if self.arguments.stops_at(fingerprint) {
+            return Ok(false);
+        }
+        self.shrink()?;
+        self.show_progress();
+        Ok(self.log.unshrunk.is_none())
+    }
+
+    fn show_progress(&self) {
+        let total = &self.log.total;
+        if self.arguments.caller != Caller::Harness {
+            self.progress.show(|| format!("{}, {} failed", count(total.runs, "run"), total.failures.len()));
+        }
+    }
+
+    fn artifact_path(&self, trial: &Trial, artifact: &Artifact) -> PathBuf {
+        // The seed that has found a failure of the corpus may fail in this campaign too.
+        let name = trial
+            .corpus_id()
+            .map_or_else(|| artifact.file_name(), |_| corpus::unique_name(artifact, &trial.case));
+        self.arguments.directory().join(name)
+    }
+
+    /// Logs a failed run. The first one of its kind gets an artifact, and is printed once a kill can no longer lose it.
+    fn report(&mut self, trial: &Trial, outcome: &Outcome) -> Result<(), Failure> {
+        let Some(violation) = outcome.violation.clone() else { return Ok(()) };
+        let (seed, test, total) = (trial.seed, &self.test.config.name, &self.log.total);
+        let known = total.failures.iter().filter(|it| it.violation.fingerprint == violation.fingerprint);
+        let known = known.take(ARTIFACTS_MAX).count();
+        let (verdict, core_seconds, corpus_id) = (outcome.verdict(), outcome.core_seconds, trial.corpus_id());
+        let mut failed = Failed { seed, verdict, violation, commands: Vec::new(), core_seconds, corpus_id };
+        let mut written = Ok(());
+        if let Some(command) = self.command_to_repeat(trial).filter(|_| known > 0) {
+            failed.commands.push(command);
+        } else if known < ARTIFACTS_MAX {
+            let artifact = Artifact::new(test, seed, &trial.case, outcome);
+            let path = self.artifact_path(trial, &artifact);
+            let commands: &[_] = if known == 0 { &["shrink", "explain", "replay"] } else { &["replay"] };
+            failed.commands = commands.iter().map(|command| paths::command(command, &path)).collect();
+            written = artifact.write(&path);
+            if known == 0 {
+                self.exhibit(trial, &artifact, &path, outcome, None);
+            }
+        }
+        self.log.recent.failures.push(failed.clone());
+        let logged = written.map_err(Failure::from).and_then(|()| self.log.write());
+        if known == 0 {
+            Progress::clear();
+            failed.print(test, self.out)?;
+            if self.arguments.github {
+                let is_file = self.test.config.kind.programs().is_some();
+                failed.run().annotate(self.out, test, if is_file { test } else { "Cargo.toml" })?;
+            }
+        }
+        logged
+    }
+
+    /// The `fuzz` command that runs a case again, if there is one.
+    fn command_to_repeat(&self, trial: &Trial) -> Option<String> {
+        let (Tally { test, first_seed, shard, .. }, seed) = (&self.log.total, trial.seed);
+        let seeds = match trial.origin {
+            Origin::Seed => seed.to_string(),
+            Origin::Guided if self.is_repeatable => {
+                format!("{first_seed}..={seed} --shard {}/{} --keep-going", shard.part, shard.parts)
+            }
+            _ => return None,
+        };
+        let option = if self.arguments.continue_on_unknown { " --continue-on-unknown" } else { "" };
+        Some(format!("{} fuzz {} --seeds {seeds}{option}", paths::invocation(), files::shell_word(test)))
+    }
+
+    /// Adds a failure to the report and to the corpus. It has `needs` if it is shrunk.
+    fn exhibit(
+        &mut self,
+        trial: &Trial,
+        artifact: &Artifact,
+        path: &Path,
+        outcome: &Outcome,
+        needs: Option<Vec<String>>,
+    ) {
+        if let Some(corpus) = &self.corpus
+            && trial.origin != Origin::Shrunk
+            && !outcome.is_undecided
+        {
+            corpus.keep_failure(artifact, needs.is_some().then_some(&trial.case));
+        }
+        let story = story::of(&artifact.case.plan, outcome);
+        self.log.recent.exhibits.push(Exhibit::new(artifact, path, story, needs));
+    }
+
+    fn grouper(&self, fingerprint: &str) -> Grouper {
+        let (limit, seconds) = self.arguments.shrinking(self.test, fingerprint);
+        Grouper { jobs: self.jobs(), limit, seconds }
+    }
+
+    /// Shrinks the failure that waits for it, and stores the result if it is the first of its group. After an interrupt, the
+    /// failure keeps waiting.
+    fn shrink(&mut self) -> Result<(), Failure> {
+        let (Some(trial), Some(failed)) = (self.log.unshrunk.clone(), self.log.total.failures.last()) else {
+            return Ok(());
+        };
+        let fingerprint = failed.violation.fingerprint.clone();
+        let shrunk = self.grouper(&fingerprint).shrink(self.test, &trial, &fingerprint)?;
+        if interrupt::is_requested() {
+            return Ok(());
+        }
+        if let Some(shrunk) = shrunk {
+            self.log.recent.shrinking_runs += shrunk.runs;
+            if self.log.total.groups_of(&fingerprint).all(|needs| *needs != shrunk.needs) {
+                let artifact =
+                    Artifact::new(&self.test.config.name, trial.seed, &shrunk.case, &shrunk.outcome);
+                let path = self.artifact_path(&trial, &artifact).with_extension(corpus::SHRUNK);
+                artifact.write(&path)?;
+                self.exhibit(&trial, &artifact, &path, &shrunk.outcome, Some(shrunk.needs));
+            }
+        }
+        self.log.unshrunk = None;
+        self.log.write()
+    }
+
+    /// Prints the summary, and writes the report.
+    fn conclude(mut self) -> Result<Tally, Failure> {
+        self.log.write()?;
+        self.keep_plans();
+        Progress::clear();
+        let has_stopped = self.has_stopped();
+        let has_seeds = !has_stopped && self.log.head.seed_at(self.log.total.seeds()).is_some();
+        let is_cut_short = interrupt::is_requested() && (has_seeds || self.log.unshrunk.is_some());
+        if is_cut_short {
+            let hint = if self.arguments.caller == Caller::Fuzz { "; --resume continues it" } else { "" };
+            self.log.total.gaps.push(format!("the campaign was interrupted{hint}"));
+        } else if has_seeds && self.log.head.end_seed.is_some() {
+            output::line(self.out, "the time ran out before the last seed")?;
+        }
+        let is_small = |it: &&Exhibit| has_stopped && (it.needs.is_some() || is_crash_test(self.test));
+        if let Some(exhibit) = self.log.total.exhibits.iter().find(is_small) {
+            let how = if exhibit.needs.is_some() { ", after shrinking" } else { "" };
+            output::line(self.out, format!("what happened{how}:"))?;
+            let again = exhibit.commands.iter().take(usize::from(exhibit.needs.is_some()));
+            exhibit
+                .story
+                .iter()
+                .chain(again)
+                .try_for_each(|line| output::line(self.out, format!("  {line}")))?;
+        }
+        self.log.total.print(self.arguments.details, self.out)?;
+        if self.arguments.caller != Caller::Harness {
+            self.write_report()?;
+        }
+        if !is_cut_short {
+            self.log.end()?;
+        }
+        Ok(self.log.total)
+    }
+
+    fn write_report(&mut self) -> Result<(), Failure> {
+        if interrupt::is_requested() {
+            interrupt::allow_runs_for(DRAWING_GRACE);
+        }
+        let directory = self.arguments.directory();
+        self.log.recent.exhibits = self.log.total.exhibits.clone();
+        let drawn = report::draw(self.test, &directory, &mut self.log.recent.exhibits);
+        if !interrupt::is_requested() {
+            drawn?;
+        }
+        self.log.write()?;
+        output::line(self.out, format!("wrote {}", report::write(&self.log.total, &[directory])?.display()))
+    }
+}

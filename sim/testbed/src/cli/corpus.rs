@@ -1,0 +1,206 @@
+//! The directory in which campaigns keep their failures and the plans that guide the search.
+//!
+//! It stores only cases, which each campaign runs again, so nothing in it can outdate a result. Several campaigns may share it: a
+//! failure is named after its contents, each part has its own file of plans, and files appear atomically. A file that cannot be
+//! read or written gets a warning and is skipped.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::results::{LogError, Reader, Writer};
+use eraft_testbed_core::seeds::Shard;
+use eraft_testbed_core::{Case, campaign, files};
+
+use super::log::VERSION;
+use super::trial::{self, Origin, Trial};
+use super::warn;
+use crate::description::commands::Stage;
+use crate::description::config::Config;
+use crate::execution::test::Test;
+use crate::plan::Plan;
+use crate::recording::artifact::Artifact;
+use crate::search::shrink;
+
+/// The maximum number of plans that a campaign keeps, and that it runs again.
+const PLANS_MAX: usize = 128;
+/// The extension of a shrunk failure.
+pub(super) const SHRUNK: &str = "group.json";
+
+/// A case that a campaign runs before its seeds.
+pub(super) struct Entry {
+    pub trial: Trial,
+    pub file: PathBuf,
+    /// Whether the case has failed by differing from its second run.
+    pub runs_twice: bool,
+    /// Whether the search may continue from it.
+    pub guides: bool,
+}
+
+pub(super) struct Corpus<'a> {
+    test: &'a Test,
+    directory: PathBuf,
+    /// The file of this part's plans.
+    plans: PathBuf,
+}
+
+/// The name of an artifact, made unique by the hash of a case.
+pub(super) fn unique_name(artifact: &Artifact, case: &Case<Plan>) -> String {
+    let name = artifact.file_name();
+    format!("{}-{:08x}.json", name.trim_end_matches(".json"), trial::hash(case) as u32)
+}
+
+impl<'a> Corpus<'a> {
+    pub fn open(root: &Path, test: &'a Test, shard: Shard) -> Result<Self, Failure> {
+        if root.exists() && !root.is_dir() {
+            return Err(Failure::usage(format!(
+                "--corpus {}: this is a file; name a directory",
+                root.display()
+            )));
+        }
+        let directory = root.join(files::file_word(&test.config.name));
+        let plans = directory.join(format!("plans-{}-of-{}.jsonl", shard.part, shard.parts));
+        Ok(Self { test, directory, plans })
+    }
+
+    /// The files whose names have an extension, in alphabetical order.
+    fn files(&self, extension: &str) -> Vec<PathBuf> {
+        let entries = self.directory.read_dir().inspect_err(|error| {
+            if self.directory.exists() {
+                warn(format_args!("skipped {}: {error}", self.directory.display()));
+            }
+        });
+        let paths = entries.into_iter().flatten().flatten().map(|entry| entry.path());
+        let paths = paths.filter(|path| path.extension().is_some_and(|it| it == extension) && path.is_file());
+        paths.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The failures that the test can still have, the shrunk ones first.
+    pub fn failures(&self) -> Vec<Entry> {
+        let read = |file: PathBuf| {
+            let Artifact { found_by, case, violation, .. } =
+                Artifact::read(&file).map_err(|it| it.to_string())?;
+            self.check(&case.plan).map_err(|why| format!("{}: {why}", file.display()))?;
+            let origin =
+                if file.to_string_lossy().ends_with(SHRUNK) { Origin::Shrunk } else { Origin::Corpus };
+            let runs_twice = violation.is_some_and(|it| it.oracle == campaign::DETERMINISM);
+            Ok(Entry { trial: Trial { seed: found_by, origin, case }, file, runs_twice, guides: false })
+        };
+        let entries = self.files("json").into_iter().map(read);
+        let mut entries: Vec<_> = entries
+            .filter_map(|it| it.map_err(|why: String| warn(format_args!("skipped {why}"))).ok())
+            .collect();
+        entries.sort_by_key(|entry| entry.trial.origin != Origin::Shrunk);
+        entries
+    }
+
+    /// The plans that fit the test, taken in turn from the files of all parts.
+    pub fn plans(&self) -> Vec<Entry> {
+        let mut ranked = Vec::new();
+        for file in self.files("jsonl") {
+            let cases = self.read_plans(&file).map_err(|error| warn(format_args!("skipped {error}")));
+            ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, case)| {
+                let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
+                (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })
+            }));
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        distinct(ranked.into_iter().map(|(_, entry)| entry), |entry| &entry.trial.case)
+    }
+
+    fn read_plans(&self, file: &Path) -> Result<Vec<Case<Plan>>, LogError> {
+        let (version, mut reader) = Reader::open::<String>(file)?;
+        // The continuations of an older plan would lack the faults that newer releases switch on in their plans.
+        if version != VERSION {
+            return Ok(Vec::new());
+        }
+        let phase_ms = 1..=self.test.config.fault_phase.as_millis() as u64;
+        let fits =
+            |it: &Case<Plan>| phase_ms.contains(&it.plan.fault_phase_ms) && self.check(&it.plan).is_ok();
+        let cases = std::iter::from_fn(|| reader.read().transpose()).take(PLANS_MAX);
+        cases.filter(|case| case.as_ref().map_or(true, fits)).collect()
+    }
+
+    fn check(&self, plan: &Plan) -> Result<(), String> {
+        self.test.validate(plan)?;
+        let misfit = misfit(&self.test.config, plan);
+        misfit.map_or(Ok(()), |what| Err(format!("the plan does not fit the test, because it has {what}")))
+    }
+
+    /// Keeps a failure. If it has been shrunk from the case `original`, it replaces that.
+    pub fn keep_failure(&self, artifact: &Artifact, original: Option<&Case<Plan>>) {
+        let path = |case| self.directory.join(unique_name(artifact, case));
+        let own = path(&artifact.case).with_extension(if original.is_some() { SHRUNK } else { "json" });
+        // A header without lines is a JSON file.
+        if let (true, Some(original)) = (keep(&own, artifact, &[]), original) {
+            let _ = std::fs::remove_file(path(original));
+        }
+    }
+
+    /// Replaces this part's plans with the first of `cases`.
+    pub fn keep_plans<'b>(&self, cases: impl Iterator<Item = &'b Case<Plan>>) {
+        let cases = distinct(cases, |case| case);
+        if !cases.is_empty() {
+            keep(&self.plans, &VERSION, &cases);
+        }
+    }
+}
+
+/// Names something in a plan that the test does not have, or does not promise to survive.
+fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
+    let with_simpler = |kind| std::iter::successors(Some(kind), |kind| shrink::simpler_kind(*kind));
+    let kinds: Vec<_> = config.fault_kinds().into_iter().flat_map(with_simpler).collect();
+    let mut targets = plan.faults.iter().filter(|fault| !fault.is_lasting).flat_map(|fault| &fault.nodes);
+    let settings = config.kind.programs();
+    let has_switches = plan.switching.is_some() || !plan.switches.is_empty();
+    // A singleton command does not count towards the limit.
+    let invocations_max = settings.map_or(0, |it| {
+        it.invocations_max + u64::from(it.commands.iter().any(|command| command.stage == Stage::Singleton))
+    });
+    let misfits = [
+        (!config.nodes.admits(plan), "other hosts"),
+        (plan.counts_from_zero != settings.is_some_and(|it| it.counts_from_zero), "other host names"),
+        (plan.faults.iter().any(|fault| !kinds.contains(&fault.kind)), "a kind of fault that is disabled"),
+        (targets.any(|node| config.nodes.is_exempt(plan, *node)), "a fault on an exempt host"),
+        (plan.actions.iter().any(|action| !config.actions.contains(&action.name)), "an unknown action"),
+        (has_switches && !settings.is_some_and(|it| it.has_switches), "thread switches, which are disabled"),
+        (plan.invocations.len() as u64 > invocations_max, "too many commands"),
+    ];
+    misfits.into_iter().find_map(|(is_present, what)| is_present.then_some(what))
+}
+
+/// Writes a file atomically. Returns whether that has succeeded.
+fn keep(path: &Path, head: &impl serde::Serialize, cases: &[&Case<Plan>]) -> bool {
+    let written = Writer::create(path, head, cases);
+    written.map_err(|error| warn(format_args!("cannot add to the corpus: {error}"))).is_ok()
+}
+
+/// The first [`PLANS_MAX`] items that have different cases.
+fn distinct<T>(items: impl Iterator<Item = T>, case: impl Fn(&T) -> &Case<Plan>) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    items.filter(|item| seen.insert(trial::hash(case(item)))).take(PLANS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generation::swarm;
+
+    #[test]
+    fn corpus_accepts_every_plan_of_its_own_test_and_none_with_other_hosts() {
+        let mut config = Config::example();
+        config.nodes.add_role("proxy", [1, 2]);
+        config.nodes.add_role("monitor", 1);
+        (config.nodes.spares, config.nodes.exempt) = (1, vec!["monitor".to_owned()]);
+        (config.actions, config.fault_patterns) = (vec!["add".to_owned()], Some(vec!["*".to_owned()]));
+        let mut other = config.clone();
+        other.nodes.add_role("cache", 1);
+        for seed in 0..200 {
+            for plan in
+                [swarm::plan, swarm::dense_plan].map(|plan| plan(&config, |_, id| Some(id.into()), seed))
+            {
+                assert_eq!((misfit(&config, &plan), misfit(&other, &plan)), (None, Some("other hosts")));
+            }
+        }
+    }
+}
