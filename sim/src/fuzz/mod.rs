@@ -19,12 +19,12 @@ use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use line::{Line, replay_command, shrink_command};
+pub use results::{Head, ResultsError, Run, Writer, merge};
 #[cfg_attr(
     not(madsim),
     allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
-pub(crate) use lock::{claim, is_written};
-pub use results::{Head, ResultsError, Run, Writer, merge};
+pub(crate) use {eraft_testbed_core::results::is_written, lock::claim};
 
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;

@@ -1,16 +1,12 @@
-//! A campaign's results file: a header, then one line per run in seed order.
-//!
-//! The file allows an interrupted campaign to resume, and the shards of a campaign to be merged.
+//! The header and the lines of a campaign's [results log](eraft_testbed_core::results), which has one line per run, and the
+//! merging of shards.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use eraft::untrusted;
+use eraft_testbed_core::results::{self, LogError, Reader};
 use serde::{Deserialize, Serialize};
 
-use super::lock::{is_written, lock};
 use super::{Campaign, Line};
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
@@ -18,10 +14,6 @@ use crate::outcome::Outcome;
 
 /// The version of the file's form.
 const FORMAT: u32 = 1;
-/// The size limit of one line, which describes one run in a few KB.
-const LINE_BYTES_MAX: usize = 64 << 20;
-/// The last line of a campaign that was not interrupted.
-const OVER: &str = "{\"campaign\":\"over\"}";
 
 /// The header, which identifies the campaign so that results of different campaigns are never mixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +159,12 @@ impl From<Line> for Run {
 #[error("{0}")]
 pub struct ResultsError(pub String);
 
+impl From<LogError> for ResultsError {
+    fn from(error: LogError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// The file's name in the output directory.
 pub fn file_name((part, parts): (u64, u64)) -> String {
     if parts == 1 { "results.jsonl".to_owned() } else { format!("results-{}-of-{parts}.jsonl", part + 1) }
@@ -175,51 +173,16 @@ pub fn file_name((part, parts): (u64, u64)) -> String {
 /// Reads a results file, and returns its header, its runs and whether the campaign finished. A last line that
 /// was truncated by a crash is ignored.
 pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
-    let wrong = |line: usize, why: String| ResultsError(format!("{}:{line}: {why}", path.display()));
-    let file = File::open(path).map_err(|error| ResultsError(format!("{}: {error}", path.display())))?;
-    let mut lines = Vec::new();
-    for (number, line) in (1..).zip(untrusted::lines(BufReader::new(file), LINE_BYTES_MAX)) {
-        lines.push(line.map_err(|error| wrong(number, error.to_string()))?);
-    }
-    let first = lines.first().ok_or_else(|| wrong(1, "empty".to_owned()))?;
-    let head: Head = serde_json::from_str(first)
-        .map_err(|error| wrong(1, format!("not a campaign results file: {error}")))?;
-    let mut runs = Vec::new();
-    for (number, line) in (2..).zip(&lines[1..]).filter(|(_, line)| *line != OVER) {
-        match serde_json::from_str(line) {
-            Ok(run) => runs.push(run),
-            Err(_) if number == lines.len() => break,
-            Err(error) => return Err(wrong(number, error.to_string())),
-        }
-    }
-    Ok((head, runs, lines.last().is_some_and(|line| line == OVER)))
+    let (head, mut reader) = Reader::open(path)?;
+    let runs = std::iter::from_fn(|| reader.read().transpose()).collect::<Result<_, _>>()?;
+    Ok((head, runs, reader.is_over()))
 }
 
 /// Renames the results file of an interrupted or running campaign so that a new one does not overwrite it.
 /// Returns the new path, if a file was renamed. Results of a finished campaign may be overwritten, for
 /// example by a nightly job.
 pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<PathBuf>, ResultsError> {
-    let path = directory.join(file_name(shard));
-    let Ok(file) = File::open(&path) else { return Ok(None) };
-    // Line by line: a campaign may have a hundred thousand runs.
-    let (mut count, mut last) = (0, String::new());
-    for line in untrusted::lines(BufReader::new(file), LINE_BYTES_MAX).map_while(Result::ok) {
-        (count, last) = (count + 1, line);
-    }
-    // A single line is just the header. A running campaign keeps writing to its file after the rename.
-    if !is_written(&path) && (count <= 1 || last == OVER) {
-        return Ok(None);
-    }
-    // The number comes last, so that `merge` does not take the file for a part of the new campaign.
-    let free =
-        (1..).map(|number: u64| path.with_extension(format!("jsonl.{number}"))).find(|kept| !kept.exists());
-    let Some(kept) = free else { return Ok(None) };
-    match std::fs::rename(&path, &kept) {
-        // Another process has just moved the file.
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ResultsError(format!("{}: {error}", kept.display()))),
-        Ok(()) => Ok(Some(kept)),
-    }
+    Ok(results::keep_interrupted(&directory.join(file_name(shard)))?)
 }
 
 /// Merges the shards of one campaign. Also returns a description of each missing or unfinished shard.
@@ -302,49 +265,27 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, ResultsError> {
 
 /// Appends to a results file while the campaign runs.
 #[derive(Debug)]
-pub struct Writer {
-    path: PathBuf,
-    file: File,
-}
+pub struct Writer(results::Writer);
 
 impl Writer {
     /// Creates a results file that contains `runs`. It replaces any existing file only once it is fully
     /// written, so a full disk does not destroy the old results.
     pub fn create(directory: &Path, head: &Head, runs: &[Run]) -> Result<Self, ResultsError> {
-        let path = directory.join(file_name(head.shard));
-        let named = |error: std::io::Error| ResultsError(format!("{}: {error}", path.display()));
-        std::fs::create_dir_all(directory).map_err(named)?;
-        let beside = path.with_extension(format!("{}.new", std::process::id()));
-        let file = File::create(&beside).map_err(named)?;
-        lock(&file).map_err(named)?;
-        let mut writer = Self { path: path.clone(), file };
-        let written = writer.line(head).and_then(|()| runs.iter().try_for_each(|run| writer.line(run)));
-        let placed = written.and_then(|()| std::fs::rename(&beside, &path).map_err(named));
-        if placed.is_err() {
-            let _ = std::fs::remove_file(&beside);
-        }
-        placed.map(|()| writer)
+        Ok(Self(results::Writer::create(&directory.join(file_name(head.shard)), head, runs)?))
     }
 
     #[cfg(all(test, madsim))]
-    pub(crate) fn on(file: File) -> Self {
-        Self { path: PathBuf::from("results.jsonl"), file }
+    pub(crate) fn on(file: std::fs::File) -> Self {
+        Self(results::Writer::on(Path::new("results.jsonl"), file))
     }
 
     /// Marks the campaign as finished, so that it is not resumed.
     pub fn end(&mut self) -> Result<(), ResultsError> {
-        self.text(OVER)
+        Ok(self.0.end()?)
     }
 
     /// Writes a line without buffering, because the process may be killed at any time.
     pub fn line(&mut self, value: &impl Serialize) -> Result<(), ResultsError> {
-        let text = serde_json::to_string(value)
-            .map_err(|error| ResultsError(format!("{}: {error}", self.path.display())))?;
-        self.text(&text)
-    }
-
-    fn text(&mut self, line: &str) -> Result<(), ResultsError> {
-        let written = self.file.write_all(format!("{line}\n").as_bytes());
-        written.map_err(|error| ResultsError(format!("{}: {error}", self.path.display())))
+        Ok(self.0.line(value)?)
     }
 }
