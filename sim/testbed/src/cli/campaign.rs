@@ -140,7 +140,10 @@ impl<W: Write> Campaign<'_, W> {
             (corpus.failures(), self.guide.as_ref().map_or(Vec::new(), |_| corpus.plans()));
         self.unused_plans = plans.iter().map(|entry| entry.trial.case.clone()).collect();
         let failures = self.run_entries(&failures, self.limit)? as u64;
-        let plans = self.run_entries(&plans, self.limit.map(|limit| limit * PLANS_SHARE))?;
+        // The plans must not take much longer than the seeds that they guide.
+        let (head, done) = (&self.log.head, self.log.total.seeds());
+        let seeds = (done..=u64::MAX).take(plans.len()).map_while(|position| head.seed_at(position)).count();
+        let plans = self.run_entries(&plans[..seeds], self.limit.map(|limit| limit * PLANS_SHARE))?;
         self.unused_plans.drain(..plans);
         Progress::clear();
         let (failures, plans) = (count(failures, "earlier failure"), count(plans as u64, "plan"));
