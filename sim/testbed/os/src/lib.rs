@@ -19,5 +19,6 @@ mod overrides;
 pub mod process;
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod raw;
+mod shortage;
 pub mod stored;
 mod timeout;

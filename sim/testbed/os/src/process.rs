@@ -4,22 +4,30 @@
 //! start from the same memory, whatever ran before them. The worker's standard input is a socket to its parent.
 
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
+pub use crate::timeout::Overrun;
+
 /// The first byte of a response, which the process of a run writes.
 const RESPONSE: u8 = 1;
+/// The first byte of the cause for which that process has given up.
+pub(crate) const FAILURE: u8 = 2;
 /// The first byte of the report that the worker writes when that process has exited.
 const EXIT: u8 = 0;
+const KILLED: &str =
+    "the process of the run was killed from outside, probably because the machine has run out of memory";
 
 /// How the process of a run ended.
 #[derive(Debug)]
 pub struct Ended {
     /// The response, unless the process died before it was complete.
     pub response: Option<Vec<u8>>,
+    /// The lack of memory on the real machine that has ended the run, if that is known or likely.
+    pub failure: Option<String>,
     /// The exit status. A run that exceeds its time limit ends with `SIGALRM`, unless it has reported that itself.
     pub status: ExitStatus,
     /// The CPU time of the process.
@@ -56,18 +64,26 @@ impl Worker {
         Ok(Self { child: command.stdin(OwnedFd::from(theirs)).spawn()?, socket })
     }
 
-    /// Handles `request` in a new process, which is killed after `seconds` of real time. If the response is missing, the
+    /// Handles `request` in a new process, which has a [time limit](Overrun) of `seconds`. If the response is missing, the
     /// worker cannot be used again.
     pub fn run(&mut self, request: &[u8], seconds: u32) -> io::Result<Ended> {
         self.socket.write_all(&[&seconds.to_le_bytes()[..], &frame(request)].concat())?;
         crate::interrupt::await_response(&self.socket)?;
-        let mut response = None;
-        while read::<1>(&mut self.socket)? == [RESPONSE] {
-            response = Some(read_frame(&mut self.socket)?);
+        let (mut response, mut failure) = (None, None);
+        loop {
+            match read(&mut self.socket)? {
+                [RESPONSE] => response = Some(read_frame(&mut self.socket)?),
+                [FAILURE] => {
+                    failure = Some(String::from_utf8_lossy(&read_frame(&mut self.socket)?).into_owned())
+                }
+                _ => break,
+            }
         }
         let status = ExitStatus::from_raw(i32::from_le_bytes(read(&mut self.socket)?));
+        let is_killed = response.is_none() && status.signal() == Some(libc::SIGKILL);
         Ok(Ended {
             response,
+            failure: failure.or_else(|| is_killed.then(|| KILLED.to_owned())),
             status,
             cpu: Duration::from_micros(u64::from_le_bytes(read(&mut self.socket)?)),
         })
@@ -87,8 +103,8 @@ pub struct Responder(UnixStream);
 
 impl Responder {
     /// Makes a run that exceeds its time limit respond with the result of `report`, which gets a backtrace of the run.
-    pub fn on_timeout(&self, report: fn(&str) -> Vec<u8>) -> io::Result<()> {
-        crate::timeout::install(Self(self.0.try_clone()?), report)
+    pub fn on_timeout(&self, report: fn(Overrun, &str) -> Vec<u8>) -> io::Result<()> {
+        self.0.try_clone().map(|socket| crate::timeout::install(Self(socket), report))
     }
 
     /// Sends the response and ends the process, without running destructors. With `--cfg coverage`, which cargo-llvm-cov
@@ -114,11 +130,17 @@ impl Responder {
 /// Gives the run of this process `seconds` from now, if it has a time limit.
 pub fn renew_time_limit(seconds: u32) {
     // SAFETY: `alarm` takes no pointers.
-    unsafe {
-        if libc::alarm(seconds) == 0 {
-            libc::alarm(0);
-        }
+    if unsafe { libc::alarm(0) } != 0 {
+        crate::timeout::start(seconds);
     }
+}
+
+/// The limit of `ulimit -v` in bytes, which programs inherit.
+pub fn address_space_limit() -> Option<u64> {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
+    // SAFETY: The pointer refers to a local variable.
+    unsafe { libc::getrlimit(libc::RLIMIT_AS, &raw mut limit) };
+    (limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
 }
 
 /// Fails if the process has a second thread, because a forked process could then inherit a held lock.
@@ -144,6 +166,7 @@ pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
         }
         if child == 0 {
             limit_life(u32::from_le_bytes(seconds));
+            crate::shortage::install(socket.as_raw_fd());
             run(read_frame(&mut socket)?, Responder(socket));
             return Err(io::Error::other("the run sent no response"));
         }
@@ -215,12 +238,12 @@ pub(crate) fn serve_copies(mut seconds: u32, other_micros: impl Fn() -> u64) -> 
     }
 }
 
-/// Makes the process of a run end after `seconds`, or with its parent.
+/// Makes the process of a run end at its time limit, or with its parent.
 fn limit_life(seconds: u32) {
-    // SAFETY: These calls take no pointers.
+    crate::timeout::start(seconds);
+    #[cfg(target_os = "linux")]
+    // SAFETY: This call takes no pointers.
     unsafe {
-        libc::alarm(seconds);
-        #[cfg(target_os = "linux")]
         libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
     }
 }
@@ -235,7 +258,7 @@ fn report_exit(socket: &mut UnixStream, status: i32, micros: u64) -> io::Result<
 /// Waits until a child has exited, or until the worker's parent has closed the socket. Returns true in the second case.
 #[cfg(target_os = "linux")]
 fn is_abandoned(child: libc::pid_t, socket: &UnixStream) -> bool {
-    let socket = std::os::fd::AsRawFd::as_raw_fd(socket);
+    let socket = socket.as_raw_fd();
     // SAFETY: `poll` gets a local array with its length, and only the new descriptor is closed.
     unsafe {
         let child = libc::syscall(libc::SYS_pidfd_open, child, 0) as i32;
@@ -267,7 +290,7 @@ fn wait(child: libc::pid_t) -> io::Result<(libc::pid_t, i32, u64)> {
     }
 }
 
-fn cpu_micros(usage: &libc::rusage) -> u64 {
+pub(crate) fn cpu_micros(usage: &libc::rusage) -> u64 {
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
     micros(usage.ru_utime) + micros(usage.ru_stime)
 }

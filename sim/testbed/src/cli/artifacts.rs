@@ -20,7 +20,7 @@ use crate::execution::test::{AsSubject, Test};
 use crate::plan::Plan;
 use crate::recording::artifact::Artifact;
 use crate::recording::observer::describe;
-use crate::recording::outcome::{Events, Outcome};
+use crate::recording::outcome::{Events, Outcome, is_cut_short};
 use crate::recording::story;
 
 const SHRINK_RUNS_MAX: u64 = 10_000;
@@ -157,6 +157,16 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     print_run(out, &artifact.case.plan, &outcome)?;
     let events = &outcome.events;
     let comparison = match artifact.events.recorded().difference(&events.recorded()) {
+        _ if is_cut_short(artifact.violation.as_ref(), &artifact.events) => {
+            let again = if outcome.is_cut_short() { "has exceeded one too" } else { "has not" };
+            format!(
+                "the recorded run exceeded a limit, and the replay {again}; their events cannot be compared"
+            )
+        }
+        _ if outcome.is_cut_short() => "the replay has exceeded a limit, unlike the recorded run".to_owned(),
+        None if events.records == 0 => {
+            "neither the recorded run nor the replay has reported events to compare".to_owned()
+        }
         None => format!("the replay is identical to the recorded run ({})", count(events.records, "event")),
         Some(difference) if difference.is_exact() => {
             let event =

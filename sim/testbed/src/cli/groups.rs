@@ -29,6 +29,7 @@ fn category(kind: FaultKind) -> &'static str {
         Duplicate | HoldCopy => "duplicates",
         Drift | Jump => "a wrong clock",
         DiskSlow => "a slow disk",
+        ProcessKill => "a killed child process",
         DiskFull | DiskError => "a disk error",
     }
 }

@@ -42,15 +42,15 @@ pub(super) fn hash(case: &Case<Plan>) -> u64 {
 }
 
 /// Runs a case in two processes, the second time from a snapshot if it can have one. If their digests differ, the violation names
-/// the first event that differs. A run that is cut short by the limit of real time has no digest to compare.
+/// the first event that differs. A run that is cut short by a limit has no digest to compare.
 pub(super) fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> Result<Outcome, RunError> {
     let mut first = test.execute(case, &Attachment::Trace)?;
-    if first.is_timed_out() {
+    if first.is_cut_short() {
         return Ok(first);
     }
     let has_start_up = case.plan.start_up.is_some();
     let second = test.execute(case, if has_start_up { usual } else { &Attachment::Trace })?;
-    if second.is_timed_out() {
+    if second.is_cut_short() {
         return Ok(second);
     }
     first.is_from_snapshot = second.is_from_snapshot;

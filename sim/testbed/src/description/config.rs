@@ -108,6 +108,9 @@ impl Kind {
 
     fn supports(&self, fault: FaultKind) -> bool {
         use FaultKind::*;
+        if fault == ProcessKill {
+            return self.programs().is_some();
+        }
         let Self::Protocol(ProtocolSettings { network, .. }) = self else { return true };
         match fault {
             Loss | Duplicate | HoldCopy => *network == Network::Datagrams,
@@ -153,13 +156,23 @@ impl Config {
     pub fn fault_kinds(&self) -> Vec<FaultKind> {
         let is_selected = |kind: &FaultKind| match &self.fault_patterns {
             Some(patterns) => patterns.iter().any(|pattern| kind.matches(pattern)),
-            // Few systems promise to survive the first three, and a handled SIGTERM reaches all nodes.
+            // A handled SIGTERM reaches all nodes, and few systems promise to survive the others.
             None => !matches!(
                 kind,
-                FaultKind::DiskFull | FaultKind::DiskError | FaultKind::Move | FaultKind::Terminate
+                FaultKind::DiskFull
+                    | FaultKind::DiskError
+                    | FaultKind::Move
+                    | FaultKind::Terminate
+                    | FaultKind::ProcessKill
             ),
         };
         self.supported().filter(is_selected).collect()
+    }
+
+    /// Whether a fault may stop a thread inside a disk operation. A test that allows a crash inside a sync has no global locks
+    /// around those.
+    pub fn halts_in_calls(&self) -> bool {
+        self.has_script || self.fault_kinds().contains(&FaultKind::CrashAtSync)
     }
 
     pub fn supported(&self) -> impl Iterator<Item = FaultKind> {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::description::config::Config;
-use crate::plan::{Fault, FaultKind, MS, Messages, NodeId, Plan};
+use crate::plan::{Fault, FaultKind, InWrite, MS, Messages, NodeId, Plan};
 use crate::recording::observer::{Observer, WORLD};
 use crate::recording::story;
 use crate::recording::triggers::Purpose;
@@ -31,8 +31,9 @@ struct Active {
     amount: i64,
     nodes: Vec<NodeId>,
     messages: Option<Messages>,
-    /// For a crash at a sync, the nodes that have reached the sync.
-    crashed: Vec<NodeId>,
+    in_write: Option<InWrite>,
+    /// For a fault that waits for a sync, a write or a child process, the nodes on which it has struck.
+    struck: Vec<NodeId>,
 }
 
 /// The condition of one direction of a link.
@@ -158,8 +159,8 @@ impl<'a> Faults<'a> {
         }
         fault.until.iter().for_each(|event| observer.triggers.watch(event, 0, Purpose::End(place)));
         observer.fault_began(place, &fault, &nodes, &story::fault(self.plan, &fault, &nodes, source));
-        let Fault { kind, amount, messages, .. } = fault;
-        self.active.push(Active { place, kind, amount, nodes, messages, crashed: Vec::new() });
+        let Fault { kind, amount, messages, in_write, .. } = fault;
+        self.active.push(Active { place, kind, amount, nodes, messages, in_write, struck: Vec::new() });
         Some(kind)
     }
 
@@ -202,10 +203,13 @@ impl<'a> Faults<'a> {
 
     /// The amount of the latest active fault of `kind` on `node`.
     pub fn amount(&self, kind: FaultKind, node: NodeId) -> Option<i64> {
-        let is_match = |active: &&Active| active.kind == kind && active.nodes.contains(&node);
+        let is_match = |active: &&Active| {
+            active.kind == kind && active.in_write.is_none() && active.nodes.contains(&node)
+        };
         self.active.iter().rev().find(is_match).map(|active| active.amount)
     }
 
+    /// Whether an active fault of `kind` is on `node`, apart from those that wait for a write.
     pub fn has(&self, kind: FaultKind, node: NodeId) -> bool {
         self.amount(kind, node).is_some()
     }
@@ -214,7 +218,52 @@ impl<'a> Faults<'a> {
     pub fn crash_at_sync(&mut self, node: NodeId) {
         let is_armed =
             |active: &&mut Active| active.kind == FaultKind::CrashAtSync && active.nodes.contains(&node);
-        self.active.iter_mut().filter(is_armed).for_each(|active| active.crashed.push(node));
+        self.active.iter_mut().filter(is_armed).for_each(|active| active.struck.push(node));
+    }
+
+    /// The kind, the write and the nodes of the active fault at a position, if it waits for a write.
+    #[cfg(feature = "tokio")]
+    pub fn in_write(&self, place: usize) -> Option<(FaultKind, InWrite, &[NodeId])> {
+        let active = self.active.iter().find(|active| active.place == place)?;
+        Some((active.kind, active.in_write?, &active.nodes))
+    }
+
+    /// The position of a `process.kill` that has not found a process on `node` yet.
+    #[cfg(feature = "tokio")]
+    pub fn awaits_child(&self, node: NodeId) -> Option<usize> {
+        let waits = |it: &&Active| {
+            it.kind == FaultKind::ProcessKill && it.nodes.contains(&node) && !it.struck.contains(&node)
+        };
+        self.active.iter().find(waits).map(|active| active.place)
+    }
+
+    /// Records that the fault at a position has found what it has waited for.
+    #[cfg(feature = "tokio")]
+    pub fn strike(&mut self, place: usize, node: NodeId) {
+        self.active
+            .iter_mut()
+            .filter(|active| active.place == place)
+            .for_each(|active| active.struck.push(node));
+    }
+
+    fn has_struck(&self, kind: FaultKind, node: NodeId) -> bool {
+        self.active.iter().any(|active| active.kind == kind && active.struck.contains(&node))
+    }
+
+    /// Whether TCP backs off now. A script and a quiet period have deadlines that do not wait for retransmissions.
+    #[cfg(feature = "tokio")]
+    pub fn backs_off(&self, now: u64) -> bool {
+        self.plan.tcp_backs_off && self.end > 0 && now >= self.quiet_until
+    }
+
+    /// Moves the check of convergence, which is the only step after the fault phase.
+    #[cfg(feature = "tokio")]
+    pub fn postpone(&mut self, delay: u64) {
+        self.steps = self
+            .steps
+            .iter()
+            .map(|Reverse((at, count, step))| Reverse((at + delay, *count, *step)))
+            .collect();
     }
 
     /// Ends all active faults, and lets none begin before `until`.
@@ -232,11 +281,14 @@ impl<'a> Faults<'a> {
     }
 
     pub fn has_no_power(&self, node: NodeId) -> bool {
-        self.has(FaultKind::Crash, node) || self.active.iter().any(|active| active.crashed.contains(&node))
+        self.has(FaultKind::Crash, node) || self.has_struck(FaultKind::CrashAtSync, node)
     }
 
     pub fn is_down(&self, node: NodeId) -> bool {
-        self.has_no_power(node) || self.has(FaultKind::Kill, node) || self.has(FaultKind::Move, node)
+        self.has_no_power(node)
+            || self.has(FaultKind::Kill, node)
+            || self.has_struck(FaultKind::Kill, node)
+            || self.has(FaultKind::Move, node)
     }
 
     /// The rate of a node's clock in percent, and the offset of its wall clock in nanoseconds.

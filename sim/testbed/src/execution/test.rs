@@ -11,7 +11,7 @@ use eraft_testbed_core::timeline::Page;
 use eraft_testbed_core::trace::Sink;
 use eraft_testbed_core::{Case, RunError, Subject, panics};
 use eraft_testbed_os::ambient;
-use eraft_testbed_os::process::{self, Ended, Worker};
+use eraft_testbed_os::process::{self, Ended, Overrun, Worker};
 use serde::Deserialize;
 
 use super::request::{Attachment, Job, Request};
@@ -25,7 +25,7 @@ use crate::lock::lock;
 use crate::plan::{Invocation, Plan};
 use crate::recording::drawing::Drawing;
 use crate::recording::observer::Observer;
-use crate::recording::outcome::{Outcome, STUCK, violation};
+use crate::recording::outcome::{Outcome, Remark, STUCK, violation};
 use crate::recording::{backtrace, output, story};
 use crate::rng::Rng;
 
@@ -33,7 +33,7 @@ use crate::rng::Rng;
 pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
 /// The variable that overrides [`RUN_SECONDS_MAX`].
 const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
-/// The real time after which a run counts as stuck.
+/// The CPU time after which a run counts as stuck.
 const RUN_SECONDS_MAX: u32 = 60;
 
 /// Names the host that is running, for a run that is stuck. If the nodes run in this process, also returns a hint or an empty
@@ -175,10 +175,20 @@ impl Test {
                     bincode::deserialize(response).map_err(|error| failed(&error))?;
                 result.map_err(RunError::Internal)?
             }
-            None => died(&ended),
+            None => ended
+                .failure
+                .as_deref()
+                .map_or_else(|| Ok(died(&ended)), |cause| Err(out_of_memory(case, cause)))?,
         };
         if ended.response.is_some() && ended.status.success() {
             lock(&self.workers).put(snapshot.filter(|_| outcome.is_from_snapshot), worker);
+        }
+        if let Some(bytes) = outcome.violation.as_ref().and_then(|_| process::address_space_limit()) {
+            let text = format!(
+                "`ulimit -v` allows each process only {} MiB, which may have caused the failure",
+                bytes >> 20
+            );
+            outcome.remarks.insert((Remark::Warning, text));
         }
         outcome.core_seconds = ended.cpu.as_secs_f64();
         Ok(outcome)
@@ -259,28 +269,43 @@ pub(crate) fn seconds_max() -> u32 {
 }
 
 /// `place` is empty, or says where the run was.
-fn timed_out(place: &str) -> Outcome {
+fn timed_out(overrun: Option<Overrun>, place: &str) -> Outcome {
+    let cause = match overrun {
+        Some(Overrun::Busy) => " of CPU time; look for an endless loop",
+        Some(Overrun::Blocked) => {
+            ", and is blocked outside the simulation; look for a deadlock or a real sleep"
+        }
+        None => "; look for an endless loop or a deadlock",
+    };
     let message = format!(
-        "the run did not finish within {} s of real time; look for an endless loop, or raise {TIMEOUT_VARIABLE}{place}",
+        "the run did not finish within {} s{cause}, or raise {TIMEOUT_VARIABLE}{place}",
         seconds_max()
     );
     Outcome { violation: Some(violation(STUCK, "", message)), ..Outcome::default() }
 }
 
-/// The response of a run that has reached its limit of real time.
-fn report_timeout(backtrace: &str) -> Vec<u8> {
+/// The response of a run that has reached its time limit.
+fn report_timeout(overrun: Overrun, backtrace: &str) -> Vec<u8> {
     let (who, hint) = RUNNING.get().and_then(|running| running()).unwrap_or(("the run".to_owned(), Some("")));
     // This process has no backtrace of a host that runs in another one.
     let place = hint
         .map_or_else(|| "running".to_owned(), |hint| format!("in {}{hint}", backtrace::callers(backtrace)));
-    let outcome = timed_out(&format!("; {who} was {place}"));
+    let outcome = timed_out(Some(overrun), &format!("; {who} was {place}"));
     bincode::serialize(&Ok::<_, String>(outcome)).unwrap_or_default()
+}
+
+fn out_of_memory(case: &Case<Plan>, cause: &str) -> RunError {
+    RunError::Internal(format!(
+        "seed {} has no verdict: {cause}; the simulated disks are kept in memory, so use fewer `--jobs`, write less, or give \
+         the testbed more memory (see `ulimit -v`)",
+        case.seed
+    ))
 }
 
 /// The outcome of a run whose process ended without a response.
 fn died(ended: &Ended) -> Outcome {
     if ended.is_timed_out() {
-        return timed_out("");
+        return timed_out(None, "");
     }
     let status = ended.status.to_string();
     let message = format!("the process of the run ended with {status}; `replay` shows its output");

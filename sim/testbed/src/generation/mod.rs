@@ -4,3 +4,4 @@ mod invocations;
 pub(crate) mod start_up;
 pub(crate) mod swarm;
 mod switches;
+mod writes;

@@ -44,6 +44,7 @@ pub(crate) fn case(case: &Case<Plan>) -> Option<Case<Plan>> {
         actions: Vec::new(),
         invocations: Vec::new(),
         switching: None,
+        tcp_backs_off: false,
         switches: Vec::new(),
         ..case.plan.clone()
     };

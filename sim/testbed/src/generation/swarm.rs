@@ -2,7 +2,7 @@
 //!
 //! Each seed enables only a subset of the fault kinds (swarm testing), because one kind often hides the effects of another.
 
-use super::{invocations, start_up, switches};
+use super::{invocations, start_up, switches, writes};
 use crate::description::config::Config;
 use crate::description::workload::Generate;
 use crate::plan::{Action, Fault, FaultKind, NodeId, Operation, Plan};
@@ -13,6 +13,8 @@ const ACTIONS_MAX: u64 = 8;
 /// The ranges of a dense plan.
 const DENSE_FAULTS: (u64, u64) = (16, 48);
 const DENSE_ACTIONS_MAX: u64 = 32;
+/// The share of the seeds with TCP's backoff. The others spend more of their short fault phase connected.
+const BACKOFF_PERCENT: u64 = 75;
 /// The number of final operations for each member.
 const FINAL_OPERATIONS: u64 = 3;
 
@@ -34,6 +36,8 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         switches: Vec::new(),
         timer_tick_us: 0,
         start_up: None,
+        refines_tcp: config.kind.disks().is_some(),
+        tcp_backs_off: config.kind.disks().is_some() && Rng::new(seed, "backoff").percent(BACKOFF_PERCENT),
         members,
         spares,
         others: Vec::new(),
@@ -62,6 +66,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         }
         start_up::add(config, settings, &mut plan, seed);
     }
+    writes::interrupt(config, &mut plan, seed);
     plan
 }
 
@@ -92,6 +97,7 @@ pub(crate) fn dense_plan(config: &Config, generate: Generate, seed: u64) -> Plan
     }
     plan.operations = operations(&config, &plan, generate, config.operations_max, &mut rng);
     plan.actions = actions(&config, &plan, DENSE_ACTIONS_MAX, &mut rng);
+    writes::interrupt(&config, &mut plan, seed);
     plan
 }
 

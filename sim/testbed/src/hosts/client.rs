@@ -95,6 +95,11 @@ impl<W: Workload> Client<W> {
         let operations = lock(&both.0.clients).schedule(both.0.number);
         for (id, start) in operations {
             sleep_until(origin + Duration::from_nanos(start)).await;
+            let delay =
+                Some(lock(&both.0.clients)).filter(|it| it.is_final(id)).map_or(0, |it| it.final_delay);
+            if delay > 0 {
+                sleep_until(origin + Duration::from_nanos(start + delay)).await;
+            }
             spawn(id);
         }
         for task in tasks {

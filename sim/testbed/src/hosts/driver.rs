@@ -21,6 +21,8 @@ use crate::rng::Rng;
 
 /// The time after which a node that has exited because of a disk error is restarted.
 const RESTART_DELAY: u64 = 200 * MS;
+/// The interval at which a `process.kill` looks for a process.
+const CHILD_POLL: u64 = 5 * MS;
 
 /// Runs the main function of a host on the calling thread.
 pub(crate) type Start = Box<dyn FnOnce() + Send>;
@@ -36,6 +38,14 @@ pub(crate) trait Supervisor {
     }
 
     fn stop(&mut self, _: Host) {}
+
+    /// Kills one process of a host under its living parent, and describes it.
+    fn kill_child(&mut self, _: &mut Kernel, _: Host) -> Option<String> {
+        None
+    }
+
+    /// Extends the deadlines that count from the end of the faults.
+    fn postpone(&mut self, _delay: u64) {}
 
     /// The node that performs an action, given the one with the action's label.
     fn performer(&self, action: &plan::Action, labelled: Option<NodeId>) -> NodeId {
@@ -126,6 +136,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
             traces_files: matches!(self.attachment, Attachment::Timeline(_)),
             captures: self.shared.capture.is_some(),
             timer_tick: self.plan.timer_tick_us * 1_000,
+            refines_tcp: self.plan.refines_tcp,
         });
     }
 
@@ -201,7 +212,10 @@ impl<'a, S: Supervisor> Driver<'a, S> {
             let Some(due) = due.filter(|_| !has_failed) else { return Ok(!has_failed) };
             let restarts =
                 self.processes.iter().map(|process| process.restart_at).filter(|at| *at > kernel::now());
-            let next = restarts.chain([due, stops_at, self.faults.next_at()]).fold(limit, u64::min);
+            let awaits_child = self.shared.nodes.iter().any(|node| self.faults.awaits_child(*node).is_some());
+            let poll = awaits_child.then(|| (kernel::now() + 1).next_multiple_of(CHILD_POLL));
+            let next =
+                restarts.chain(poll).chain([due, stops_at, self.faults.next_at()]).fold(limit, u64::min);
             match self.kernel.run_until(next) {
                 None => match self.shared.observe(|observer| self.faults.due(observer)) {
                     Some(step) => self.step(step)?,
@@ -209,7 +223,10 @@ impl<'a, S: Supervisor> Driver<'a, S> {
                     None if kernel::now() >= limit => return Ok(true),
                     None => {}
                 },
-                Some(Halt::Interrupted) => continue,
+                Some(Halt::Interrupted) => match self.kernel.take_torn_write() {
+                    Some(write) => self.kill_in_write(write),
+                    None => continue,
+                },
                 Some(halt) => self.handle(halt),
             }
             self.apply_faults()?;

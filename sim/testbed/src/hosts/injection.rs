@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use eraft_testbed_os::kernel::{self, Conditions, Hold, Host, Link, Switches, Termination};
+use eraft_testbed_os::kernel::{
+    self, Conditions, DiskEffect, DiskFault, Hold, Host, Link, Switches, Termination, TornWrite,
+};
 
 use super::node::Identity;
 use super::{Driver, Node, Supervisor, wire};
 use crate::execution::faults::{self, Step};
-use crate::plan::{FaultKind, MS, NodeId};
+use crate::plan::{FaultKind, InWrite, MS, NodeId};
 use crate::recording::observer::Observer;
 
 impl<S: Supervisor> Driver<'_, S> {
@@ -53,7 +55,33 @@ impl<S: Supervisor> Driver<'_, S> {
             };
             self.kernel.hold(Hold { id, takes_copies, filter: Box::new(filter) });
         }
+        if let Some((kind, InWrite { skipped, position }, nodes)) = self.faults.in_write(place) {
+            let effect =
+                if kind == FaultKind::Kill { DiskEffect::Tear } else { DiskEffect::Fill }(position as usize);
+            for host in (0..self.processes.len()).filter(|host| nodes.contains(&self.shared.node(*host))) {
+                self.kernel.add_disk_fault(DiskFault { id: place, host, skipped, effect });
+            }
+        }
         if kind == Some(FaultKind::Terminate) { self.terminate() } else { Ok(()) }
+    }
+
+    /// Lets the kill that has torn a write take effect.
+    pub(super) fn kill_in_write(&mut self, TornWrite { id, host, path, stored, wanted }: TornWrite) {
+        let (node, text) =
+            (self.shared.node(host), format!("has written only {stored} of {wanted} bytes to {path}"));
+        self.faults.strike(id, node);
+        self.shared.observe(|observer| observer.note(node, "lost", &text));
+    }
+
+    /// Applies a `process.kill`, if one is due and the host has a process for it.
+    fn kill_child(&mut self, host: Host, node: NodeId) {
+        if let Some(place) = self.faults.awaits_child(node)
+            && let Some(child) = self.supervisor.kill_child(&mut self.kernel, host)
+        {
+            self.faults.strike(place, node);
+            self.shared
+                .observe(|observer| observer.note(node, "fault", &format!("loses {child}, to SIGKILL")));
+        }
     }
 
     pub(crate) fn perform(&mut self, node: NodeId, name: &str, subject: NodeId) {
@@ -101,9 +129,8 @@ impl<S: Supervisor> Driver<'_, S> {
     /// Brings the hosts and links into the condition that the active faults require.
     pub(crate) fn apply_faults(&mut self) -> Result<(), String> {
         let nodes = self.shared.nodes.clone();
-        // A test that allows a crash inside a sync has no global locks around its disk operations.
-        let halts_at_change =
-            self.config.has_script || self.config.fault_kinds().contains(&FaultKind::CrashAtSync);
+        let halts_at_change = self.config.halts_in_calls();
+        self.kernel.set_backoff(self.faults.backs_off(kernel::now()));
         for (host, node) in nodes.iter().copied().enumerate() {
             let amount = |kind| self.faults.amount(kind, node).map_or(0, i64::unsigned_abs);
             let conditions = Conditions {
@@ -121,6 +148,7 @@ impl<S: Supervisor> Driver<'_, S> {
                 self.apply_link_faults(host, other);
                 self.apply_link_faults(other, host);
             }
+            self.kill_child(host, node);
             let (has_sigterm, is_terminating) =
                 (self.faults.has(FaultKind::Terminate, node), self.shared.is_terminating(host));
             let has_exited =

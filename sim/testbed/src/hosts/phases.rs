@@ -100,7 +100,13 @@ impl<S: Supervisor> Driver<'_, S> {
         lock(&sessions.clients).begin_plan(plan, origin);
         self.faults.schedule(origin);
         self.switch_from(origin);
-        let mut end = origin + clients::calm_end(config, plan);
+        let delay = if plan.tcp_backs_off {
+            self.await_retransmissions(origin + plan.fault_phase_ms * MS)?
+        } else {
+            0
+        };
+        lock(&sessions.clients).final_delay = delay;
+        let mut end = origin + clients::calm_end(config, plan) + delay;
         let limit = end
             + (2 * self.shared.nodes.len() as u64 + 10) * (config.timeout.as_nanos() as u64 + SLICE)
             + config.checks.recovery.map_or(0, |period| period.as_nanos() as u64);
@@ -113,6 +119,23 @@ impl<S: Supervisor> Driver<'_, S> {
             }
         }
         Ok(())
+    }
+
+    /// Runs the fault phase. Returns the time from its end until TCP has resumed all connections, which no program can shorten.
+    /// The calm phase and the deadlines for recovery begin only then.
+    fn await_retransmissions(&mut self, faults_end: u64) -> Result<u64, String> {
+        if !self.run_until(faults_end)? {
+            return Ok(0);
+        }
+        let delay = self.kernel.backoff_left().next_multiple_of(MS);
+        self.faults.postpone(delay);
+        self.supervisor.postpone(delay);
+        if delay > 0 {
+            let text =
+                format!("TCP has backed off, so the calm phase begins {} ms after the faults", delay / MS);
+            self.shared.observe(|observer| observer.outcome.notes.push((faults_end / 1_000 + 1, text)));
+        }
+        Ok(delay)
     }
 
     /// Ends all programs, and returns the observer at the time `now`.

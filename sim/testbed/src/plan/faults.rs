@@ -48,12 +48,17 @@ fault_kinds! {
     Terminate = "node.terminate",
     Hold = "net.hold",
     HoldCopy = "net.hold_copy",
+    ProcessKill = "process.kill",
 }
 
 impl FaultKind {
-    /// Whether `pattern` is the ID of this kind, or a prefix of it followed by `*`.
+    /// Whether `pattern` is the ID of this kind, or a prefix of it followed by `*`. Only its ID selects `process.kill`, because
+    /// few programs promise to survive the loss of any child.
     pub fn matches(self, pattern: &str) -> bool {
-        pattern.strip_suffix('*').map_or(self.id() == pattern, |prefix| self.id().starts_with(prefix))
+        pattern
+            .strip_suffix('*')
+            .filter(|_| self != Self::ProcessKill)
+            .map_or(self.id() == pattern, |prefix| self.id().starts_with(prefix))
     }
 
     pub fn is_hold(self) -> bool {
@@ -62,7 +67,7 @@ impl FaultKind {
 }
 
 /// The faults that have an immediate effect, so that their exact moment matters.
-pub(crate) const ABRUPT: [FaultKind; 8] = [
+pub(crate) const ABRUPT: [FaultKind; 9] = [
     FaultKind::Crash,
     FaultKind::CrashAtSync,
     FaultKind::Kill,
@@ -71,6 +76,7 @@ pub(crate) const ABRUPT: [FaultKind; 8] = [
     FaultKind::BlockIn,
     FaultKind::BlockOut,
     FaultKind::Reset,
+    FaultKind::ProcessKill,
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -95,6 +101,18 @@ pub(crate) struct Fault {
     /// Whether the fault lasts through the calm and final phases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_lasting: bool,
+    /// The write for which a kill or a full disk waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_write: Option<InWrite>,
+}
+
+/// A place inside the next write that a fault can interrupt.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct InWrite {
+    /// The number of file operations that pass first.
+    pub skipped: u64,
+    /// The page boundary of a kill, or the byte at which the disk fills, modulo their number in the write.
+    pub position: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -131,8 +149,20 @@ impl Messages {
 impl Fault {
     /// A fault that begins at a time, hits exactly `nodes` and has no parameter.
     pub fn new(kind: FaultKind, at_ms: u64, duration_ms: u64, nodes: Vec<NodeId>) -> Self {
-        let (hits_leader, amount, trigger, until, messages, is_lasting) = Default::default();
-        Self { kind, at_ms, duration_ms, nodes, hits_leader, amount, trigger, until, messages, is_lasting }
+        let (hits_leader, amount, trigger, until, messages, is_lasting, in_write) = Default::default();
+        Self {
+            kind,
+            at_ms,
+            duration_ms,
+            nodes,
+            hits_leader,
+            amount,
+            trigger,
+            until,
+            messages,
+            is_lasting,
+            in_write,
+        }
     }
 
     /// Describes the fault's inconsistency, if it has one.
@@ -143,6 +173,8 @@ impl Fault {
         let are_times = [self.at_ms, self.duration_ms, self.amount.unsigned_abs()].into_iter().all(is_time);
         if self.kind.is_hold() != self.messages.is_some() {
             return Err("only net.hold and net.hold_copy select messages, and they must do so");
+        } else if self.in_write.is_some() && !matches!(self.kind, FaultKind::Kill | FaultKind::DiskFull) {
+            return Err("only node.kill and disk.full can have `in_write`");
         }
         (is_rate && are_nodes && are_times).then_some(()).ok_or(OUT_OF_RANGE)
     }

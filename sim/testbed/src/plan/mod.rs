@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use eraft_testbed_core::digest::hex;
 use eraft_testbed_os::stored::Scope;
-pub(crate) use faults::{ABRUPT, Fault, FaultKind, Messages, Trigger};
+pub(crate) use faults::{ABRUPT, Fault, FaultKind, InWrite, Messages, Trigger};
 use serde::{Deserialize, Serialize};
 
 /// The ID of a node. It is never 0. Messages and timelines call node 3 `n3`, unless it has a role.
@@ -74,6 +74,13 @@ pub(crate) struct Plan {
     pub timer_tick_us: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_up: Option<StartUp>,
+    /// Whether TCP splits large writes, times out at a zero window, and obeys `SO_LINGER` and `SO_RCVLOWAT`. Plans from release
+    /// 458bd485 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refines_tcp: bool,
+    /// Whether a TCP connection resumes only with its next retransmission after one of the plan's faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tcp_backs_off: bool,
 }
 
 fn is_zero(number: &u64) -> bool {

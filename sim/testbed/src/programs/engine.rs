@@ -78,6 +78,7 @@ fn boot<'a>(
     let (supervisor, traced) = (Programs::new(job, run.clone()), run.clone());
     let trace = move |event: &kernel::Event<'_>, observer: &mut Observer| traced.trace(event, observer);
     let mut driver = Driver::boot(job, run.shared.clone(), supervisor, trace, Some(&launch::child_main))?;
+    driver.kernel.limit_memory(installation.test.memory_limit());
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
     for host in 0..run.shared.hosts() {
         driver.add_host(host, &run.mounts(host));

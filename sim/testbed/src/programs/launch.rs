@@ -191,13 +191,14 @@ impl Launch {
             let status = tokio::task::spawn_blocking(move || child.wait()).await??;
             signals.abort();
             let is_terminating = node.shared.is_terminating(node.identity.host);
-            if !is_terminating && !self.restarts && !status.success() {
+            let restarts = self.restarts || run.passes_on_kill(node.identity.host, status);
+            if !is_terminating && !restarts && !status.success() {
                 return Err(self.describe_exit(&run, status).into());
             }
             // A program that has succeeded may have left a daemon, or have been a step of the setup.
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
-            if is_terminating || !self.restarts {
+            if is_terminating || !restarts {
                 return Ok(());
             }
             self.count_failure(&run, node.identity.host, status);

@@ -1,7 +1,9 @@
 //! The state that the programs of one run share with the driver, and the kernel's events that change it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -15,6 +17,7 @@ use super::statements;
 use crate::hosts::Shared;
 use crate::lock::lock;
 use crate::recording::observer::Observer;
+use crate::recording::outcome::MEMORY;
 
 /// A restart loop has at least this many failures in a row.
 const LOOP_FAILURES: usize = 3;
@@ -28,6 +31,8 @@ pub(super) struct Run {
     pub lines: Mutex<BTreeMap<Host, Lines>>,
     /// For each host whose program is restarted, the times of its last consecutive failures, and the last one's description.
     pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
+    /// The hosts on which `process.kill` has struck since their start.
+    pub killed_children: Mutex<BTreeSet<Host>>,
     /// Whether a host has sent data to another one.
     pub has_traffic: AtomicBool,
     pub inbox: Mutex<Inbox>,
@@ -45,6 +50,7 @@ impl Run {
             installed,
             lines,
             failed_starts,
+            killed_children: Mutex::default(),
             has_traffic,
             inbox,
             statements,
@@ -79,9 +85,23 @@ impl Run {
             }
             // The fault explains the next exit, so that one does not continue a restart loop.
             Event::DiskError(host, _) => _ = lock(&self.failed_starts).remove(&host),
+            Event::Exhausted(host, ref name) => {
+                let (lane, limit) = (self.shared.lane(host), self.installation.test.memory_limit() >> 20);
+                let text = format!(
+                    "{name} on {lane} has used more than {limit} MiB of memory; look for a leak, or raise `memory_limit`"
+                );
+                observer.violate(self.shared.node(host), MEMORY, name, text);
+            }
             _ => {}
         }
         false
+    }
+
+    /// Whether a program only passes on that `process.kill` has ended its child, as a shell does.
+    pub fn passes_on_kill(&self, host: Host, status: ExitStatus) -> bool {
+        const SIGKILL: i32 = 9;
+        (status.signal() == Some(SIGKILL) || status.code() == Some(128 + SIGKILL))
+            && lock(&self.killed_children).contains(&host)
     }
 
     /// Finds labels in the output of a program, and keeps its last line.

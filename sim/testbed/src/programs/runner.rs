@@ -251,6 +251,10 @@ impl<'a> Runner<'a> {
         self.steps(Stage::Check).into_iter().chain(chosen).collect()
     }
 
+    pub fn postpone(&mut self, delay: u64) {
+        self.faults_end += delay;
+    }
+
     pub fn is_idle(&self) -> bool {
         self.running.is_empty() && self.pending.is_empty() && self.queues.iter().all(|it| it.steps.is_empty())
     }
@@ -381,6 +385,7 @@ impl<'a> Runner<'a> {
         let (command, tail) =
             (&self.settings.commands[running.command], lock(&self.run.inbox).take_tail(label));
         let (now, is_success) = (kernel::now(), result.as_ref().is_ok_and(ExitStatus::success));
+        let is_killed = result.as_ref().is_ok_and(|status| self.run.passes_on_kill(running.host, *status));
         let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
         self.draw_end(label, &how);
         // A program may fail after SIGTERM or after an injected disk error.
@@ -397,7 +402,7 @@ impl<'a> Runner<'a> {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
                 }
             }
-            None if is_excused => self.is_interrupted = true,
+            None if is_excused || is_killed => self.is_interrupted = true,
             _ => self.fail(&running, "", &format!("{how}{tail}")),
         }
     }

@@ -8,13 +8,13 @@ use eraft_testbed_os::process::renew_time_limit;
 use super::launch::Launch;
 use super::maelstrom;
 use super::run::Run;
-use super::runner::Runner;
+use super::runner::{FIRST_LABEL, Runner};
 use crate::description::programs::Protocol;
 use crate::execution::request::{Attachment, Job};
 use crate::execution::test::seconds_max;
 use crate::hosts::{Driver, Error, Main, Node, Start, Supervisor, erased, inspection, processes};
 use crate::lock::lock;
-use crate::plan::{Action, NodeId};
+use crate::plan::{Action, INVOCATIONS_MAX, NodeId};
 
 /// The simulated time that the command may take, in nanoseconds.
 const COMMAND_MAX: u64 = 600_000_000_000;
@@ -45,6 +45,7 @@ impl Supervisor for Programs<'_> {
         let run = self.run.clone();
         lock(&run.lines).remove(&host);
         lock(&run.failed_starts).remove(&host);
+        lock(&run.killed_children).remove(&host);
         match (run.table(host).and_then(|table| table.main.clone()), run.installation.test.protocol) {
             (Some(launch), Protocol::Maelstrom) => {
                 erased(move |node| maelstrom::node(node, launch.clone(), run.clone()))
@@ -64,6 +65,17 @@ impl Supervisor for Programs<'_> {
 
     fn stop(&mut self, host: Host) {
         self.runner.iter_mut().for_each(|runner| runner.stop(host));
+    }
+
+    /// Only main programs and workloads are meant to run under faults.
+    fn kill_child(&mut self, kernel: &mut Kernel, host: Host) -> Option<String> {
+        kernel
+            .kill_child(host, FIRST_LABEL + INVOCATIONS_MAX as u32)
+            .inspect(|_| _ = lock(&self.run.killed_children).insert(host))
+    }
+
+    fn postpone(&mut self, delay: u64) {
+        self.runner.iter_mut().for_each(|runner| runner.postpone(delay));
     }
 
     /// An action is a signal to the program of its subject.
@@ -95,6 +107,7 @@ impl Driver<'_, Programs<'_>> {
         kernel.set_options(Options { continues_at_unknown: true, ..Options::default() });
         kernel.set_switches(Switches::default());
         kernel.set_conditions(host, Conditions::default());
+        kernel.end_disk_faults(host);
         let ended = Arc::new(Mutex::new(None));
         let result = ended.clone();
         let main = move || {

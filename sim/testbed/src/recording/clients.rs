@@ -42,6 +42,9 @@ pub(crate) struct Clients<W: Workload> {
     retries: bool,
     /// The end of the fault phase, once the plan has begun.
     faults_end: u64,
+    /// How much later than planned the final operations start, in nanoseconds. It is known when the faults have ended.
+    #[cfg(feature = "tokio")]
+    pub final_delay: u64,
     /// The period of the recovery check, in nanoseconds.
     recovery: Option<u64>,
     /// The number of final operations that have neither ended nor been given up.
@@ -79,6 +82,8 @@ impl<W: Workload> Clients<W> {
             nodes: plan.servers(),
             retries: config.retries,
             faults_end: u64::MAX,
+            #[cfg(feature = "tokio")]
+            final_delay: 0,
             recovery: config.checks.recovery.map(|limit| limit.as_nanos() as u64),
             open_final: plan.operations.iter().filter(|operation| operation.is_final).count(),
             #[cfg(feature = "tokio")]

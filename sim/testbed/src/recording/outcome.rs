@@ -105,18 +105,24 @@ impl Taken {
     }
 }
 
-/// The oracle for a run that exceeds its limit of real time.
+/// The oracle for a run that exceeds its time limit.
 pub(crate) const STUCK: &str = "stuck";
+/// The oracle for a program that exceeds its memory limit.
+pub(crate) const MEMORY: &str = "memory";
 
-/// Whether a failure of this kind can be run again. A stuck run would take as long again.
+/// Whether a limit has ended a run at a point that depends on the machine, so that its events cannot be compared.
+pub(crate) fn is_cut_short(violation: Option<&Violation>, events: &Events) -> bool {
+    violation.is_some_and(|it| it.oracle == MEMORY || (it.oracle == STUCK && events.records == 0))
+}
+
+/// Whether a failure of this kind can be run again. A run that has exceeded a limit would cost as much again.
 pub(crate) fn can_repeat(fingerprint: &str) -> bool {
-    ![STUCK, campaign::DETERMINISM].contains(&fingerprint.split(':').next().unwrap_or_default())
+    ![STUCK, MEMORY, campaign::DETERMINISM].contains(&fingerprint.split(':').next().unwrap_or_default())
 }
 
 impl Outcome {
-    /// Whether the run has exceeded its limit of real time. It then has no events.
-    pub fn is_timed_out(&self) -> bool {
-        self.violation.as_ref().is_some_and(|violation| violation.oracle == STUCK) && self.events.records == 0
+    pub fn is_cut_short(&self) -> bool {
+        is_cut_short(self.violation.as_ref(), &self.events)
     }
 }
 

@@ -26,6 +26,8 @@ fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
     match fault.kind {
         FaultKind::Crash => format!("power loss on {who}"),
         FaultKind::CrashAtSync => format!("power loss on {who} during the next sync"),
+        FaultKind::Kill if fault.in_write.is_some() => format!("kill {who} during a write that spans pages"),
+        FaultKind::ProcessKill => format!("kill one child process on {who}"),
         FaultKind::Kill => format!("kill {who}"),
         FaultKind::Terminate => format!("send SIGTERM to {who}"),
         FaultKind::Pause => format!("pause {who}"),
@@ -40,6 +42,7 @@ fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
         FaultKind::Drift => format!("run the clock of {who} at {amount}% of its speed"),
         FaultKind::Jump => format!("shift the wall clock of {who} by {amount} ms"),
         FaultKind::DiskSlow => format!("delay each sync of {who} by up to {amount} ms"),
+        FaultKind::DiskFull if fault.in_write.is_some() => format!("fill the disk of {who} during a write"),
         FaultKind::DiskFull => format!("fill the disk of {who}"),
         FaultKind::DiskError => format!("fail {amount}% of the writes and syncs of {who}"),
         FaultKind::DnsSlow => format!("delay each name lookup of {who} by {amount} ms"),

@@ -168,6 +168,7 @@ fn simpler_settings(plan: &Plan, outcome: &Outcome) -> Vec<Plan> {
     let mut plans: Vec<Plan> =
         unusual.map(|(name, _)| with(plan, |it| _ = it.settings.insert(name.clone(), 0))).collect();
     plans.extend(edit(plan, |plan| plan.operations.iter_mut().for_each(|operation| operation.client = 1)));
+    plans.extend(edit(plan, |plan| plan.tcp_backs_off = false));
     plans
 }
 
@@ -200,6 +201,7 @@ fn simpler_faults(plan: &Plan) -> Vec<Plan> {
         }
         plans.extend(edit(plan, |plan| plan.faults[place].until = None));
         plans.extend(edit(plan, |plan| plan.faults[place].trigger = None));
+        plans.extend(edit(plan, |plan| plan.faults[place].in_write = None));
         plans.extend(edit(plan, |plan| plan.faults[place].duration_ms = fault.duration_ms.div_ceil(2)));
     }
     plans

@@ -146,7 +146,7 @@ pub struct DiskFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskEffect {
     /// A write ends at the page boundary with this position, modulo the number of boundaries inside it, and its thread never
-    /// continues. The run is interrupted, and the driver must kill the process of the [`TornWrite`].
+    /// continues. The run is interrupted, and the driver must kill the host of the [`TornWrite`].
     Tear(usize),
     /// The disk fills during a write, which gets this many new bytes, modulo the number that it needs. Later writes that need
     /// space fail with `ENOSPC`, but empty files can still be created.
@@ -164,8 +164,6 @@ pub struct TornWrite {
     pub id: usize,
     /// The host of the writer.
     pub host: Host,
-    /// The process ID of the writer.
-    pub process: usize,
     /// The path of the file.
     pub path: String,
     /// The number of bytes that it has stored.
@@ -189,6 +187,8 @@ pub struct Options {
     pub captures: bool,
     /// The sleeps and timeouts of programs end only at intervals of this many nanoseconds, unless it is 0.
     pub timer_tick: u64,
+    /// TCP splits large writes, times out at a zero window, and obeys `SO_LINGER` and `SO_RCVLOWAT`.
+    pub refines_tcp: bool,
 }
 
 /// A packet with its addresses. A host's own address stands for its loopback address.
@@ -297,6 +297,9 @@ pub enum Event<'a> {
     Written(Host, &'a [u8]),
     /// A program has ended, other than with its host.
     Ended(Host, Exit),
+    /// A program with this name has exceeded the [memory limit](super::Kernel::limit_memory), and is ended. The time at which the kernel notices that
+    /// depends on the real machine.
+    Exhausted(Host, String),
     /// A call has failed because it asks for a feature that real kernels may lack too.
     Absent(String),
     /// A call that is not simulated has failed, under [`Options::continues_at_unknown`].

@@ -61,6 +61,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub use child::Child;
 pub(crate) use entry::{abandon, forked_call, is_booted, system_call};
 pub use interface::*;
+pub(crate) use native::usage::total_cpu_time;
 pub use network::Hold;
 pub(crate) use processes::is_forked;
 use signals::Reaction;
@@ -97,6 +98,11 @@ impl Kernel {
     /// Sets how system calls are treated.
     pub fn set_options(&mut self, options: Options) {
         entry::with(|state| state.options = options);
+    }
+
+    /// Limits the resident memory of each program. One that exceeds it is an [`Event::Exhausted`].
+    pub fn limit_memory(&mut self, bytes: u64) {
+        native::usage::MEMORY_LIMIT.store(bytes, Relaxed);
     }
 
     /// Adds a host whose names resolve to its address. The first one is its host name. Its programs see the real
@@ -140,6 +146,12 @@ impl Kernel {
     /// Kills the [`Child`] with a label, and its descendants.
     pub fn kill_labelled(&mut self, host: Host, label: u32) {
         entry::with(|state| state.kill_labelled(host, label));
+    }
+
+    /// Kills one program of a host whose parent is another program, and whose label is at most `label_max`. Returns a
+    /// description of it, if there is one.
+    pub fn kill_child(&mut self, host: Host, label_max: u32) -> Option<String> {
+        entry::with(|state| state.kill_child(host, label_max))
     }
 
     /// Sets the system calls after which programs are preempted.
@@ -253,6 +265,16 @@ impl Kernel {
         entry::with(|state| state.set_link(from, to, link));
     }
 
+    /// Sets whether TCP resumes only with its next retransmission when a link opens again.
+    pub fn set_backoff(&mut self, backs_off: bool) {
+        entry::with(|state| state.set_backoff(backs_off));
+    }
+
+    /// The time until the last retransmission that is pending on an open link, in nanoseconds.
+    pub fn backoff_left(&mut self) -> u64 {
+        entry::with(|state| state.backoff_left())
+    }
+
     /// Starts to hold back packets.
     pub fn hold(&mut self, hold: Hold) {
         entry::with(|state| state.hold(hold));
@@ -263,6 +285,11 @@ impl Kernel {
         entry::with(|state| state.add_disk_fault(fault));
     }
 
+    /// Ends the faults that [`Self::add_disk_fault`] has added to a host.
+    pub fn end_disk_faults(&mut self, host: Host) {
+        entry::with(|state| state.end_disk_faults(|fault| fault.host == host));
+    }
+
     /// After a [`Halt::Interrupted`], returns the write that a [`DiskEffect::Tear`] has ended, if that was the cause.
     pub fn take_torn_write(&mut self) -> Option<TornWrite> {
         entry::with(|state| state.take_torn_write())
@@ -271,7 +298,7 @@ impl Kernel {
     /// Ends the disk faults and the hold with an ID, and delivers the packets of that hold.
     pub fn release(&mut self, id: usize) {
         entry::with(|state| {
-            state.end_disk_fault(id);
+            state.end_disk_faults(|fault| fault.id == id);
             state.end_hold(id)
         });
     }
@@ -287,7 +314,7 @@ impl Kernel {
     }
 
     /// Takes a snapshot of all hosts, and makes this process the worker. This returns in a copy of it, first for the current
-    /// run, which has `seconds` of real time, and then for each further request. If a program cannot be copied, it returns
+    /// run, which has a time limit of `seconds`, and then for each further request. If a program cannot be copied, it returns
     /// `None` immediately.
     pub fn serve_from_snapshot(&mut self, seconds: u32) -> io::Result<Option<Resumed>> {
         let Some(snapshot) = entry::with(|state| state.take_snapshot())? else { return Ok(None) };

@@ -49,6 +49,7 @@ pub(crate) struct ProgramTest {
     pub disk_model: DiskModel,
     pub sector_size: Option<usize>,
     pub disk_size: Option<Size>,
+    pub memory_limit: Option<Size>,
     pub fail_on_warnings: bool,
     /// The real paths that all hosts see.
     pub mounts: Vec<PathBuf>,
@@ -89,6 +90,11 @@ impl ProgramTest {
 
     pub fn warm_up(&self) -> Duration {
         self.warm_up.map_or(Duration::ZERO, |it| it.0)
+    }
+
+    /// The most resident memory of each process, in bytes.
+    pub fn memory_limit(&self) -> u64 {
+        self.memory_limit.map_or(4 << 30, |size| size.0 as u64)
     }
 
     pub fn command_timeout(&self) -> Duration {

@@ -3,9 +3,9 @@
 use std::any::Any;
 use std::collections::VecDeque;
 
-use libc::{MSG_PEEK, MSG_WAITALL};
+use libc::MSG_PEEK;
 
-use super::{Buffer, Fd, Memory, Plain, Result, Text, capacity};
+use super::{Buffer, Fd, Memory, Plain, Result, Text};
 
 /// A call that blocks is executed again with the same value.
 pub(crate) struct Call {
@@ -89,10 +89,5 @@ impl Call {
             (self.progress, skipped) = (self.progress + count, skipped.saturating_sub(*length));
         }
         self.progress - before
-    }
-
-    /// Whether a call that reads from a stream has enough bytes to return.
-    pub fn has_received(&self, buffers: &[Buffer], flags: i32) -> bool {
-        (self.progress > 0 && flags & MSG_WAITALL == 0) || self.progress == capacity(buffers)
     }
 }

@@ -40,7 +40,7 @@ calls! { |k, call|
     SYS_write(fd: Fd, buffer: Data, length: usize): Simulated, Restarts => write(k, call, fd, &[(buffer, length)]);
     SYS_readv(fd: Fd, vector: Address, count: u32): Simulated, Restarts => read(k, call, fd, &buffers(call, vector, count)?);
     SYS_writev(fd: Fd, vector: Address, count: u32): Simulated, Restarts => write(k, call, fd, &buffers(call, vector, count)?);
-    SYS_close(fd: Fd): Simulated => descriptors::close(k, fd);
+    SYS_close(fd: Fd): Simulated => k.close(call, fd);
     SYS_close_range(first: u32, last: u32, flags: u32): Programs => descriptors::close_range(k, first, last, flags);
     SYS_dup(fd: Fd): Simulated => k.duplicate(fd, 0, 0);
     SYS_dup2(fd: Fd, target: Fd): Simulated =>

@@ -142,7 +142,7 @@ impl Descriptors {
 
     /// Blocks the calling thread until one of the descriptions changes, or until the deadline of the call.
     #[inline(always)]
-    fn wait_on<T>(&mut self, ids: &[Id], call: &Call) -> Result<T> {
+    pub fn wait_on<T>(&mut self, ids: &[Id], call: &Call) -> Result<T> {
         let waiter = self.block(call.deadline);
         for id in ids {
             let waiters = &mut self.all[*id].waiters;

@@ -176,7 +176,7 @@ impl Object for End {
         if call.receive_stream(&mut pipe.borrow_mut().bytes, buffers, 0) > 0 && was_full {
             kernel.notify_all(pipe.borrow().writers.clone(), EPOLLOUT);
         }
-        if call.has_received(buffers, 0) || pipe.borrow().writers.is_empty() {
+        if call.progress > 0 || capacity(buffers) == 0 || pipe.borrow().writers.is_empty() {
             return Ok(call.progress);
         }
         kernel.would_block(id, call, 0, None)

@@ -19,8 +19,8 @@ impl Files {
         self.faults.push(fault);
     }
 
-    pub fn end_disk_fault(&mut self, id: usize) {
-        self.faults.retain(|fault| fault.id != id);
+    pub fn end_disk_faults(&mut self, is_over: impl Fn(&DiskFault) -> bool) {
+        self.faults.retain(|fault| !is_over(fault));
     }
 
     pub fn take_torn_write(&mut self) -> Option<TornWrite> {
@@ -137,7 +137,7 @@ impl Files {
     /// Returns the number of bytes after which a [`DiskEffect::Tear`] ends a write to `range`.
     pub(super) fn tear(&mut self, found: Found, range: Range<usize>) -> Option<usize> {
         // A thread that is shared with other hosts must not be lost with this one.
-        let (host, process) = (self.host(), self.own_id());
+        let host = self.host();
         let (id, end) = self.due_faults(found).find_map(|fault| match fault.effect {
             DiskEffect::Tear(position) if fault.host == host => {
                 Some((fault.id, page_boundary(&range, position)?))
@@ -146,7 +146,7 @@ impl Files {
         })?;
         self.faults.retain(|fault| (fault.id, fault.host) != (id, host));
         let (path, stored) = (String::from_utf8_lossy(&self.path_of(found)).into_owned(), end - range.start);
-        self.torn = Some(TornWrite { id, host, process, path, stored, wanted: range.len() });
+        self.torn = Some(TornWrite { id, host, path, stored, wanted: range.len() });
         Some(stored)
     }
 }

@@ -7,4 +7,5 @@ pub(super) mod instructions;
 pub(super) mod mirror;
 pub(super) mod stack;
 pub(super) mod tracee;
+pub(super) mod usage;
 pub(super) mod vdso;

@@ -4,12 +4,14 @@ use std::io;
 
 use libc::user_regs_struct;
 
-use super::vdso;
+use super::{usage, vdso};
 use crate::kernel::abi::{Memory, Plain, SECOND};
-use crate::raw;
+use crate::{raw, shortage};
 
 /// A thread whose process uses this much CPU time without a system call is spinning.
 pub(crate) const SPIN_SECONDS: u64 = 5;
+const KILLED: &str =
+    "a program of the run was killed from outside, probably because the machine has run out of memory";
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 const SYSCALL_CODE: u64 = 0x050f;
@@ -38,6 +40,8 @@ pub(crate) enum Stopped {
     /// The thread no longer exists. The number is its status for `wait4`.
     Died(i32),
     Spinning,
+    /// Its process has exceeded the memory limit.
+    Exhausted,
 }
 
 pub(crate) struct Tracee {
@@ -87,6 +91,7 @@ pub(crate) fn is_child(process: i32) -> bool {
 
 /// Waits until a thread that has been killed is gone.
 pub(crate) fn reap(thread: i32) {
+    usage::retire(thread);
     while next_status(thread).is_none_or(|status| libc::WIFSTOPPED(status)) {}
 }
 
@@ -108,6 +113,9 @@ pub(crate) fn cpu_time(process: i32) -> u64 {
 impl Tracee {
     /// Waits for the first stop of a new thread.
     pub fn attach(process: i32, thread: i32) -> (Self, Stopped) {
+        if process == thread {
+            usage::enroll(process);
+        }
         let registers = user_regs_struct::zero();
         let mut tracee = Self { process, thread, registers, is_at_entry: false, busy_since: None };
         let stopped = tracee.wait();
@@ -218,21 +226,28 @@ impl Tracee {
     fn wait(&mut self) -> Stopped {
         let stopped = loop {
             match next_status(self.thread) {
+                // The simulated kernel never waits here for a process that it has killed itself.
+                Some(libc::SIGKILL) => shortage::give_up(KILLED),
                 Some(status) if !libc::WIFSTOPPED(status) => break Stopped::Died(status),
                 Some(status) if status >> 16 == libc::PTRACE_EVENT_SECCOMP => break Stopped::Call,
                 Some(status) if libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80 => break Stopped::Returned,
                 Some(status) => break Stopped::Signal(libc::WSTOPSIG(status)),
-                None if self.is_spinning() => {
-                    self.send(libc::SIGSTOP);
-                    while next_status(self.thread).is_none() {}
-                    break Stopped::Spinning;
-                }
+                // Linux reports the end of a first thread only after the others have been reaped.
+                None if usage::is_zombie(self.process) => shortage::give_up(KILLED),
+                None if usage::exceeds_limit(self.process) => break self.stop(Stopped::Exhausted),
+                None if self.is_spinning() => break self.stop(Stopped::Spinning),
                 None => {}
             }
         };
         self.is_at_entry = stopped == Stopped::Call;
         self.busy_since = self.busy_since.filter(|_| !self.is_at_entry);
         stopped
+    }
+
+    fn stop(&self, reason: Stopped) -> Stopped {
+        self.send(libc::SIGSTOP);
+        while next_status(self.thread).is_none() {}
+        reason
     }
 
     /// CPU time does not depend on the load of the machine.
@@ -262,7 +277,7 @@ impl Tracee {
             self.request(libc::PTRACE_SYSCALL, 0, 0);
             match self.wait() {
                 Stopped::Returned => return self.exchange(libc::PTRACE_GETREGS, 0, it).rax as isize,
-                Stopped::Died(_) | Stopped::Spinning => return -libc::ESRCH as isize,
+                Stopped::Died(_) | Stopped::Spinning | Stopped::Exhausted => return -libc::ESRCH as isize,
                 Stopped::Call | Stopped::Signal(_) => {}
             }
         }
@@ -297,7 +312,9 @@ impl Tracee {
         let is_thread = flags & libc::CLONE_THREAD != 0;
         let flags = if is_thread { flags } else { flags | libc::CLONE_PARENT | libc::SIGCHLD };
         let thread = self.execute(libc::SYS_clone, [flags as usize, stack, 0, 0, pointer, 0]) as i32;
-        if thread < 0 {
+        if thread == -libc::ENOMEM {
+            shortage::give_up("the machine has no memory left for another process or thread");
+        } else if thread < 0 {
             return Err(-thread);
         }
         let (mut child, _) = Self::attach(if is_thread { self.process } else { thread }, thread);

@@ -37,7 +37,7 @@ impl Object for Endpoint {
 
     fn readiness(&self, all: &Descriptors, id: Id) -> i32 {
         with_synonyms(match &self.transport {
-            Transport::Tcp(tcp) => tcp.readiness(&self.socket),
+            Transport::Tcp(tcp) => tcp.readiness(&self.socket, &all.options),
             Transport::Udp(udp) => udp.readiness(&self.socket),
             Transport::Local(local) => local.readiness(&self.socket, all, id),
             Transport::Route(route) => route.readiness(),
@@ -128,6 +128,16 @@ impl Network {
             Some(Transport::Local(local)) => local.is_listening(),
             _ => false,
         }
+    }
+
+    /// Whether a call that reads from a stream socket has enough bytes to return.
+    #[inline]
+    pub(super) fn has_received(&self, id: Id, call: &Call, buffers: &[Buffer], flags: i32) -> bool {
+        let wanted = match flags & libc::MSG_WAITALL {
+            0 => self.socket_of(id).low_water_mark(&self.options),
+            _ => usize::MAX,
+        };
+        call.progress >= wanted.min(capacity(buffers))
     }
 
     /// Handles an operation that cannot proceed. It waits for as long as `timeout_option` allows.

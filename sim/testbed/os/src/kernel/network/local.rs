@@ -416,7 +416,7 @@ impl Network {
             self.add_local_control(id, writer, envelope, flags);
             envelope.name = self.local_name(peer, false).filter(|name| *name != FAMILY).unwrap_or_default();
         }
-        if has_rights || call.has_received(buffers, flags) {
+        if has_rights || self.has_received(id, call, buffers, flags) {
             return Ok(call.progress);
         }
         match self.socket(id).take_error() {

@@ -3,6 +3,7 @@
 mod endpoint;
 mod holds;
 mod interfaces;
+mod linger;
 mod local;
 mod message;
 mod netlink;
@@ -48,6 +49,8 @@ pub(crate) struct Network {
     addresses: u32,
     /// The TCP sockets whose segments or acknowledgments wait for a blocked link.
     unacknowledged: Vec<Id>,
+    /// Whether such segments also wait for their next retransmission.
+    backs_off: bool,
     /// The active holds, with the packets that they have taken.
     holds: Vec<(Hold, Vec<Packet>)>,
 }
@@ -56,7 +59,14 @@ rests_on!(Network, files: Files);
 
 impl Network {
     pub fn new(files: Files) -> Self {
-        Self { files, interfaces: Vec::new(), addresses: 0, unacknowledged: Vec::new(), holds: Vec::new() }
+        Self {
+            files,
+            interfaces: Vec::new(),
+            addresses: 0,
+            unacknowledged: Vec::new(),
+            backs_off: false,
+            holds: Vec::new(),
+        }
     }
 
     /// The host has no address yet.

@@ -8,12 +8,14 @@ use super::interfaces::MTU;
 use super::routing::INTERFACE;
 use super::tcp::SEGMENT_BYTES;
 use crate::kernel::abi::{Call, Fd, Result, SECOND, Stop, USER, absent, errno, names, unknown};
+use crate::kernel::interface::Options;
 
 /// The level and the name of an option.
 pub(super) type Key = (i32, i32);
 
 pub(super) const SEND_BUFFER: Key = (SOL_SOCKET, SO_SNDBUF);
 pub(super) const RECEIVE_BUFFER: Key = (SOL_SOCKET, SO_RCVBUF);
+const LOW_WATER_MARK: Key = (SOL_SOCKET, SO_RCVLOWAT);
 pub(super) const CREDENTIALS: Key = (SOL_SOCKET, SO_PASSCRED);
 /// The default of `net.core.rmem_max` and of its relatives.
 const BUFFER_BYTES: i64 = 212_992;
@@ -132,6 +134,17 @@ impl Socket {
         self.option((level, name)) != 0
     }
 
+    /// The value of `SO_RCVLOWAT`, or as much of it as the peer can send.
+    #[inline]
+    pub fn low_water_mark(&self, options: &Options) -> usize {
+        match self.options.iter().find(|(key, _)| *key == LOW_WATER_MARK) {
+            Some((_, bytes)) if options.refines_tcp => {
+                (*bytes).clamp(1, self.option(RECEIVE_BUFFER)) as usize
+            }
+            _ => 1,
+        }
+    }
+
     /// The value of `SO_RCVTIMEO` or `SO_SNDTIMEO`, in nanoseconds.
     pub fn timeout(&self, name: i32) -> Option<u64> {
         Some(self.option((SOL_SOCKET, name)) as u64).filter(|timeout| *timeout > 0)
@@ -225,6 +238,9 @@ impl Network {
         socket.options.push((key, value));
         if socket.protocol == IPPROTO_TCP {
             self.set_tcp_timer(id);
+        }
+        if key == LOW_WATER_MARK && self.options.refines_tcp {
+            self.notify(id, EPOLLIN);
         }
         Ok(0)
     }

@@ -7,12 +7,16 @@ use super::endpoint::{Endpoint, Socket, Transport};
 use super::options::RECEIVE_BUFFER;
 use super::routing::{Packet, Payload};
 use super::tcp::{Phase, Segment, Tcp};
+use super::tcp_timers::RETRANSMISSION_TIMEOUT;
 use crate::kernel::descriptors::Id;
 use crate::kernel::interface::Host;
 
-const RETRANSMISSION_TIMEOUT: u64 = 200_000_000;
 /// The share of writes that arrive in two parts.
 const SPLIT_PERCENT: u64 = 2;
+/// A write that exceeds the MTU of the loopback interface always arrives in parts, on any link.
+const WHOLE_BYTES_MAX: usize = 64 << 10;
+/// The time between two parts, in nanoseconds.
+const PART_INTERVAL: u64 = 1_000;
 
 /// Whether a segment is lost with the state of its sender. The others answer segments that the peer would retransmit.
 fn needs_sender(packet: &Packet) -> bool {
@@ -46,6 +50,15 @@ impl Network {
             at += RETRANSMISSION_TIMEOUT;
         }
         at = at.max(self.tcp(id).last_arrival);
+        while let Segment::Data(data) = &mut segment
+            && data.len() > WHOLE_BYTES_MAX
+            && self.options.refines_tcp
+        {
+            let parts = 1 + random.below(((data.len() - 1) / WHOLE_BYTES_MAX) as u64) as usize;
+            let rest = data.split_off(parts * WHOLE_BYTES_MAX);
+            self.transmit(at, id, to, Payload::Segment(Segment::Data(std::mem::replace(data, rest))));
+            at += PART_INTERVAL;
+        }
         if let Segment::Data(data) = &mut segment
             && from != to
             && data.len() > 1
@@ -53,7 +66,7 @@ impl Network {
         {
             let head = data.drain(..=random.below(data.len() as u64 - 1) as usize).collect();
             self.transmit(at, id, to, Payload::Segment(Segment::Data(head)));
-            at += 1_000;
+            at += PART_INTERVAL;
         }
         self.tcp(id).last_arrival = at;
         self.transmit(at, id, to, Payload::Segment(segment));
@@ -79,24 +92,66 @@ impl Network {
         self.tcp(sender).stalled.push_back(packet);
     }
 
-    /// Delivers the waiting segments whose link is open again.
+    pub fn set_backoff(&mut self, backs_off: bool) {
+        if std::mem::replace(&mut self.backs_off, backs_off) && !backs_off {
+            self.release_stalled();
+        }
+    }
+
+    pub fn backoff_left(&self) -> u64 {
+        let times = self.unacknowledged.iter().filter_map(|id| match self.transport(*id)? {
+            Transport::Tcp(tcp) if !tcp.stalled.is_empty() => tcp.timers.retransmits_at,
+            _ => None,
+        });
+        times.max().unwrap_or(0).saturating_sub(self.now())
+    }
+
+    /// Delivers the waiting segments whose link is open again, unless they must wait for a retransmission.
     pub(super) fn release_stalled(&mut self) {
         for sender in std::mem::take(&mut self.unacknowledged) {
             let (from, Some(to)) = (self.host_of(sender), self.tcp(sender).remote_host) else {
                 continue;
             };
-            if !self.is_blocked(from, to) {
+            let waits = !self.is_blocked(from, to) && self.awaits_retransmission(sender);
+            if !waits {
+                self.tcp(sender).timers.retransmits_at = None;
+            }
+            if !waits && !self.is_blocked(from, to) {
                 for packet in std::mem::take(&mut self.tcp(sender).stalled) {
                     self.pass(Packet { sent: self.now(), ..*packet });
                 }
             }
-            if self.is_blocked(from, to) || self.is_blocked(to, from) {
+            if waits || self.is_blocked(from, to) || self.is_blocked(to, from) {
                 self.unacknowledged.push(sender);
             } else {
                 self.tcp(sender).timers.unacknowledged_since = None;
                 self.hear_peer(sender);
                 self.set_tcp_timer(sender);
+                self.wake_lingering(sender);
             }
+        }
+    }
+
+    /// Notes that `receiver` has read data, which makes room for more.
+    pub(super) fn open_window(&mut self, sender: Id, receiver: Id) {
+        if self.tcp(sender).timers.window_closed_since.take().is_none() {
+            return;
+        } else if self.tcp(sender).is_forgotten && self.machine(self.host_of(sender)).has_power {
+            // The window update finds no connection.
+            return self.send_segment(sender, Segment::Reset);
+        }
+        self.check_window(sender, receiver);
+        self.set_tcp_timer(sender);
+        self.wake_lingering(sender);
+    }
+
+    /// Data that exceeds the receive buffer stands for data that waits in the send buffer, behind a zero window.
+    fn check_window(&mut self, sender: Id, receiver: Id) {
+        let (now, is_modelled, (tcp, socket)) =
+            (self.now(), self.options.refines_tcp, self.connection(receiver));
+        if is_modelled && tcp.received.len() > socket.option(RECEIVE_BUFFER) as usize {
+            self.tcp(sender).timers.window_closed_since.get_or_insert(now);
+            self.set_tcp_timer(sender);
         }
     }
 
@@ -108,6 +163,8 @@ impl Network {
             (segment, Some(receiver)) => {
                 // The acknowledgment takes no time.
                 self.hear_peer(packet.sender);
+                self.tcp(packet.sender).is_finished |= matches!(segment, Segment::Fin);
+                self.wake_lingering(packet.sender);
                 self.deliver(packet.sender, receiver, segment);
             }
             (_, None) => {}
@@ -149,6 +206,10 @@ impl Network {
         self.hear_peer(receiver);
         let (tcp, socket): (&mut Tcp, _) = self.connection(receiver);
         let events = match (segment, tcp.phase) {
+            (Segment::Reset, Phase::Over) if tcp.is_lingering => {
+                self.forget(receiver);
+                0
+            }
             (Segment::Reset | Segment::Fin, Phase::Over) | (_, Phase::Idle | Phase::Listening) => return,
             (_, Phase::Over) => {
                 tcp.peer = Some(sender);
@@ -179,6 +240,7 @@ impl Network {
                 } else {
                     tcp.received.extend(data);
                 }
+                self.check_window(sender, receiver);
                 EPOLLIN
             }
             (Segment::Fin, _) => {

@@ -10,7 +10,7 @@ use super::options::{RECEIVE_BUFFER, SEND_BUFFER};
 use super::routing::Packet;
 use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, errno, when};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Host};
+use crate::kernel::interface::{Event, Host, Options};
 
 /// The size of a segment on Ethernet, for programs that ask.
 pub(super) const SEGMENT_BYTES: u32 = 1_448;
@@ -56,11 +56,14 @@ pub(super) struct Tcp {
     pub is_forgotten: bool,
     /// Whether some data will never arrive. Nothing that follows it may arrive either.
     pub has_gap: bool,
+    /// Whether the end of its stream has reached the peer, and whether a `close` waits for that.
+    pub is_finished: bool,
+    pub is_lingering: bool,
     pub timers: super::tcp_timers::Timers,
 }
 
 impl Tcp {
-    pub fn readiness(&self, socket: &Socket) -> i32 {
+    pub fn readiness(&self, socket: &Socket, options: &Options) -> i32 {
         socket.readiness()
             | match self.phase {
                 Phase::Idle => EPOLLOUT | EPOLLHUP,
@@ -68,8 +71,10 @@ impl Tcp {
                 Phase::Connecting => 0,
                 Phase::Over => EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLHUP,
                 Phase::Connected => {
-                    when(!self.received.is_empty(), EPOLLIN)
-                        | when(!self.is_full || socket.is_write_shut, EPOLLOUT)
+                    when(
+                        !self.received.is_empty() && self.received.len() >= socket.low_water_mark(options),
+                        EPOLLIN,
+                    ) | when(!self.is_full || socket.is_write_shut, EPOLLOUT)
                 }
             }
     }
@@ -183,9 +188,10 @@ impl Network {
             if std::mem::take(&mut sender.is_full) {
                 self.notify(peer, EPOLLOUT);
             }
+            self.open_window(peer, id);
         }
-        let (tcp, socket) = self.connection(id);
-        if call.has_received(buffers, flags) {
+        let (is_enough, (tcp, socket)) = (self.has_received(id, call, buffers, flags), self.connection(id));
+        if is_enough {
             return Ok(call.progress);
         } else if call.progress == 0 && !tcp.has_fin {
             socket.take_error()?;

@@ -1,14 +1,17 @@
-//! The timeouts of TCP connections, and keep-alive probes, with the defaults of tcp(7).
+//! The retransmissions and timeouts of TCP connections, and keep-alive probes, with the defaults of tcp(7).
 
 use libc::{IPPROTO_TCP, TCP_KEEPCNT, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_SYNCNT, TCP_USER_TIMEOUT};
 
 use super::Network;
 use super::endpoint::Socket;
+use super::routing::Payload;
 use super::tcp::{Phase, Segment};
 use crate::kernel::abi::SECOND;
 use crate::kernel::descriptors::Id;
 use crate::kernel::waiting::Due;
 
+/// The shortest retransmission timeout of Linux, to which it adds the round-trip time.
+pub(super) const RETRANSMISSION_TIMEOUT: u64 = 200_000_000;
 /// The time for which 15 retransmissions last.
 const RETRANSMISSIONS: u64 = 924_600_000_000;
 /// The longest interval between two retransmissions, in seconds.
@@ -19,6 +22,10 @@ const BACKOFF_MAX: u64 = 120;
 pub(super) struct Timers {
     /// When the oldest segment was sent whose acknowledgment is held up by a blocked link.
     pub unacknowledged_since: Option<u64>,
+    /// The time of the retransmission that will deliver the stalled segments, once their link is open again.
+    pub retransmits_at: Option<u64>,
+    /// Since when the peer has had no room for the data that waits.
+    pub window_closed_since: Option<u64>,
     last_heard: u64,
     /// The number of keep-alive probes without an answer.
     probes: u64,
@@ -38,7 +45,43 @@ fn silence(socket: &Socket, probes: u64) -> u64 {
     (option(socket, TCP_KEEPIDLE) + probes * option(socket, TCP_KEEPINTVL)) * SECOND
 }
 
+/// The time from the first transmission of a segment to its first retransmission that is not before `elapsed`. The timeout doubles
+/// with each one, as in RFC 6298.
+fn next_retransmission(mut timeout: u64, elapsed: u64) -> u64 {
+    let mut total = timeout;
+    while total < elapsed {
+        timeout = (2 * timeout).min(BACKOFF_MAX * SECOND);
+        total += timeout;
+    }
+    total
+}
+
 impl Network {
+    /// Whether the stalled segments of a socket, whose link is open, are retransmitted only later.
+    pub(super) fn awaits_retransmission(&mut self, id: Id) -> bool {
+        let (now, host, backs_off, tcp) = (self.now(), self.host_of(id), self.backs_off, self.tcp(id));
+        let (Some(first), Some(since), true) =
+            (tcp.stalled.front(), tcp.timers.unacknowledged_since, backs_off)
+        else {
+            return false;
+        };
+        if let Some(at) = tcp.timers.retransmits_at {
+            return at > now;
+        }
+        // A handshake has not measured the round-trip time yet.
+        let is_handshake = matches!(first.payload, Payload::Segment(Segment::Syn | Segment::SynAck));
+        let to = first.to;
+        let round_trip = 2 * self.interfaces[host].links[to].latency.0;
+        let at = since
+            + next_retransmission(
+                if is_handshake { SECOND } else { RETRANSMISSION_TIMEOUT + round_trip },
+                now - since,
+            );
+        self.tcp(id).timers.retransmits_at = Some(at);
+        self.schedule(at, Due::Check(id));
+        true
+    }
+
     #[inline]
     pub(super) fn hear_peer(&mut self, id: Id) {
         let (now, timers) = (self.now(), &mut self.tcp(id).timers);
@@ -49,6 +92,7 @@ impl Network {
     fn tcp_deadline(&mut self, id: Id) -> Option<u64> {
         let clock = self.machine(self.host_of(id)).clock;
         let (tcp, socket) = self.connection(id);
+        let probing = tcp.timers.window_closed_since.zip(user_timeout(socket));
         let (since, duration) = match (tcp.phase, tcp.timers.unacknowledged_since) {
             (Phase::Connecting, Some(since)) => {
                 let seconds: u64 =
@@ -57,10 +101,14 @@ impl Network {
             }
             _ if !tcp.is_open(socket) => return None,
             (_, Some(since)) => (since, user_timeout(socket).unwrap_or(RETRANSMISSIONS)),
-            _ if socket.has(libc::SOL_SOCKET, libc::SO_KEEPALIVE) => {
-                (tcp.timers.last_heard, silence(socket, tcp.timers.probes))
-            }
-            _ => return None,
+            _ => match probing {
+                // The timeout counts from the first window probe.
+                Some((since, timeout)) => (since, RETRANSMISSION_TIMEOUT + timeout),
+                None if socket.has(libc::SOL_SOCKET, libc::SO_KEEPALIVE) => {
+                    (tcp.timers.last_heard, silence(socket, tcp.timers.probes))
+                }
+                None => return None,
+            },
         };
         Some(since + clock.true_duration(duration))
     }
@@ -77,6 +125,9 @@ impl Network {
 
     pub(super) fn check_tcp_timer(&mut self, id: Id) {
         let now = self.now();
+        if self.tcp(id).timers.retransmits_at == Some(now) {
+            self.release_stalled();
+        }
         if self.tcp(id).timers.next_check.take_if(|at| *at == now).is_none() {
             return;
         }
@@ -84,6 +135,7 @@ impl Network {
             let (tcp, socket) = self.connection(id);
             let probes = tcp.timers.probes;
             let has_probed_enough = match user_timeout(socket) {
+                Some(_) if tcp.timers.window_closed_since.is_some() => true,
                 Some(timeout) => probes > 0 && silence(socket, probes) >= timeout,
                 None => probes >= option(socket, TCP_KEEPCNT),
             };
@@ -108,5 +160,16 @@ impl Network {
         } else {
             self.hear_peer(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retransmission_timeout_doubles_up_to_two_minutes() {
+        let after = |seconds| next_retransmission(SECOND, seconds * SECOND) / SECOND;
+        assert_eq!([0, 1, 2, 4, 100, 128, 248].map(after), [1, 1, 3, 7, 127, 247, 367]);
     }
 }

@@ -86,10 +86,29 @@ impl Processes {
         self.labelled(host, label).into_iter().for_each(|number| self.end_program(number, SIGKILL));
     }
 
+    /// Kills a random program that has a living parent. The child of `vfork` counts only once it has its own memory.
+    pub fn kill_child(&mut self, host: Host, label_max: u32) -> Option<String> {
+        let label =
+            |number: usize| Some(self.traced[*self.process(number).threads.first()?].as_ref()?.lineage.label);
+        let children = self.programs_of(host, |it| {
+            self.parent(it).is_some()
+                && !self.tasks[it].shares_memory
+                && label(it).is_some_and(|it| it <= label_max)
+        });
+        let child = *children.get(self.random().at(self.now()).below(children.len() as u64) as usize)?;
+        let [name, parent] = [child, self.parent(child)?]
+            .map(|it| format!("{}[{}]", self.program_name(it), self.process(it).id));
+        self.end_program(child, SIGKILL);
+        Some(format!("{name}, a child of {parent}"))
+    }
+
     /// A thread in this process can only signal itself.
     fn kill_own_host(&mut self, is_own: bool, number: i32) -> Result {
         match number {
-            SIGABRT => self.exit_host(None),
+            SIGABRT => {
+                crate::shortage::check_abort(false);
+                self.exit_host(None)
+            }
             _ if !is_own => unknown(ESRCH, "another process or thread"),
             _ if STOPS.contains(&number) => unknown(EINVAL, "a signal that stops the process"),
             0 => Ok(0),

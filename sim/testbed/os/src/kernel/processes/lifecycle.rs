@@ -13,8 +13,8 @@ use crate::ambient;
 use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::interface::{Event, Exit, Host, Origin};
-use crate::kernel::native::context;
 use crate::kernel::native::tracee::{self, THREAD_FLAGS, Tracee, plain_call};
+use crate::kernel::native::{context, usage};
 use crate::kernel::signals::Signal;
 use crate::kernel::waiting::{Limits, Process, Random};
 
@@ -213,11 +213,15 @@ impl Processes {
 
     /// Ends the real process of a program, and its threads.
     fn destroy(&mut self, number: usize, status: i32) {
-        let Process { real: Some(real), threads, .. } = self.process(number).clone() else { return };
+        let Process { real: Some(real), threads, host, .. } = self.process(number).clone() else { return };
         self.tasks[number].status = Some(status);
         self.undo_semaphores(number);
         // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
         if tracee::is_child(real) {
+            if usage::exceeds_limit(real) {
+                let name = self.program_name(number);
+                self.trace(Event::Exhausted(host, name));
+            }
             for thread in &threads {
                 let memory = self.traced_thread(*thread).tracee.memory();
                 self.release_robust_list(*thread, &memory);

@@ -3,9 +3,9 @@
 use super::Processes;
 use crate::kernel::abi::Call;
 use crate::kernel::interface::Halt;
-use crate::kernel::native::stack;
 use crate::kernel::native::tracee::{self, Stopped};
 use crate::kernel::native::vdso::COUNTER_INSTRUCTIONS;
+use crate::kernel::native::{stack, usage};
 use crate::kernel::signals::Reaction;
 use crate::kernel::waiting::SPIN_SLEEP;
 
@@ -112,6 +112,10 @@ impl Processes {
             let stopped = tracee.resume(signal);
             tracee.load_registers();
             match stopped {
+                _ if usage::take_check() && usage::exceeds_limit(tracee.process) => {
+                    self.end_program(program, libc::SIGKILL)
+                }
+                Stopped::Exhausted => self.end_program(program, libc::SIGKILL),
                 // It stays a native call, which neither takes time nor counts.
                 Stopped::Call if tracee.registers.orig_rax == libc::SYS_mprotect as u64 => {
                     let [address, length, ..] = tracee::arguments(&tracee.registers);

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::kernel::abi::Plain;
 use crate::kernel::native::tracee::{Stopped, Tracee, plain_call};
+use crate::kernel::native::usage;
 use crate::kernel::native::vdso::{self, Vdso};
 use crate::kernel::signals::SIGNALS;
 use crate::kernel::waiting::STACK_BYTES;
 use crate::raw;
 
-/// The interval at which the wait for a thread is interrupted, to check whether it spins.
+/// The interval at which the wait for a thread is interrupted, to check whether it spins or has too much memory.
 const WATCHDOG_NANOSECONDS: usize = 250_000_000;
 
 /// What a machine can forbid. The template exits with the position of the refusal.
@@ -106,7 +107,9 @@ fn affinity(number: i64, process: i32, mut set: Cpus) -> Cpus {
 }
 
 pub(super) fn start_watchdog() -> io::Result<()> {
-    extern "C" fn interrupt(_: i32) {}
+    extern "C" fn interrupt(_: i32) {
+        usage::IS_CHECK_DUE.store(true, Relaxed);
+    }
     // A `sigevent` with the signal, and an `itimerspec`.
     let (mut event, times) = (<[i32; 16]>::zero(), [0, WATCHDOG_NANOSECONDS, 0, WATCHDOG_NANOSECONDS]);
     event[2] = libc::SIGURG;

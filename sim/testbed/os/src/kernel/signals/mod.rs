@@ -121,14 +121,20 @@ impl Signals {
     /// Whether a call that would return immediately must first let a signal through its mask.
     #[inline]
     pub fn is_interrupted(&self, call: &Call) -> bool {
-        let is_unblocked = |mask: u64| {
-            let (set, actions) = (self.pending() & !mask, self.actions_of(self.caller()));
-            (1..=SIGNALS as i32).any(|number| set >> (number - 1) & 1 == 1 && !actions.ignores(number))
-        };
         call.mask != 0
             && call.attempts == 0
             && self.pending() != 0
-            && call.memory.read(call.mask).is_ok_and(is_unblocked)
+            && call.memory.read(call.mask).is_ok_and(|mask| self.has_signal_outside(mask))
+    }
+
+    /// Whether the calling thread has a signal to handle when its call returns.
+    pub fn has_signal(&self) -> bool {
+        self.pending() != 0 && self.has_signal_outside(self.mask(self.current()))
+    }
+
+    fn has_signal_outside(&self, mask: u64) -> bool {
+        let (set, actions) = (self.pending() & !mask, self.actions_of(self.caller()));
+        (1..=SIGNALS as i32).any(|number| set >> (number - 1) & 1 == 1 && !actions.ignores(number))
     }
 
     pub fn sigprocmask(&mut self, call: &Call, how: i32, new: usize, old: usize) -> Result {
