@@ -39,3 +39,40 @@ pub enum Saved {
     /// The target of a symbolic link.
     Link(Vec<u8>),
 }
+
+/// The number of positions that one change of a file has in a [`Loss`]. It is the size of a page.
+pub const CHANGE_POSITIONS: u64 = 4_096;
+
+/// Some unsynced changes that a crash undoes. It also undoes what the disk model cannot keep without them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Loss {
+    /// What is lost of them.
+    pub kind: LossKind,
+    /// The inode of the file, except for [`LossKind::Names`].
+    pub file: usize,
+    /// The position of the first change. Changes to directories are numbered. The n-th change of a file, which is a new length
+    /// or a write within one page, has the n-th range of [`CHANGE_POSITIONS`], with one position for each byte.
+    pub from: u64,
+    /// The position after the last change.
+    pub to: u64,
+}
+
+/// What a [`Loss`] undoes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LossKind {
+    /// Changes to directories.
+    Names,
+    /// The bytes that writes have stored.
+    Data,
+    /// All changes of the length from the first position on.
+    Length,
+    /// Both of these.
+    Changes,
+    /// All appended bytes from the first position on, but not the length.
+    Zeros,
+    /// The zeros in new blocks whose data is lost.
+    Garbage,
+    /// The last pages of a write that a kill has ended.
+    Torn,
+}

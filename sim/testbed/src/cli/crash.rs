@@ -1,5 +1,4 @@
-//! The `crash` command, which interrupts one command after each of its file operations. It writes a test file and fuzzes it, so
-//! its artifacts are ordinary ones.
+//! The options of the `crash` command. It writes a test file, so its artifacts are ordinary ones.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -10,31 +9,40 @@ use clap::{Parser, ValueEnum};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::{files, output};
+use eraft_testbed_os::interrupt;
 use eraft_testbed_os::stored::DiskModel;
 
-use super::{artifacts, fuzz, paths};
+use super::sweep::{Options, Sweep};
+use super::{artifacts, paths, tally};
 use crate::description::programs::{Hosts, ProgramTest};
 use crate::description::test_file;
 use crate::description::values::{Lines, Time};
-use crate::execution::request::Attachment;
+use crate::plan::FaultKind;
 use crate::programs::{build, words};
+use crate::recording::artifact::Artifact;
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Fault {
     /// Cut the power, so that unsynced changes may be lost or torn.
     Power,
-    /// Kill the processes, which keeps all changes.
+    /// Kill the processes, which keeps all changes but can tear a write.
     Kill,
+    /// Fail each operation that needs space with ENOSPC, also after a short write.
+    Full,
+    /// Fail each operation with EIO.
+    Error,
 }
 
-/// Crash a command after each of its file operations, and check what it has left. This needs no test file.
+/// Crash a command at each of its file operations, and check the states that it can leave. This needs no test file.
 ///
 /// All commands are shell commands. They run in an empty directory of a simulated disk, and change no real file.
 #[derive(Debug, Parser)]
 #[command(
     name = "crash",
     after_help = r#"Example:
-  eraft-testbed crash --setup 'echo 1 >n' --check 'test -s n' 'echo 2 >n'"#
+  eraft-testbed crash --setup 'echo 1 >n' --check 'test -s n' 'echo 2 >n'
+
+The check finds what the command had printed in /run/crash/output. If the command had ended, /run/crash/status has its exit status."#
 )]
 pub(super) struct Arguments {
     /// The command to interrupt, as one string or as several words after `--`.
@@ -52,16 +60,22 @@ pub(super) struct Arguments {
     /// A real file or directory to copy to the simulated disk. Files that the commands name by a relative path are copied anyway.
     #[arg(long, value_name = "PATH")]
     copy: Vec<String>,
-    /// The number of crashes after each operation, with different losses. The default is 8, or 1 for kills.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: Option<u32>,
+    /// A real file or directory that the commands see read-only, under its own absolute path.
+    #[arg(long, value_name = "PATH")]
+    mount: Vec<PathBuf>,
+    /// The number of random states at each crash point that has too many to try all, besides the extreme ones.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    rounds: u32,
+    /// The seed of the command's execution, which decides the order of its threads and its random numbers.
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    execution: u64,
     /// What a power loss keeps: what ext4 and XFS guarantee, or only what a sync promises.
     #[arg(long, value_name = "MODEL", default_value = "linux", value_parser = ["linux", "posix"])]
     disk_model: String,
     /// Continue after a failure, and count all of them.
     #[arg(long)]
     keep_going: bool,
-    /// Start no run after this time.
+    /// Start no run after this time. If a crash point has not been tried by then, the test is undecided.
     #[arg(long)]
     seconds: Option<u64>,
     /// The number of parallel runs. The default is the number of CPUs.
@@ -104,8 +118,9 @@ impl Arguments {
             hosts: vec![app],
             directory: here,
             faults: Some(vec![
-                if self.fault == Fault::Power { "node.crash" } else { "node.kill" }.to_owned(),
+                if self.fault == Fault::Kill { FaultKind::Kill } else { FaultKind::Crash }.id().to_owned(),
             ]),
+            mounts: self.mount.clone(),
             disk_model: if self.disk_model == "posix" { DiskModel::Posix } else { DiskModel::Linux },
             command_timeout: Some(Time(Duration::from_secs(3_600))),
             ..ProgramTest::default()
@@ -129,40 +144,50 @@ impl Arguments {
             files::write_text(&path, &text(&test)?)?;
             build(&path.to_string_lossy(), &test).map_err(|invalid| Failure::usage(invalid.message))
         };
+        let options = self.options(directory);
         let undisturbed = test(0, 1)?;
-        let case = undisturbed.case(0);
-        let outcome = undisturbed.execute(&case, &Attachment::None)?;
-        let (points, last_us) = outcome.disk_operations;
-        if outcome.violation.is_some() {
-            artifacts::print_run(out, &case.plan, &outcome)?;
-            let run = paths::command("run", &path);
+        let mut case = undisturbed.case(self.execution);
+        case.plan.crash = Some(Default::default());
+        let first = options.survey((&undisturbed, &case), 0, false)?;
+        if first.violation.is_some() {
+            artifacts::print_run(out, &case.plan, &first)?;
+            let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
+            let path = options.directory.join(artifact.file_name());
+            artifact.write(&path)?;
+            let replay = paths::command("replay", &path);
             return Err(Failure::usage(format!(
-                "the commands fail even without a crash; `{run}` shows their output"
+                "the commands fail even without a crash; `{replay}` shows their output"
             )));
-        } else if points == 0 {
+        } else if first.crash.operations == 0 {
             return Err(Failure::usage(
                 "the command changes no file, so a crash cannot hurt it; give a command that writes",
             ));
+        } else if first.crash.points == 0 {
+            return Err(Failure::usage(
+                "the command needs no disk space, so a full disk cannot hurt it; try --fault error",
+            ));
         }
-        let rounds = u64::from(self.rounds.unwrap_or(if self.fault == Fault::Power { 8 } else { 1 }));
+        let operations = first.crash.operations;
+        let points = count(first.crash.points, "crash point");
         output::line(
             out,
-            format!(
-                "the command makes {}; crashing it {} after each",
-                count(points, "file operation"),
-                count(rounds, "time")
-            ),
+            format!("the command makes {}, and has {points}", count(operations, "file operation")),
         )?;
-        // Syncs take other times with other seeds.
-        let phase_ms = 2 * (last_us / 1_000).saturating_sub(outcome.origin_ms) + 100;
-        let arguments = fuzz::Arguments::sweep(
-            points * rounds,
-            self.keep_going,
-            self.seconds,
-            self.jobs,
-            self.out,
-            self.junit,
-        );
-        fuzz::execute(&arguments, &[test(points, phase_ms)?], out)
+        // These keys are for `fuzz`, in whose seeds syncs take other times.
+        let test = test(operations, 2 * first.crash.last_ms + 100)?;
+        interrupt::catch();
+        let tally = Sweep::run(&options, (&test, &case), first, out)?;
+        tally::conclude(&[tally], self.junit.as_deref(), false)
+    }
+
+    fn options(&self, directory: PathBuf) -> Options {
+        let kind = match self.fault {
+            Fault::Power => FaultKind::Crash,
+            Fault::Kill => FaultKind::Kill,
+            Fault::Full => FaultKind::DiskFull,
+            Fault::Error => FaultKind::DiskError,
+        };
+        let (limit, jobs) = (self.seconds.map(Duration::from_secs), super::jobs(self.jobs));
+        Options { kind, samples: self.rounds, keeps_going: self.keep_going, limit, jobs, directory }
     }
 }

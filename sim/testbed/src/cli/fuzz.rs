@@ -33,9 +33,6 @@ pub(super) enum Strategy {
 pub(super) enum Caller {
     #[default]
     Fuzz,
-    /// `crash`, which has no results log.
-    #[cfg(feature = "programs")]
-    Crash,
     /// Plain `cargo test`, which also has no progress and no report.
     Harness,
 }
@@ -112,28 +109,6 @@ impl Arguments {
             check_determinism: CHECK_DETERMINISM_PERCENT,
             caller: Caller::Harness,
             ..Self::default()
-        }
-    }
-
-    /// The campaign of a crash test, whose plans are already as small as they can be.
-    #[cfg(feature = "programs")]
-    pub(super) fn sweep(
-        seeds: u64,
-        keep_going: bool,
-        seconds: Option<u64>,
-        jobs: Option<u16>,
-        out: Option<PathBuf>,
-        junit: Option<PathBuf>,
-    ) -> Self {
-        Self {
-            keep_going,
-            seconds,
-            jobs,
-            out,
-            junit,
-            shrink_seconds: Some(0),
-            caller: Caller::Crash,
-            ..Self::fixed(seeds)
         }
     }
 

@@ -17,6 +17,8 @@ pub(crate) mod programs;
 mod progress;
 mod proposals;
 mod report;
+#[cfg(feature = "programs")]
+mod sweep;
 mod tally;
 mod trial;
 

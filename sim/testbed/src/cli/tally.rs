@@ -44,6 +44,9 @@ pub(super) struct Tally {
     /// The reasons why results are missing.
     #[serde(skip)]
     pub gaps: Vec<String>,
+    /// The states that a crash test has checked.
+    #[serde(skip)]
+    pub checked: Option<String>,
     /// The age of the campaign.
     pub seconds: f64,
     /// Combines the digests of all runs, including those of earlier lines of the log.
@@ -59,7 +62,7 @@ pub(super) struct Tally {
     /// The number of runs that have continued from a snapshot.
     from_snapshots: u64,
     sim_seconds: f64,
-    core_seconds: f64,
+    pub core_seconds: f64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -148,6 +151,7 @@ impl Tally {
             exhibits: Vec::new(),
             shrinking_runs: 0,
             gaps: Vec::new(),
+            checked: None,
             seconds: 0.0,
             digest: 0,
             events: 0,
@@ -319,6 +323,7 @@ impl Tally {
         if self.runs > 0 {
             suite.add_passed(self.runs.saturating_sub(self.failures.len() as u64), self.seconds);
         }
+        self.checked.iter().for_each(|states| suite.add_check(&format!("checked {states}"), None));
         self.incomplete().for_each(|why| suite.add_error("the campaign is complete", "incomplete", why));
         for (name, property) in self.all_properties() {
             match property.status() {
@@ -368,6 +373,7 @@ impl Tally {
             ("runs", format!("{} from seed {}{from_corpus}", self.seeds(), self.first_seed)),
             ("failures", output::counts(&failures)),
         ];
+        facts.extend(self.checked.clone().map(|states| ("checked", states)));
         facts.extend(self.incomplete().map(|why| ("incomplete", why.to_owned())));
         facts.extend(self.exhibits.iter().filter_map(|it| {
             let needs = groups::describe(it.needs.as_ref()?);

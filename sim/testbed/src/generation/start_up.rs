@@ -46,6 +46,7 @@ pub(crate) fn case(case: &Case<Plan>) -> Option<Case<Plan>> {
         switching: None,
         tcp_backs_off: false,
         switches: Vec::new(),
+        crash: None,
         ..case.plan.clone()
     };
     Some(Case { seed, plan })

@@ -38,6 +38,9 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         start_up: None,
         refines_tcp: config.kind.disks().is_some(),
         tcp_backs_off: config.kind.disks().is_some() && Rng::new(seed, "backoff").percent(BACKOFF_PERCENT),
+        has_extreme_losses: config.kind.disks().is_some()
+            && programs.is_none_or(|it| it.crash_points.is_none()),
+        crash: None,
         members,
         spares,
         others: Vec::new(),

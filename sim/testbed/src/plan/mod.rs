@@ -1,5 +1,6 @@
 //! The plan of a run: its nodes, faults, operations and settings, as plain data.
 
+pub(crate) mod crash;
 pub(crate) mod events;
 mod faults;
 
@@ -81,6 +82,12 @@ pub(crate) struct Plan {
     /// Whether a TCP connection resumes only with its next retransmission after one of the plan's faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tcp_backs_off: bool,
+    /// Whether power losses often leave an extreme state, and zeros in large appends. Plans from release 458bd485 and earlier run
+    /// without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_extreme_losses: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash: Option<crash::Crash>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -224,6 +231,7 @@ impl Plan {
         for (place, fault) in self.faults.iter().enumerate() {
             fault.validate(&nodes).map_err(|why| format!("faults[{place}]: {why}"))?;
         }
+        crash::Crash::validate(self)?;
         let why = OUT_OF_RANGE;
         let is_invalid = |action: &Action| {
             !is_time(action.at_ms) || !distinct.contains(&action.node) || !distinct.contains(&action.subject)

@@ -11,7 +11,7 @@ use super::installation::Installation;
 use super::run::Run;
 use super::runner::Runner;
 use super::supervisor::Programs;
-use super::{launch, statements};
+use super::{crash_points, launch, statements};
 use crate::description::commands::Stage;
 use crate::description::workload::Workload;
 use crate::execution::request::{Attachment, Job, Request};
@@ -54,7 +54,10 @@ pub(super) fn run<W: Workload>(
         driver.run_first_commands()?;
     }
     driver.supervisor.runner.iter_mut().for_each(|runner| runner.begin_plan(driver.plan, kernel::now()));
-    driver.run_plan(&mut sessions)?;
+    match &driver.plan.crash {
+        Some(crash) => driver.run_crash(crash)?,
+        None => driver.run_plan(&mut sessions)?,
+    }
     driver.run_checks()?;
     if let Attachment::Inspection(request) = driver.attachment {
         return driver.inspect(request, |driver, line| driver.run_inspection(request.host, line));
@@ -188,6 +191,7 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.remark(Remark::Persistent, text.to_owned());
         }
         run.check_restart_loops(observer);
+        observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(crash_points::HOST);
         for host in 0..nodes {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
         }

@@ -2,6 +2,7 @@
 
 mod client;
 mod contents;
+mod crash_points;
 mod engine;
 mod installation;
 mod launch;
@@ -15,6 +16,7 @@ mod run;
 mod runner;
 mod statements;
 mod supervisor;
+mod survey;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use eraft_testbed_os::kernel::{Event, Host};
 
+use super::crash_points::Watch;
 use super::installation::{Installation, Table};
 use super::lines::Lines;
 use super::maelstrom::Services;
@@ -36,6 +37,8 @@ pub(super) struct Run {
     /// Whether a host has sent data to another one.
     pub has_traffic: AtomicBool,
     pub inbox: Mutex<Inbox>,
+    /// It exists while the command of a crash test runs.
+    pub watch: Mutex<Option<Watch>>,
     pub statements: Mutex<statements::Reader>,
     pub maelstrom_services: Mutex<Services>,
 }
@@ -53,6 +56,7 @@ impl Run {
             killed_children: Mutex::default(),
             has_traffic,
             inbox,
+            watch: Mutex::default(),
             statements,
             maelstrom_services,
         }
@@ -94,7 +98,7 @@ impl Run {
             }
             _ => {}
         }
-        false
+        lock(&self.watch).as_mut().is_some_and(|watch| watch.trace(event))
     }
 
     /// Whether a program only passes on that `process.kill` has ended its child, as a shell does.

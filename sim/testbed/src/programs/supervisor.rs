@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_os::kernel::{self, Conditions, Host, Kernel, Options, Switches};
 use eraft_testbed_os::process::renew_time_limit;
 
+use super::crash_points::Watch;
 use super::launch::Launch;
 use super::maelstrom;
 use super::run::Run;
@@ -90,7 +91,8 @@ impl Supervisor for Programs<'_> {
     fn advance(&mut self, kernel: &mut Kernel) -> Result<Option<u64>, String> {
         let Some(runner) = &mut self.runner else { return Ok(Some(u64::MAX)) };
         runner.advance(kernel).map_err(|error| format!("cannot start a command: {error}"))?;
-        Ok((!self.awaits_commands || !runner.is_idle()).then(|| runner.next_at()))
+        let is_at_crash_point = lock(&self.run.watch).as_ref().is_some_and(Watch::is_at_point);
+        Ok((!(is_at_crash_point || (self.awaits_commands && runner.is_idle()))).then(|| runner.next_at()))
     }
 }
 

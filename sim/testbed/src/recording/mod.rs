@@ -4,6 +4,7 @@ pub(crate) mod artifact;
 pub(crate) mod backtrace;
 pub(crate) mod clients;
 pub(crate) mod coverage;
+pub(crate) mod crash;
 pub(crate) mod drawing;
 mod durability;
 pub(crate) mod environment;

@@ -8,6 +8,7 @@ use eraft_testbed_core::verdict::{Verdict, Violation};
 use eraft_testbed_core::{RunResult, campaign};
 use serde::{Deserialize, Serialize};
 
+use super::crash::CrashReport;
 use crate::plan::{NodeId, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
@@ -41,6 +42,7 @@ pub(crate) struct Outcome {
     pub switches: Vec<Taken>,
     /// The number of disk operations from the start of the plan to the final checks, and the time of the last one in microseconds.
     pub disk_operations: (u64, u64),
+    pub crash: CrashReport,
     /// In a failed or replayed run of programs, the real files that it has used.
     pub files: Vec<String>,
     /// What the user should know about the run, whatever its verdict.

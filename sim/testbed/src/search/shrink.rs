@@ -27,6 +27,9 @@ pub(crate) fn quick_round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), 
 
 /// One round of all passes.
 pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    if search.best.plan.crash.is_some() {
+        return super::crash::round(search);
+    }
     let config = &search.subject.0.config;
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
     search.each(|plan, _| edit(plan, |plan| plan.switching = None))?;

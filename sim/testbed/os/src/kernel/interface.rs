@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::process::ExitStatus;
 
-pub use crate::stored::{DiskModel, Saved, Scope};
+pub use crate::stored::{DiskModel, Loss, LossKind, Saved, Scope};
 
 /// The position of a host, in the order in which hosts were added.
 pub type Host = usize;
@@ -21,39 +21,6 @@ pub const DISK_BYTES: usize = 2 << 30;
 pub const STORE: &str = "store";
 /// See [`STORE`].
 pub const SYNC_BEGINS: &str = "start of a sync";
-
-/// Some unsynced changes that a crash undoes. It also undoes what the disk model cannot keep without them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Loss {
-    /// What is lost of them.
-    pub kind: LossKind,
-    /// The inode of the file, except for [`LossKind::Names`].
-    pub file: usize,
-    /// The position of the first change. Changes to directories are numbered. The n-th change of a file, which is a new length
-    /// or a write within one page, has the positions from 4,096 n on, one for each byte.
-    pub from: u64,
-    /// The position after the last change.
-    pub to: u64,
-}
-
-/// What a [`Loss`] undoes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LossKind {
-    /// Changes to directories.
-    Names,
-    /// The bytes that writes have stored.
-    Data,
-    /// All changes of the length from the first position on.
-    Length,
-    /// Both of these.
-    Changes,
-    /// All appended bytes from the first position on, but not the length.
-    Zeros,
-    /// The zeros in new blocks whose data is lost.
-    Garbage,
-    /// The last pages of a write that a kill has ended.
-    Torn,
-}
 
 /// Selects some of the states in which a crash can leave a disk.
 #[derive(Clone, Copy, Debug)]

@@ -245,6 +245,16 @@ impl Kernel {
         entry::with(|state| state.tear_write(host, losses))
     }
 
+    /// Begins to note whether a path leads to a directory of a host, or through it.
+    pub fn probe_directory(&mut self, host: Host, path: &Path) {
+        entry::with(|state| state.probe_directory(host, path));
+    }
+
+    /// Whether that has happened since [`Self::probe_directory`].
+    pub fn has_used_probe(&self, host: Host) -> bool {
+        entry::with(|state| state.has_used_probe(host))
+    }
+
     /// Whether the [`Child`] with a label, or one of its descendants, is still running.
     pub fn has_labelled(&mut self, host: Host, label: u32) -> bool {
         entry::with(|state| !state.labelled(host, label).is_empty())

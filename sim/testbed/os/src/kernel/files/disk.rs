@@ -140,6 +140,8 @@ pub(super) struct Disk {
     pub has_extreme_losses: bool,
     /// What the next power loss undoes, unless it is random.
     pub planned_losses: Option<Vec<Loss>>,
+    /// A directory, and whether a path has led to it.
+    pub probe: Option<(Inode, bool)>,
     pub durable_names: BTreeMap<Name, Inode>,
     /// The transactions that are not durable yet, each with its number.
     pub journal: Vec<(u64, Transaction)>,

@@ -57,7 +57,9 @@ impl Disk {
 
     /// Looks up a name.
     pub fn child(&mut self, name: &Name) -> Option<Inode> {
-        self.names.get(name).copied().or_else(|| {
+        let known = self.names.get(name).copied();
+        self.probe.iter_mut().for_each(|(directory, is_used)| *is_used |= known == Some(*directory));
+        known.or_else(|| {
             let path = self.files[name.0].source.as_ref()?.join(OsStr::from_bytes(&name.1));
             self.import(name.clone(), path)
         })
@@ -120,6 +122,15 @@ impl Files {
         if let Some(inode) = disk.ensure_parents(path).map(|name| disk.ensure_directory(name)) {
             disk.files[inode].permissions = permissions;
         }
+    }
+
+    pub fn probe_directory(&mut self, host: Host, path: &Path) {
+        let disk = &mut self.disks[host];
+        disk.probe = disk.ensure_parents(path).map(|name| (disk.ensure_directory(name), false));
+    }
+
+    pub fn has_used_probe(&self, host: Host) -> bool {
+        self.disks[host].probe.is_some_and(|(_, is_used)| is_used)
     }
 
     fn install(&mut self, host: Host, path: &Path, file: File) {

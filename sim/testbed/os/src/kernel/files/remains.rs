@@ -9,6 +9,7 @@ use super::pages::{Pages, split};
 use crate::kernel::abi::PAGE;
 use crate::kernel::interface::{DiskModel, Loss, LossKind};
 use crate::kernel::waiting::Random;
+use crate::stored::CHANGE_POSITIONS;
 
 /// Each random power loss keeps one of these shares of a file's unsynced sectors.
 const KEPT_PERCENT: [u64; 4] = [10, 50, 90, 100];
@@ -21,7 +22,7 @@ const SAMPLED_RANGES_MAX: u64 = 16;
 
 /// The [position](Loss) at which the change with a number begins.
 pub(super) fn position(change: u64) -> u64 {
-    change * PAGE as u64
+    change * CHANGE_POSITIONS
 }
 
 /// A write within one sector, or a new length.
@@ -37,7 +38,7 @@ struct Step<'a> {
 impl Step<'_> {
     /// Whether it is the first of a write, or of a page.
     fn begins_change(&self) -> bool {
-        self.position.is_multiple_of(PAGE as u64)
+        self.position.is_multiple_of(CHANGE_POSITIONS)
     }
 
     fn end(&self) -> usize {

@@ -1,0 +1,326 @@
+//! Runs the crashes of a crash test: first a few at each crash point, and then the rest.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::seeds::Shard;
+use eraft_testbed_core::shrink::{Effort, RUNS_MAX, Search, ShrinkError};
+use eraft_testbed_core::{Case, RunResult, campaign, output};
+use eraft_testbed_os::interrupt;
+
+use super::progress::Progress;
+use super::report::{self, Exhibit};
+use super::tally::{Failed, Tally};
+use super::trial::run_twice;
+use super::{artifacts, paths};
+use crate::execution::request::Attachment;
+use crate::execution::test::{AsSubject, Test};
+use crate::lock::lock;
+use crate::plan::crash::{Crash, Survey};
+use crate::plan::{Fault, FaultKind, Plan};
+use crate::recording::artifact::Artifact;
+use crate::recording::crash::{Candidate, Listed};
+use crate::recording::outcome::{Outcome, can_repeat};
+use crate::recording::story;
+use crate::search;
+
+/// The time for which the host is down.
+const DOWN_MS: u64 = 10;
+const SHRINK_SECONDS: u64 = 20;
+/// One of this many crashes runs twice, to check that the execution repeats.
+const REPEATED_ONE_IN: u64 = 50;
+/// The maximum number of artifacts for the failures of one kind.
+const ARTIFACTS_MAX: usize = 100;
+
+pub(super) struct Options {
+    pub kind: FaultKind,
+    pub samples: u32,
+    pub keeps_going: bool,
+    pub limit: Option<Duration>,
+    pub jobs: usize,
+    pub directory: PathBuf,
+}
+
+impl Options {
+    /// Runs `case` without a fault, and lists crashes from a point on.
+    pub fn survey(
+        &self,
+        (test, case): (&Test, &Case<Plan>),
+        first_point: u64,
+        is_thorough: bool,
+    ) -> Result<Outcome, Failure> {
+        let survey = Some(Survey { kind: self.kind, first_point, is_thorough, samples: self.samples });
+        let plan = Plan { crash: Some(Crash { survey, ..Crash::default() }), ..case.plan.clone() };
+        Ok(test.execute(&Case { seed: case.seed, plan }, &Attachment::None)?)
+    }
+}
+
+/// The numbers of crash points that have had all crashes of a pass, and of those at which that was every possible one.
+#[derive(Clone, Copy, Default)]
+struct Covered {
+    points: u64,
+    complete: u64,
+}
+
+pub(super) struct Sweep<'a, W> {
+    options: &'a Options,
+    test: &'a Test,
+    /// The case without a fault.
+    case: &'a Case<Plan>,
+    out: &'a mut W,
+    progress: Progress,
+    tally: Tally,
+    /// The disk and the progress of each crash so far.
+    seen: BTreeSet<(u64, u64)>,
+    /// The disks on which the check has not read the command's progress. It would do the same with any other progress.
+    settled: &'a Mutex<BTreeSet<u64>>,
+    last_ms: u64,
+    /// Whether a crash has failed although it has lost nothing.
+    fails_intact: bool,
+}
+
+impl<'a, W: Write> Sweep<'a, W> {
+    /// `first` is the survey from point 0 that is not thorough.
+    pub fn run(
+        options: &'a Options,
+        (test, case): (&'a Test, &'a Case<Plan>),
+        first: Outcome,
+        out: &'a mut W,
+    ) -> Result<Tally, Failure> {
+        let (mut tally, points) = (Tally::new(&test.config.name, 0, Shard::WHOLE), first.crash.points);
+        tally.add(0, &case.plan, &first);
+        let (progress, seen, last_ms) = (Progress::new(), BTreeSet::new(), first.crash.last_ms);
+        let settled = &Mutex::default();
+        let mut sweep =
+            Sweep { options, test, case, out, progress, tally, seen, settled, last_ms, fails_intact: false };
+        let mut passes = [Covered::default(); 2];
+        let result = sweep.pass(Some(first), &mut passes[0]).and_then(|()| sweep.pass(None, &mut passes[1]));
+        // An interrupt cancels the runs in progress, which then end with errors.
+        if !interrupt::is_requested() {
+            result?;
+        }
+        sweep.conclude(points, passes)
+    }
+
+    fn has_failed(&self) -> bool {
+        !self.options.keeps_going && !self.tally.failures.is_empty()
+    }
+
+    /// Tries the crashes of all surveys that follow `first`, or else of thorough ones.
+    fn pass(&mut self, mut first: Option<Outcome>, covered: &mut Covered) -> Result<(), Failure> {
+        let (is_thorough, mut next) = (first.is_none(), Some(0));
+        let (limit, clock) =
+            (self.options.limit.map(|it| it.saturating_sub(self.progress.elapsed())), Progress::new());
+        let is_late = || limit.is_some_and(|limit| clock.elapsed() >= limit) || interrupt::is_requested();
+        while let Some(point) = next.filter(|_| !self.has_failed() && !is_late()) {
+            let survey = match first.take() {
+                Some(first) => first,
+                None => self
+                    .options
+                    .survey((self.test, self.case), point, is_thorough)
+                    .inspect(|survey| self.tally.core_seconds += survey.core_seconds)?,
+            };
+            if let Some(found) = &survey.violation {
+                self.tally.gaps.push(format!("the states could not be listed: {}", found.message));
+                break;
+            }
+            let mut listed: Vec<Listed> = serde_json::from_slice(&survey.attachment)
+                .map_err(|error| Failure::internal(error.to_string()))?;
+            listed
+                .iter_mut()
+                .for_each(|point| point.crashes.retain(|it| self.seen.insert((it.disk, it.progress))));
+            let crashes: Vec<&Candidate> = listed.iter().flat_map(|point| &point.crashes).collect();
+            let mut done = self.try_all(&crashes, &is_late)?;
+            next = survey.crash.next_point.filter(|_| done == crashes.len());
+            for point in &listed {
+                let Some(rest) = done.checked_sub(point.crashes.len()) else { break };
+                (done, covered.points) = (rest, covered.points + 1);
+                covered.complete += u64::from(point.is_complete);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of crashes that it has got through.
+    fn try_all(
+        &mut self,
+        crashes: &[&Candidate],
+        is_late: &(impl Fn() -> bool + Sync),
+    ) -> Result<usize, Failure> {
+        let (test, base, settled, first) = (self.test, self.case, self.settled, self.tally.runs);
+        let fault = Fault::new(self.options.kind, 0, DOWN_MS, base.plan.members.clone());
+        // The timeline shows the file operations of the fault phase.
+        let plan =
+            Plan { faults: vec![fault], fault_phase_ms: self.last_ms + 2 * DOWN_MS, ..base.plan.clone() };
+        let work = |position: u64| {
+            let Candidate { disk, crash, .. } = crashes.get(position as usize)?;
+            if lock(settled).contains(disk) {
+                return Some(Ok(None));
+            }
+            let case = Case { seed: base.seed, plan: Plan { crash: Some(crash.clone()), ..plan.clone() } };
+            let run = if (first + position) % REPEATED_ONE_IN == 1 { run_twice } else { Test::execute };
+            Some(run(test, &case, &Attachment::None).map(|outcome| Some((*disk, case, outcome))))
+        };
+        let (mut result, mut done) = (Ok(()), 0);
+        campaign::run(self.options.jobs, 0, is_late, work, |run| {
+            // The signal may also have reached the processes of the run, and made it fail.
+            if interrupt::is_requested() {
+                return ControlFlow::Break(());
+            }
+            done += 1;
+            // Another job may have settled the disk meanwhile, and the results must not depend on the jobs.
+            if let Some((disk, case, outcome)) = run.filter(|(disk, ..)| !lock(settled).contains(disk)) {
+                lock(settled).extend((!outcome.crash.has_read_progress).then_some(disk));
+                result = self.record(case, outcome);
+            }
+            let Tally { runs, failures, .. } = &self.tally;
+            self.progress.show(|| format!("{}, {} failed", count(*runs, "run"), failures.len()));
+            if result.is_err() || self.has_failed() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        result.map(|()| done)
+    }
+
+    fn record(&mut self, case: Case<Plan>, outcome: Outcome) -> Result<(), Failure> {
+        let number = self.tally.runs;
+        self.tally.add(number, &case.plan, &outcome);
+        let Some(violation) = outcome.violation.clone() else {
+            if outcome.hits.is_empty() && self.tally.gaps.is_empty() {
+                self.tally
+                    .gaps
+                    .push(format!("run {number} never reached its crash point, so the execution varies"));
+            }
+            return Ok(());
+        };
+        self.fails_intact |= case.plan.crash.as_ref().is_some_and(|crash| crash.losses.is_empty());
+        let known = self.tally.failures.iter().filter(|it| it.violation.fingerprint == violation.fingerprint);
+        let (known, verdict, core_seconds) =
+            (known.take(ARTIFACTS_MAX).count(), outcome.verdict(), outcome.core_seconds);
+        let mut failed =
+            Failed { seed: number, verdict, violation, commands: Vec::new(), core_seconds, corpus_id: None };
+        if known == 0 {
+            self.exhibit(&mut failed, case, outcome)?;
+        } else if known < ARTIFACTS_MAX {
+            failed.commands = vec![paths::command("replay", &self.store(number, &case, &outcome)?.1)];
+        }
+        self.tally.failures.push(failed);
+        Ok(())
+    }
+
+    fn store(
+        &self,
+        number: u64,
+        case: &Case<Plan>,
+        outcome: &Outcome,
+    ) -> Result<(Artifact, PathBuf), Failure> {
+        let artifact = Artifact::new(&self.tally.test, number, case, outcome);
+        let path = self.options.directory.join(artifact.file_name());
+        artifact.write(&path)?;
+        Ok((artifact, path))
+    }
+
+    /// Shrinks, stores and prints the first failure of its kind.
+    fn exhibit(
+        &mut self,
+        failed: &mut Failed,
+        mut case: Case<Plan>,
+        mut outcome: Outcome,
+    ) -> Result<(), Failure> {
+        let (subject, watch) = (AsSubject(self.test), artifacts::watch_shrinking(SHRINK_SECONDS));
+        let (fingerprint, mut advice) = (failed.violation.fingerprint.clone(), None);
+        let shrink = || {
+            let effort = Effort { jobs: self.options.jobs, runs_max: RUNS_MAX };
+            let mut search = Search::new(&subject, case.clone(), &fingerprint, effort, &watch)?;
+            search.repeat(search::crash::round)?;
+            let advice = search::crash::advice(&subject, &search.best, &search.outcome)?;
+            Ok::<_, ShrinkError>((search.best, search.outcome, advice))
+        };
+        // A failure that cannot be shrunk is still a failure.
+        if let Some(Ok(shrunk)) = can_repeat(&fingerprint).then(shrink) {
+            (case, outcome, advice) = shrunk;
+        }
+        // A command that also fails without a loss needs more than a sync.
+        let has_losses = case.plan.crash.as_ref().is_some_and(|crash| !crash.losses.is_empty());
+        let advice = advice.filter(|_| !(self.fails_intact && has_losses));
+        let ((artifact, path), story) =
+            (self.store(failed.seed, &case, &outcome)?, story::of(&case.plan, &outcome));
+        failed.commands = ["explain", "replay"].map(|command| paths::command(command, &path)).into();
+        failed.violation = outcome.violation.unwrap_or_else(|| failed.violation.clone());
+        Progress::clear();
+        failed.print(&self.tally.test, self.out)?;
+        output::line(self.out, "what happened:")?;
+        story.iter().try_for_each(|line| {
+            output::line(self.out, format!("  {}", eraft_checker::text::message(line)))
+        })?;
+        let mut exhibit =
+            Exhibit::new(&artifact, &path, story, Some(vec![self.options.kind.id().to_owned()]));
+        if let Some(advice) = advice {
+            output::line(self.out, eraft_checker::text::message(&advice))?;
+            failed.violation.message += &format!("; {advice}");
+            exhibit.message.clone_from(&failed.violation.message);
+        }
+        self.tally.exhibits.push(exhibit);
+        Ok(())
+    }
+
+    /// Says what the test has checked, and what it has sampled or skipped.
+    fn coverage(&self, points: u64, [first, second]: [Covered; 2]) -> String {
+        let (crashes, all) = (self.tally.runs - 1, count(points, "crash point"));
+        let is_crash = matches!(self.options.kind, FaultKind::Crash | FaultKind::Kill);
+        let checked = count(crashes, if is_crash { "state" } else { "disk error" });
+        if second.complete == points {
+            return format!("all {checked} of this execution, at {all}");
+        } else if self.has_failed() {
+            return format!("{checked} until the first failure; the execution has {all}");
+        }
+        let sampled = match self.options.kind {
+            FaultKind::Crash => {
+                format!("the extreme states and {} (--rounds)", count(self.options.samples.into(), "sample"))
+            }
+            _ => "some of the torn writes (--rounds)".to_owned(),
+        };
+        let parts = [
+            (second.complete, "all".to_owned()),
+            (second.points - second.complete, sampled),
+            (first.points.saturating_sub(second.points), "only the first few".to_owned()),
+            (points.saturating_sub(first.points), "none".to_owned()),
+        ];
+        let parts: Vec<String> =
+            parts.iter().filter(|it| it.0 > 0).map(|(at, what)| format!("{what} at {at}")).collect();
+        format!("{checked} of this execution, at {all}: {}", parts.join(", "))
+    }
+
+    fn conclude(mut self, points: u64, passes: [Covered; 2]) -> Result<Tally, Failure> {
+        Progress::clear();
+        self.tally.checked = Some(self.coverage(points, passes));
+        if passes[0].points < points && !self.has_failed() {
+            let untried = count(points - passes[0].points, "crash point");
+            let cause = if interrupt::is_requested() {
+                "the test was interrupted"
+            } else {
+                "the time ran out (--seconds)"
+            };
+            self.tally.gaps.push(format!("{cause} before {untried} had been tried"));
+        } else if interrupt::is_requested() && passes[1].points < points {
+            self.tally.gaps.push("the test was interrupted".to_owned());
+        }
+        self.tally.seconds = self.progress.elapsed().as_secs_f64();
+        self.tally.print(false, self.out)?;
+        let directory = &self.options.directory;
+        if !interrupt::is_requested() {
+            report::draw(self.test, directory, &mut self.tally.exhibits)?;
+        }
+        let page = report::write(&self.tally, &[directory.to_owned()])?;
+        output::line(self.out, format!("wrote {}", page.display()))?;
+        Ok(self.tally)
+    }
+}

@@ -1,0 +1,249 @@
+//! Runs the command of a crash test from one crash point to the next, and applies the plan's fault at one of them.
+//!
+//! Every run halts at every point, so all runs of a test share one execution until their faults.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use eraft_testbed_os::kernel::{self, DiskEffect, DiskFault, Event, Host, Origin, STORE, SYNC_BEGINS};
+
+use super::runner::FIRST_LABEL;
+use super::supervisor::Programs;
+use super::survey::Surveyor;
+use crate::execution::faults::Step;
+use crate::hosts::Driver;
+use crate::lock::lock;
+use crate::plan::crash::Crash;
+use crate::plan::{Fault, FaultKind, MS};
+use crate::recording::outcome::Remark;
+
+/// A crash test has one host.
+pub(super) const HOST: Host = 0;
+/// The files from which the check learns what the command had printed, and its exit status if it had ended.
+const DIRECTORY: &str = "/run/crash";
+const OUTPUT_FILE: &str = "/run/crash/output";
+const STATUS_FILE: &str = "/run/crash/status";
+const OUTPUT_BYTES_MAX: usize = 256 << 20;
+/// The simulated time for which background processes may outlive the command.
+const BACKGROUND_SECONDS: u64 = 60;
+
+/// The causes of a crash point, besides the operations of [`Event::Changed`].
+pub(super) const OUTPUT: &str = "output";
+pub(super) const SYNC: &str = "sync";
+pub(super) const END: &str = "end";
+const BACKGROUND_END: &str = "end in the background";
+const ERROR: &str = "error";
+
+/// What has happened since the last crash point.
+#[derive(Default)]
+pub(super) struct Point {
+    pub causes: Vec<&'static str>,
+    /// The length of the last write.
+    pub written: usize,
+    /// The system call that has just ended.
+    call: Option<String>,
+}
+
+impl Point {
+    pub fn has(&self, cause: &str) -> bool {
+        self.causes.contains(&cause)
+    }
+
+    /// Whether no later crash can lose more of the changes so far, or the command promises that none can.
+    pub fn is_peak(&self) -> bool {
+        [SYNC_BEGINS, END, BACKGROUND_END].into_iter().any(|cause| self.has(cause))
+    }
+
+    fn describe(&self) -> &str {
+        match &self.call {
+            _ if self.has(END) => "the command has ended",
+            _ if self.has(BACKGROUND_END) => "a background process has ended",
+            _ if self.has(SYNC_BEGINS) => "a sync has begun",
+            Some(call) if self.causes != [STORE] => call,
+            _ => "a program has changed a mapped file",
+        }
+    }
+}
+
+/// Collects the kernel's events while the command runs.
+#[derive(Default)]
+pub(super) struct Watch {
+    label: u32,
+    next: Point,
+    output: Vec<u8>,
+    status: Option<ExitStatus>,
+}
+
+impl Watch {
+    pub fn is_at_point(&self) -> bool {
+        !self.next.causes.is_empty()
+    }
+
+    /// Returns whether the event is a crash point.
+    pub fn trace(&mut self, event: &Event<'_>) -> bool {
+        let cause = match *event {
+            Event::Changed(HOST, operation) => operation,
+            Event::Synced(HOST, _) => SYNC,
+            Event::DiskError(HOST, _) => ERROR,
+            Event::Output(HOST, stream, bytes) if stream as u32 == self.label => {
+                self.output.extend(bytes.iter().take(OUTPUT_BYTES_MAX - self.output.len()));
+                OUTPUT
+            }
+            Event::Ended(HOST, _) if self.status.is_some() => BACKGROUND_END,
+            Event::Ended(HOST, ref exit) if exit.origin == Origin::Started => {
+                self.status = Some(exit.status);
+                END
+            }
+            Event::Written(HOST, bytes) => {
+                self.next.written = bytes.len();
+                return false;
+            }
+            Event::Stopped(HOST, ref call) if self.is_at_point() => {
+                self.next.call = Some(format!("{} has called {}", call.thread, call.text));
+                return false;
+            }
+            _ => return false,
+        };
+        self.next.causes.push(cause);
+        true
+    }
+
+    /// Differs between two points at which the check would read different files of this module.
+    fn progress(&self) -> u64 {
+        2 * self.output.len() as u64 + u64::from(self.status.is_some())
+    }
+
+    fn install_files(&self) {
+        kernel::add_file(OUTPUT_FILE.as_ref(), Some(&self.output), 0o444);
+        if let Some(status) = self.status {
+            let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
+            kernel::add_file(STATUS_FILE.as_ref(), Some(format!("{code}\n").as_bytes()), 0o444);
+        }
+    }
+}
+
+impl Driver<'_, Programs<'_>> {
+    fn watch<T>(&self, body: impl FnOnce(&mut Watch) -> T) -> T {
+        body(lock(&self.supervisor.run.watch).get_or_insert_default())
+    }
+
+    fn note(&self, kind: &str, text: &str) {
+        self.shared.observe(|observer| observer.note(self.shared.node(HOST), kind, text));
+    }
+
+    fn warn(&self, text: String) {
+        self.shared.observe(|observer| observer.remark(Remark::Warning, text));
+    }
+
+    /// Takes the place of [`Driver::run_plan`].
+    pub(super) fn run_crash(&mut self, crash: &Crash) -> Result<(), String> {
+        let (plan, origin) = (self.plan, kernel::now());
+        let label = FIRST_LABEL + plan.invocations[0].id;
+        self.shared.observe(|observer| observer.begin_plan(plan));
+        self.watch(|watch| watch.label = label);
+        self.kernel.watch_crash_points(HOST, true);
+        let mut surveyor = crash.survey.map(|survey| Surveyor::new(survey, origin));
+        let (mut point, mut ended_at, mut stores) = (Point::default(), None, self.kernel.hash_stores(HOST));
+        let (mut has_stores, mut is_down, mut has_failed_sync) = (false, None, false);
+        for number in 0.. {
+            match plan.faults.first().filter(|_| number == crash.point) {
+                Some(fault) if matches!(fault.kind, FaultKind::Crash | FaultKind::Kill) => {
+                    is_down = Some(fault);
+                    break;
+                }
+                Some(fault) => self.fail_disk(fault, crash),
+                None => {}
+            }
+            let limit = ended_at.map_or(u64::MAX / 2, |at| at + BACKGROUND_SECONDS * 1_000 * MS);
+            if ended_at.is_some() && !self.kernel.has_labelled(HOST, label) {
+                break;
+            }
+            let was_syncing = point.has(SYNC_BEGINS);
+            if !self.run_until(limit)? {
+                break;
+            }
+            point = self.watch(|watch| std::mem::take(&mut watch.next));
+            if point.causes.is_empty() {
+                self.warn(format!(
+                    "a background process was still running {BACKGROUND_SECONDS} s after the command, and is not tested \
+                     beyond that; make the command wait for it"
+                ));
+                break;
+            }
+            // This also turns the stores into writes.
+            if std::mem::replace(&mut stores, self.kernel.hash_stores(HOST)) != stores {
+                has_stores = true;
+                point.causes.extend((!point.has(STORE)).then_some(STORE));
+            }
+            ended_at = ended_at.or(point.has(END).then(kernel::now));
+            if point.has(ERROR) {
+                has_failed_sync |= was_syncing;
+                self.note_error(&point, crash);
+            }
+            let progress = self.watch(|watch| watch.progress());
+            surveyor.iter_mut().for_each(|it| it.visit(&mut self.kernel, number + 1, &point, progress));
+        }
+        self.kernel.watch_crash_points(HOST, false);
+        self.kernel.release(0);
+        lock(&self.supervisor.run.watch).take().iter().for_each(Watch::install_files);
+        self.kernel.probe_directory(HOST, DIRECTORY.as_ref());
+        if has_stores && crash.survey.is_some_and(|survey| survey.kind == FaultKind::Kill) {
+            self.warn(
+                "no kill comes between two stores to a mapped file, unless a system call lies between them"
+                    .into(),
+            );
+        }
+        surveyor.map_or(Ok(()), |it| self.shared.observe(|observer| it.finish(&mut observer.outcome)))?;
+        match is_down {
+            Some(fault) => self.crash_host(fault, crash, &point),
+            // The pages of a failed sync stay readable until the page cache is lost.
+            None if has_failed_sync && !self.shared.has_failed() => {
+                self.kernel.sync_disk(HOST);
+                let place = self.faults.add(Fault::new(FaultKind::Crash, 0, 0, vec![self.shared.node(HOST)]));
+                self.step(Step::Start(place))?;
+                self.step(Step::End(place))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn crash_host(&mut self, fault: &Fault, crash: &Crash, point: &Point) -> Result<(), String> {
+        self.note("call", &format!("is interrupted after {}", point.describe()));
+        let unsynced = self.kernel.plan_losses(HOST, crash.losses.clone());
+        self.shared.observe(|observer| {
+            (observer.outcome.crash.moment, observer.outcome.crash.unsynced) =
+                (point.describe().to_owned(), unsynced)
+        });
+        self.step(Step::Start(0))?;
+        if fault.kind == FaultKind::Kill {
+            let torn = self.kernel.tear_write(HOST, &crash.losses);
+            torn.inspect(|write| self.note("lost", &format!("never completes the {write}")));
+        }
+        self.run_until(kernel::now() + fault.duration_ms * MS)?;
+        self.step(Step::End(0))
+    }
+
+    /// Makes the next operation fail.
+    fn fail_disk(&mut self, fault: &Fault, crash: &Crash) {
+        let (node, name) = (self.shared.node(HOST), self.shared.lane(HOST));
+        let (effect, text) = match crash.space {
+            _ if fault.kind == FaultKind::DiskError => {
+                (DiskEffect::Error, format!("fail the next file operation of {name}"))
+            }
+            0 => (DiskEffect::Full, format!("fill the disk of {name}")),
+            bytes => {
+                (DiskEffect::Fill(bytes as usize), format!("fill the disk of {name} during its next write"))
+            }
+        };
+        self.kernel.add_disk_fault(DiskFault { id: 0, host: HOST, skipped: 0, effect });
+        self.shared.observe(|observer| observer.fault_began(0, fault, &[node], &text));
+    }
+
+    fn note_error(&mut self, point: &Point, crash: &Crash) {
+        self.note("call", &format!("gets a disk error when {}", point.describe()));
+        if crash.is_brief {
+            self.kernel.release(0);
+            self.shared.observe(|observer| observer.fault_ended(0));
+        }
+    }
+}

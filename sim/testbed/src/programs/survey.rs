@@ -1,0 +1,144 @@
+//! Lists the crashes that a test should try at the crash points of one execution.
+
+use std::collections::BTreeSet;
+
+use eraft_testbed_os::kernel::{self, Kernel, STORE, States, Wanted};
+use eraft_testbed_os::process::renew_time_limit;
+
+use super::crash_points::{HOST, OUTPUT, Point, SYNC};
+use crate::execution::test::seconds_max;
+use crate::plan::crash::{Crash, Survey};
+use crate::plan::{FaultKind, MS};
+use crate::recording::crash::{Candidate, CrashReport, Listed};
+use crate::recording::outcome::Outcome;
+use crate::rng::Rng;
+
+/// All states of a point are tried if it has at most this many.
+const FEW: usize = 32;
+/// The extreme states concern this many files, writes and changes to directories. The states of the points before a peak come
+/// back there.
+const PEAK_WIDTH: usize = 48;
+const WIDTH: usize = 4;
+/// A survey lists about this many crashes and losses, which bounds its memory and the wait for the first result.
+const LISTED_MAX: usize = 4_096;
+
+pub(super) struct Surveyor {
+    survey: Survey,
+    origin: u64,
+    listed: Vec<Listed>,
+    seen: BTreeSet<(u64, u64)>,
+    size: usize,
+    report: CrashReport,
+    /// A point that only output has caused, with its time and states. It counts unless more output follows immediately.
+    pending: Option<(u64, u64, u64, Option<States>)>,
+}
+
+impl Surveyor {
+    pub fn new(survey: Survey, origin: u64) -> Self {
+        let (listed, seen, size, report, pending) = Default::default();
+        Self { survey, origin, listed, seen, size, report, pending }
+    }
+
+    /// `progress` tells the points apart at which the check learns different things about the command.
+    pub fn visit(&mut self, kernel: &mut Kernel, number: u64, point: &Point, progress: u64) {
+        let now_ms = (kernel::now() - self.origin) / MS;
+        self.report.last_ms = now_ms;
+        self.report.operations +=
+            point.causes.iter().filter(|it| **it == STORE || is_operation(it)).count() as u64;
+        if matches!(self.survey.kind, FaultKind::DiskFull | FaultKind::DiskError) {
+            return self.add_errors(number, point);
+        }
+        let is_output = point.causes == [OUTPUT];
+        match self.pending.take() {
+            Some((at_ms, _, _, states)) if is_output && at_ms == now_ms => {
+                self.pending = Some((now_ms, number, progress, states));
+                return;
+            }
+            Some((_, number, progress, states)) => self.add_states(number, progress, states),
+            None => {}
+        }
+        let states = self.is_listed(number).then(|| self.states(kernel, number, point));
+        match is_output {
+            true => self.pending = Some((now_ms, number, progress, states)),
+            false => self.add_states(number, progress, states),
+        }
+    }
+
+    fn is_listed(&mut self, number: u64) -> bool {
+        if self.size > LISTED_MAX {
+            self.report.next_point.get_or_insert(number);
+        }
+        number >= self.survey.first_point && self.report.next_point.is_none()
+    }
+
+    fn states(&self, kernel: &mut Kernel, number: u64, point: &Point) -> States {
+        renew_time_limit(seconds_max());
+        let Survey { kind, is_thorough, samples, .. } = self.survey;
+        let (few, width) = (FEW.max(samples as usize), if point.is_peak() { PEAK_WIDTH } else { WIDTH });
+        let wanted = match (kind == FaultKind::Kill, is_thorough) {
+            (true, false) => Wanted::Kill,
+            (true, true) if point.has("write") => Wanted::Tears { few },
+            (true, true) => return States { list: Vec::new(), is_complete: true },
+            (false, false) => Wanted::Corners,
+            (false, true) => Wanted::Power { few, width, samples, seed: Rng::new(number, "states").bits() },
+        };
+        kernel.crash_states(HOST, wanted)
+    }
+
+    fn add_states(&mut self, point: u64, progress: u64, states: Option<States>) {
+        self.report.points += 1;
+        let Some(States { list, is_complete }) = states else { return };
+        let candidate =
+            |(disk, losses)| Candidate { disk, progress, crash: Crash { point, losses, ..Crash::default() } };
+        self.add(list.into_iter().map(candidate).collect(), is_complete);
+    }
+
+    /// The fault of an operation begins at the point before it.
+    fn add_errors(&mut self, number: u64, point: &Point) {
+        let is_full = self.survey.kind == FaultKind::DiskFull;
+        let can_fail = |cause: &&str| match *cause {
+            "write" | "create" | "resize" | "fallocate" => true,
+            cause => !is_full && is_operation(cause),
+        };
+        if !point.causes.iter().any(can_fail) {
+            return;
+        }
+        self.report.points += 1;
+        if self.is_listed(number) {
+            let half = point.written as u64 / 2;
+            let variants = match is_full && self.survey.is_thorough {
+                true => vec![(half, false), (half, true), (0, true)],
+                false => vec![(0, false)],
+            };
+            let crash = |(space, is_brief): (u64, bool)| {
+                let disk = number << 2 | u64::from(space > 0) << 1 | u64::from(is_brief);
+                Candidate {
+                    disk,
+                    progress: 0,
+                    crash: Crash { point: number - 1, space, is_brief, ..Crash::default() },
+                }
+            };
+            self.add(variants.into_iter().map(crash).collect(), true);
+        }
+    }
+
+    fn add(&mut self, mut crashes: Vec<Candidate>, is_complete: bool) {
+        crashes.retain(|it| self.seen.insert((it.disk, it.progress)));
+        self.size += crashes.iter().map(|it| 1 + it.crash.losses.len()).sum::<usize>();
+        self.listed.push(Listed { crashes, is_complete });
+    }
+
+    /// The list becomes the attachment.
+    pub fn finish(mut self, outcome: &mut Outcome) -> Result<(), String> {
+        if let Some((_, number, progress, states)) = self.pending.take() {
+            self.add_states(number, progress, states);
+        }
+        outcome.attachment = serde_json::to_vec(&self.listed).map_err(|error| error.to_string())?;
+        outcome.crash = self.report;
+        Ok(())
+    }
+}
+
+fn is_operation(cause: &str) -> bool {
+    ["write", "create", "resize", "fallocate", "rename", "link", "remove", SYNC].contains(&cause)
+}

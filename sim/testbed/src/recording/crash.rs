@@ -1,0 +1,40 @@
+//! What a run of a crash test reports beyond its verdict.
+
+use serde::{Deserialize, Serialize};
+
+use crate::plan::crash::Crash;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct CrashReport {
+    /// Completes "the crash came after", as in "the command has ended".
+    pub moment: String,
+    /// The files and directories of which a sync would each have prevented some of the losses.
+    pub unsynced: Vec<String>,
+    /// Whether the check has looked at what the command had printed, or at its status.
+    pub has_read_progress: bool,
+    /// The number of crash points at which a survey's fault can strike, and the time of the last one in milliseconds.
+    pub points: u64,
+    pub last_ms: u64,
+    /// The number of file operations. The stores through mappings before one crash point count as one.
+    pub operations: u64,
+    /// The point from which another survey must continue, if this one has listed as much as it may.
+    pub next_point: Option<u64>,
+}
+
+/// One crash point in the attachment of a survey.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub crashes: Vec<Candidate>,
+    /// Whether these and the crashes of earlier points leave every state that is possible here.
+    pub is_complete: bool,
+}
+
+/// A crash that a test should try.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    /// Equal for the crashes that leave the same disk.
+    pub disk: u64,
+    /// Equal for the crashes before which the command has printed the same, and has ended or not.
+    pub progress: u64,
+    pub crash: Crash,
+}

@@ -1,0 +1,91 @@
+//! Shrinks the run of a crash test, and finds the sync that would have prevented its failure.
+
+use eraft_testbed_core::shrink::Search;
+use eraft_testbed_core::{Case, RunError, Subject};
+use eraft_testbed_os::stored::{CHANGE_POSITIONS, Loss, LossKind};
+
+use crate::execution::test::AsSubject;
+use crate::plan::crash::Crash;
+use crate::plan::{FaultKind, Plan};
+use crate::recording::outcome::Outcome;
+
+fn with(plan: &Plan, change: impl FnOnce(&mut Crash)) -> Plan {
+    let mut plan = plan.clone();
+    change(plan.crash.get_or_insert_default());
+    plan
+}
+
+fn losses(plan: &Plan) -> &[Loss] {
+    plan.crash.as_ref().map_or(&[], |crash| &crash.losses)
+}
+
+fn point(plan: &Plan) -> u64 {
+    plan.crash.as_ref().map_or(0, |crash| crash.point)
+}
+
+/// Half of a number, a quarter, and so on down to 1.
+fn fractions(number: u64) -> impl Iterator<Item = u64> {
+    std::iter::successors(Some(number / 2), |part| Some(part / 2)).take_while(|part| *part > 0)
+}
+
+/// The plans in which the loss at a position covers fewer changes.
+fn narrower(plan: &Plan, place: usize) -> Vec<Plan> {
+    let Loss { kind, from, to, .. } = losses(plan)[place];
+    let unit = if kind == LossKind::Names { 1 } else { CHANGE_POSITIONS };
+    let has_end = matches!(kind, LossKind::Names | LossKind::Data | LossKind::Changes);
+    let both = |count: u64| {
+        let later = with(plan, |it| it.losses[place].from += count * unit);
+        [Some(later), has_end.then(|| with(plan, |it| it.losses[place].to -= count * unit))]
+    };
+    fractions(to.saturating_sub(from) / unit).flat_map(both).flatten().collect()
+}
+
+fn exhaust(
+    search: &mut Search<'_, AsSubject<'_>>,
+    plans: impl Fn(&Plan) -> Vec<Plan>,
+) -> Result<(), RunError> {
+    loop {
+        let cases: Vec<_> =
+            plans(&search.best.plan).into_iter().map(|plan| Case { seed: search.best.seed, plan }).collect();
+        if search.try_first(&cases)?.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Makes a crash lose less and come earlier.
+pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    if !search.best.plan.faults.iter().any(|it| matches!(it.kind, FaultKind::Crash | FaultKind::Kill)) {
+        return Ok(());
+    }
+    search.remove(0, |plan| losses(plan).len(), |plan, range| with(plan, |it| _ = it.losses.drain(range)))?;
+    for place in 0..losses(&search.best.plan).len() {
+        exhaust(search, |plan| narrower(plan, place))?;
+    }
+    exhaust(search, |plan| fractions(point(plan)).map(|back| with(plan, |it| it.point -= back)).collect())
+}
+
+/// Says which sync would have prevented a failed power loss, or that none would, if that is certain.
+///
+/// It is certain if one file or directory has lost changes, the crash passes without that loss, and the same loss is harmless one
+/// crash point earlier. The step between the two points then relies on those changes.
+pub(crate) fn advice(
+    test: &AsSubject<'_>,
+    case: &Case<Plan>,
+    outcome: &Outcome,
+) -> Result<Option<String>, RunError> {
+    if case.plan.faults.iter().all(|fault| fault.kind != FaultKind::Crash) {
+        return Ok(None);
+    } else if losses(&case.plan).is_empty() {
+        return Ok(Some("no change was lost, so no sync prevents this failure".to_owned()));
+    }
+    let run = |change: fn(&mut Crash)| test.run(&Case { seed: case.seed, plan: with(&case.plan, change) });
+    let (earlier, intact) = (run(|it| it.point = it.point.saturating_sub(1))?, run(|it| it.losses.clear())?);
+    Ok(match (&earlier.crash.unsynced[..], &outcome.crash.unsynced[..]) {
+        ([file], [_]) if earlier.violation.is_none() && intact.violation.is_none() => Some(format!(
+            "a sync of {file} is missing: it must be durable by the time {}",
+            outcome.crash.moment
+        )),
+        _ => None,
+    })
+}
