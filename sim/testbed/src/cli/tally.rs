@@ -233,7 +233,13 @@ impl Tally {
                     (if *is_always { Claim::Always } else { Claim::Sometimes }, format!("{file}:{line}"));
                 (
                     name.clone(),
-                    Property { claim, location, true_in: *held, false_in: reached.saturating_sub(*held) },
+                    Property {
+                        claim,
+                        location,
+                        true_in: *held,
+                        false_in: reached.saturating_sub(*held),
+                        begun_in: 0,
+                    },
                 )
             });
         let mut all: Vec<_> = assertions.chain(self.properties.clone()).collect();

@@ -39,6 +39,7 @@ pub(super) fn add(settings: &ProgramSettings, plan: &mut Plan, rng: &mut Rng) {
         let node = rng.pick(&plan.with_role(&all[workload].role));
         plan.invocations.push(Invocation { id, at_us, node, workload });
     }
+    plan.awaits_drivers = settings.commands.iter().any(|it| it.stage == Stage::Eventually) && rng.percent(50);
 }
 
 /// Makes a plan run the first workload command once, and crash its host after one of its `points` file operations.

@@ -43,6 +43,7 @@ pub(crate) fn case(case: &Case<Plan>) -> Option<Case<Plan>> {
         operations: Vec::new(),
         actions: Vec::new(),
         invocations: Vec::new(),
+        awaits_drivers: false,
         switching: None,
         tcp_backs_off: false,
         switches: Vec::new(),

@@ -30,6 +30,8 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         continues_on_unknown: false,
         digests_effects: config.kind.disks().is_some(),
         tests_applications: programs.is_some(),
+        follows_conventions: programs.is_some(),
+        awaits_drivers: false,
         counts_from_zero: programs.is_some_and(|it| it.counts_from_zero),
         invocations: Vec::new(),
         switching: None,

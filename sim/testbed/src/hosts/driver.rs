@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::node::Action;
 use super::shared::Shared;
-use super::{Main, Node, runtime};
+use super::{Excuse, Main, Node, runtime};
 use crate::description::config::Config;
 use crate::execution::faults::Faults;
 use crate::execution::request::{Attachment, Job};
@@ -47,6 +47,9 @@ pub(crate) trait Supervisor {
     /// Extends the deadlines that count from the end of the faults.
     fn postpone(&mut self, _delay: u64) {}
 
+    /// Learns that a host has exited with a status, or has aborted, and that this does not fail the run.
+    fn excuse(&mut self, _: &Shared, _: Host, _status: Option<i32>, _: Excuse) {}
+
     /// The node that performs an action, given the one with the action's label.
     fn performer(&self, action: &plan::Action, labelled: Option<NodeId>) -> NodeId {
         labelled.unwrap_or(action.node)
@@ -82,6 +85,10 @@ pub(crate) struct Driver<'a, S> {
     pub faults: Faults<'a>,
     pub supervisor: S,
     pub(super) processes: Vec<Process>,
+}
+
+pub(crate) fn describe_exit(status: Option<i32>) -> String {
+    status.map_or_else(|| "aborts".to_owned(), |status| format!("exits with status {status}"))
 }
 
 /// Makes a panic on any host fail the run, also one that tokio would catch.
@@ -172,7 +179,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
                     Err(error) => error,
                 };
                 let text = format!("{} exits with an error: {error}", shared.lane(host));
-                shared.observe(|observer| match shared.may_exit(host) {
+                shared.observe(|observer| match shared.excuse_of(host).is_some() {
                     true => observer.event(shared.node(host), "note", format_args!("{text}")),
                     false => observer.violate(shared.node(host), "exit", "", text),
                 });
@@ -246,17 +253,17 @@ impl<'a, S: Supervisor> Driver<'a, S> {
         match halt {
             Halt::Interrupted => {}
             Halt::AtSync(host) => self.faults.crash_at_sync(self.shared.node(host)),
-            Halt::Exited(host, _) if self.shared.is_terminating(host) => {
-                self.shared.is_terminating.fetch_and(!(1 << host), Ordering::Relaxed);
-            }
-            Halt::Exited(host, _) if self.shared.may_exit(host) => {
-                self.processes[host].restart_at = kernel::now() + RESTART_DELAY;
-            }
-            Halt::Exited(host, status) => {
-                let how = status
-                    .map_or_else(|| "aborts".to_owned(), |status| format!("exits with status {status}"));
-                self.violate(host, "exit", "", &how);
-            }
+            Halt::Exited(host, status) => match self.shared.excuse_of(host) {
+                Some(excuse) => {
+                    self.supervisor.excuse(&self.shared, host, status, excuse);
+                    if excuse == Excuse::Shutdown {
+                        self.shared.is_terminating.fetch_and(!(1 << host), Ordering::Relaxed);
+                    } else {
+                        self.processes[host].restart_at = kernel::now() + RESTART_DELAY;
+                    }
+                }
+                None => self.violate(host, "exit", "", &describe_exit(status)),
+            },
             Halt::Unsupported { host, call, backtrace } => {
                 eprintln!("{backtrace}");
                 let text = format!(

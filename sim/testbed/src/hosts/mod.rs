@@ -3,6 +3,7 @@
 
 mod client;
 mod driver;
+mod excuses;
 mod injection;
 pub(crate) mod inspection;
 mod node;
@@ -23,7 +24,8 @@ use std::sync::Arc;
 pub use client::{Call, Client, Rejected};
 #[cfg(feature = "programs")]
 pub(crate) use driver::Start;
-pub(crate) use driver::{Driver, Supervisor};
+pub(crate) use driver::{Driver, Supervisor, describe_exit};
+pub(crate) use excuses::Excuse;
 pub use node::Node;
 pub(crate) use shared::{STATICS_HINT, Shared};
 

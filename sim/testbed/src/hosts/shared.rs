@@ -163,7 +163,7 @@ impl Shared {
         self.has_bit(&self.is_terminating, host)
     }
 
-    pub fn may_exit(&self, host: Host) -> bool {
-        self.has_bit(&self.has_disk_error, host) || self.is_terminating(host)
+    pub fn has_disk_error(&self, host: Host) -> bool {
+        self.has_bit(&self.has_disk_error, host)
     }
 }

@@ -64,8 +64,8 @@ impl Shared {
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
                 if host >= hosts => {}
             Event::Sent(host, data) => self.note_sent(observer, host, data),
-            Event::Packet { from, to, age, is_delivered, data } => {
-                self.note_packet(observer, (from, to), age, is_delivered, data)
+            Event::Packet { from, to, age, is_delivered, data, ports } => {
+                self.note_packet(observer, (from, to), age, is_delivered, data, ports)
             }
             Event::Synced(host, duration) => self.note_sync(observer, host, duration),
             Event::DiskError(host, kind) => {
@@ -101,6 +101,7 @@ impl Shared {
         age: u64,
         is_delivered: bool,
         data: Option<&[u8]>,
+        ports: Option<(u16, u16)>,
     ) {
         if let Some(data) = data.filter(|_| is_delivered && observer.wants_events)
             && let Some(kind) = lock(&self.kinds).of_segment(data)
@@ -109,6 +110,7 @@ impl Shared {
         }
         if let Some(drawing) = observer.drawing.as_mut().filter(|_| from != to) {
             let text = data.map_or_else(|| "RST".to_owned(), |data| lock(&self.kinds).describe(data));
+            let text = text + &ports.map(|(from, to)| format!(" [port {from} → {to}]")).unwrap_or_default();
             let (times, fate) = (
                 (observer.now.saturating_sub(age), observer.now),
                 if is_delivered { "delivered" } else { "lost" },

@@ -1,16 +1,21 @@
 //! The signs of trouble that no oracle of a test looks at. They are warnings, unless the test makes them failures.
 
 use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 use eraft_testbed_os::kernel::{Exit, Host, Origin};
 
-use super::processes;
 use super::shared::Shared;
+use super::{Excuse, processes};
 use crate::recording::observer::Observer;
 use crate::recording::outcome::Remark;
 
 /// `SIGILL`, `SIGTRAP`, `SIGABRT`, `SIGBUS`, `SIGFPE` and `SIGSEGV`. Other signals come from outside a program.
 const CRASHES: [i32; 6] = [4, 5, 6, 7, 8, 11];
+
+pub(super) fn is_crash(status: ExitStatus) -> bool {
+    status.signal().is_some_and(|signal| CRASHES.contains(&signal))
+}
 
 impl Shared {
     /// `class` names the kind of warning, for shrinking.
@@ -25,15 +30,17 @@ impl Shared {
 
     /// Warns of an end that would otherwise go unnoticed.
     pub fn check_exit(&self, observer: &mut Observer, host: Host, Exit { name, status, origin }: &Exit) {
-        let (has_crashed, how) =
-            (status.signal().is_some_and(|it| CRASHES.contains(&it)), processes::describe(*status));
-        let has_failed = has_crashed || (status.code().is_some_and(|code| code != 0) && !self.may_exit(host));
-        let (class, text) = match origin {
-            _ if has_crashed && self.is_terminating(host) => {
+        let (has_crashed, how) = (is_crash(*status), processes::describe(*status));
+        let has_error = status.code().is_some_and(|code| code != 0);
+        let (class, text) = match (origin, self.excuse_of(host)) {
+            (_, Some(Excuse::Shutdown)) if has_crashed => {
                 ("shutdown", format!("{name} {how} during its shutdown"))
             }
-            Origin::Daemon if has_failed => ("daemon", format!("the daemon {name} {how}")),
-            Origin::Child if has_crashed => ("child", format!("the child process {name} {how}")),
+            (Origin::Daemon, Some(excuse)) if has_error => {
+                return self.excuse_exit(observer, host, &format!("the daemon {name}"), *status, excuse);
+            }
+            (Origin::Daemon, _) if has_crashed || has_error => ("daemon", format!("the daemon {name} {how}")),
+            (Origin::Child, _) if has_crashed => ("child", format!("the child process {name} {how}")),
             _ => return,
         };
         self.warn(observer, host, class, &text);

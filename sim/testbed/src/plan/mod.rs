@@ -60,6 +60,13 @@ pub(crate) struct Plan {
     /// Plans from release 6d821b65 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tests_applications: bool,
+    /// Whether messages quote a program's error rather than its stack, Maelstrom's clients count their messages from 1 and poll
+    /// several keys, and `anytime_` commands are not killed. Plans from release 0.1.4 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_conventions: bool,
+    /// Whether a template's `eventually_` command waits for the drivers, and does not kill them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_drivers: bool,
     /// Whether the nodes are called `n0`, `n1` and so on, as in Maelstrom.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counts_from_zero: bool,

@@ -173,8 +173,8 @@ impl<'a> Driver<'a, Programs<'a>> {
         if self.shared.has_failed() {
             return Ok(());
         }
-        let (mut checks, seed) = (Vec::new(), self.plan.settings_seed);
-        self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, seed))?;
+        let (mut checks, plan) = (Vec::new(), self.plan);
+        self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
         let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
         self.run_commands(|runner, _| runner.enqueue(checks))?;
         self.shared.observe(|observer| observer.outcome.disk_operations = operations);
@@ -194,6 +194,10 @@ impl<'a> Driver<'a, Programs<'a>> {
         observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(crash_points::HOST);
         for host in 0..nodes {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
+        }
+        if let Some(violation) = &mut observer.outcome.violation {
+            let hint = kernel::unsimulated(|| run.installation.hint_at_missing_file(&violation.message));
+            violation.message.extend(hint);
         }
         if observer.has_failed() || observer.wants_output {
             let files = run.installation.inputs.iter().cloned().chain(self.kernel.real_files());

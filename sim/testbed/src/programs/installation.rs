@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::contents::Contents;
 use super::launch::Launch;
+use super::lines::LAST_OUTPUT;
 use super::lookup;
 use crate::description::commands::{Command, Stage};
 use crate::description::programs::{Hosts, Invalid, Place, ProgramTest};
@@ -22,6 +23,9 @@ const PREFIXES: [(&str, Stage); 7] = [
 ];
 /// A command's name has at most this many characters of its line.
 const NAME_CHARS_MAX: usize = 80;
+
+/// The words with which programs say that a file is missing.
+const ABSENCES: [&str; 5] = ["no such file", "not found", "not exist", "cannot find", "could not find"];
 
 fn name_of(line: &str) -> String {
     let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -111,6 +115,25 @@ impl Installation {
             labels: hosts.labels.clone(),
         });
         Ok(())
+    }
+
+    /// If a failure's message says that a file is missing, and the real machine has that file, says how the hosts can get it.
+    pub fn hint_at_missing_file(&self, message: &str) -> Option<String> {
+        let output = message.split_once(LAST_OUTPUT)?.1;
+        ABSENCES.iter().find(|text| output.to_lowercase().contains(*text))?;
+        let words = output.split(|it| lookup::is_separator(it) || ":,[]".contains(it));
+        words.map(|word| word.trim_end_matches('.')).find_map(|word| {
+            let (path, real) = (Path::new(word), self.directory.join(word));
+            let is_provided = |table: &Table| {
+                table.contents.read(word).is_some()
+                    || table.mounts.iter().chain(&self.mounts).any(|it| path.starts_with(it))
+            };
+            let is_missing = if path.is_absolute() { lookup::can_mount(path) } else { real.is_file() };
+            let key = if path.is_absolute() { "mounts" } else { "copy" };
+            (is_missing && !self.tables.iter().any(is_provided)).then(|| {
+                format!("; if it needs the real {}, name that or its directory under `{key}`", real.display())
+            })
+        })
     }
 
     fn provide(&mut self, launch: &Launch) {

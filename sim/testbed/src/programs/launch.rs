@@ -16,7 +16,7 @@ use super::contents::{self, Contents, SDK_ENVIRONMENT};
 use super::lookup;
 use super::run::Run;
 use crate::description::programs::{Hosts, Signal};
-use crate::hosts::{Error, Node, processes};
+use crate::hosts::{Error, Excuse, Node, processes};
 use crate::lock::lock;
 use crate::recording::output::is_sdk_banner;
 
@@ -78,16 +78,22 @@ impl Launch {
         Some(Self { executable, arguments, directories, needs, contents, restarts: hosts.restart })
     }
 
-    /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program.
+    /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program, and so
+    /// may any word that begins with `../`.
     pub fn of_line(line: &str, contents: Arc<Contents>, directory: &Path) -> Self {
-        let (mut line, mut programs) = (line.trim().to_owned(), Vec::new());
-        let first = line.split(lookup::is_separator).next().unwrap_or_default().to_owned();
-        if let Some(path) = lookup::executable(&first, directory)
-            .filter(|_| first.contains('/') && contents.read(&first).is_none())
-        {
-            line.replace_range(..first.len(), &shell_word(&path.to_string_lossy()));
-            programs = [lookup::named(&lookup::interpreter(&lookup::head(&path))), vec![path]].concat();
-        }
+        let mut programs = Vec::new();
+        let resolve = |(number, piece): (usize, &str)| {
+            let word = piece.trim_end_matches(lookup::is_separator);
+            let may_be_real = (number == 0 && word.contains('/')) || word.starts_with("../");
+            let path = may_be_real.then(|| lookup::executable(word, directory)).flatten();
+            let Some(path) = path.filter(|_| contents.read(word).is_none()) else { return piece.to_owned() };
+            let piece = format!("{}{}", shell_word(&path.to_string_lossy()), &piece[word.len()..]);
+            programs
+                .extend(lookup::named(&lookup::interpreter(&lookup::head(&path))).into_iter().chain([path]));
+            piece
+        };
+        let line: String =
+            line.trim().split_inclusive(lookup::is_separator).enumerate().map(resolve).collect();
         let scripts = line.split(lookup::is_separator).filter_map(|word| contents.read(word));
         programs.extend(
             scripts
@@ -198,6 +204,8 @@ impl Launch {
             // A program that has succeeded may have left a daemon, or have been a step of the setup.
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
+            let excuse = if self.restarts { Excuse::Restart } else { Excuse::ChildKilled };
+            self.excuse(&run, node.identity.host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
             if is_terminating || !restarts {
                 return Ok(());
             }
@@ -214,13 +222,24 @@ impl Launch {
         all.extend((!status.success()).then_some((host, (times, text))));
     }
 
-    /// Describes the unexpected end of the calling host's program.
+    /// Describes the unexpected end of the calling host's program, and reports it if a fault excuses it.
     pub fn describe_exit(&self, run: &Run, status: ExitStatus) -> String {
-        let line = kernel::current_host()
-            .and_then(|host| lock(&run.lines).remove(&host))
-            .map(|lines| lines.last)
-            .filter(|line| !line.is_empty() && !is_sdk_banner(line));
-        let line = line.map_or_else(String::new, |line| format!("; its last output was: {line}"));
-        format!("{} {}{line}", self.arguments[0], processes::describe(status))
+        let host = kernel::current_host().unwrap_or_default();
+        self.excuse(run, host, status, run.shared.excuse_of(host));
+        let lines = lock(&run.lines).remove(&host).unwrap_or_default();
+        format!(
+            "{} {}{}",
+            self.arguments[0],
+            processes::describe(status),
+            lines.quote(run.shared.plan.follows_conventions)
+        )
+    }
+
+    fn excuse(&self, run: &Run, host: Host, status: ExitStatus, excuse: Option<Excuse>) {
+        if let Some(excuse) = excuse {
+            run.shared.observe(|observer| {
+                run.shared.excuse_exit(observer, host, &self.arguments[0], status, excuse)
+            });
+        }
     }
 }

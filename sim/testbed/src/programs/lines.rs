@@ -1,34 +1,127 @@
-//! Assembles the lines that a program prints, which may take several writes each.
+//! Keeps the end of what a program prints, for messages, and finds texts in its lines. A line may take several writes.
 
-/// A message quotes at most this much of a line.
-const QUOTED_BYTES_MAX: usize = 300;
+use crate::recording::output::is_sdk_banner;
+
+/// What precedes the output in a message.
+pub(super) const LAST_OUTPUT: &str = "; its last output was: ";
+/// A message quotes lines from this many bytes.
+const TAIL_BYTES: usize = 4_096;
+/// The number of lines, and of characters in each, that a message quotes of a command.
+const COMMAND_QUOTE: (usize, usize) = (3, 200);
+const PROGRAM_QUOTE_BYTES: usize = 300;
 /// Labels are only found in this much of an incomplete line.
 const KEPT_BYTES_MAX: usize = 1 << 16;
 
+/// Whether a line belongs to the stack trace of Node.js, Java, .NET, Ruby or Rust, which follows the error itself.
+fn is_frame(line: &str) -> bool {
+    let is_indented = line.starts_with(char::is_whitespace);
+    (is_indented && ["at ", "from ", "... "].iter().any(|start| line.trim_start().starts_with(start)))
+        || ["Node.js v", "note: run with `RUST_BACKTRACE"].iter().any(|start| line.starts_with(start))
+}
+
+/// The last bytes of an output.
+#[derive(Default)]
+pub(super) struct Tail(Vec<u8>);
+
+impl Tail {
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.0.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
+        if self.0.len() > 2 * TAIL_BYTES {
+            self.0.drain(..self.0.len() - TAIL_BYTES);
+        }
+    }
+
+    /// The lines that say something. With `skips_stacks`, they end where a final stack trace begins.
+    fn lines(&self, skips_stacks: bool) -> Vec<String> {
+        let text = String::from_utf8_lossy(&self.0);
+        let mut lines: Vec<&str> = text
+            .lines()
+            .filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line))
+            .collect();
+        if skips_stacks {
+            let go_stacks =
+                lines.iter().position(|line| line.starts_with("goroutine ") && line.ends_with("]:"));
+            // Node.js prints the fields of an error between its frames and its version.
+            let last_frame =
+                lines.iter().rposition(|line| is_frame(line) && line.starts_with(char::is_whitespace));
+            let of_node =
+                last_frame.filter(|_| lines.last().is_some_and(|line| line.starts_with("Node.js v")));
+            lines.truncate(go_stacks.or(of_node).unwrap_or(lines.len()));
+            while lines.pop_if(|line| is_frame(line)).is_some() {}
+        }
+        lines.into_iter().map(|line| line.trim().chars().take(COMMAND_QUOTE.1).collect()).collect()
+    }
+
+    /// Ends a message about a command with its last lines.
+    pub fn quote(&self, skips_stacks: bool) -> String {
+        let lines = self.lines(skips_stacks);
+        last_output(&lines[lines.len().saturating_sub(COMMAND_QUOTE.0)..].join(" | "))
+    }
+}
+
+fn last_output(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("{LAST_OUTPUT}{text}") }
+}
+
+/// The output of a main program.
 #[derive(Default)]
 pub(super) struct Lines {
     /// The incomplete line of standard output, and that of standard error.
     partial: [Vec<u8>; 2],
     /// The start of the last line that is not blank.
-    pub last: String,
+    last: Vec<u8>,
+    errors: Tail,
 }
 
 impl Lines {
-    /// Calls `visit` with each line that has grown, and with its earlier part.
-    pub fn add(&mut self, stream: i32, bytes: &[u8], mut visit: impl FnMut(&str, &str)) {
+    /// Calls `visit` with the new end of each line that has grown, and with the earlier part of that end. The ends begin
+    /// `overlap` bytes before the new ones.
+    pub fn add(&mut self, stream: i32, bytes: &[u8], overlap: usize, mut visit: impl FnMut(&str, &str)) {
+        self.errors.add(if stream == 2 { bytes } else { &[] });
         let line = &mut self.partial[usize::from(stream == 2)];
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let before = line.len();
+            let (start, before) = (line.len().saturating_sub(overlap), line.len());
             line.extend(part);
-            let text = String::from_utf8_lossy(line);
-            if !text.trim().is_empty() {
-                visit(text.trim(), String::from_utf8_lossy(&line[..before]).trim());
-                self.last =
-                    String::from_utf8_lossy(&line[..line.len().min(QUOTED_BYTES_MAX)]).trim().to_owned();
+            if !line.trim_ascii().is_empty() {
+                let [end, earlier] = [&line[start..], &line[start..before]].map(String::from_utf8_lossy);
+                visit(end.trim(), earlier.trim());
+                line[..line.len().min(PROGRAM_QUOTE_BYTES)].clone_into(&mut self.last);
             }
             if part.ends_with(b"\n") || line.len() > KEPT_BYTES_MAX {
                 line.clear();
             }
+        }
+    }
+
+    /// Ends a message about the program with its last line, or with the error above a final stack trace.
+    pub fn quote(&self, skips_stacks: bool) -> String {
+        let last = String::from_utf8_lossy(&self.last);
+        match self.errors.lines(skips_stacks) {
+            lines if lines.len() < self.errors.lines(false).len() && !lines.is_empty() => {
+                self.errors.quote(true)
+            }
+            _ if is_sdk_banner(last.trim()) => String::new(),
+            _ => last_output(last.trim()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quote_ends_with_the_error_above_a_stack_trace() {
+        for stack in [
+            "    at Object.<anonymous> (a.js:1:7)\n    at node:internal/main:28:49 {\n  errno: -2,\n  code: 'ENOENT'\n}\n\nNode.js v20.1.0\n",
+            "\tat Main.audit(Main.java:3)\n\tat Main.main(Main.java:9)\n\t... 2 more\n",
+            "\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:4 +0x25\nexit status 2\n",
+            "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n",
+        ] {
+            let mut lines = Lines::default();
+            lines.add(2, format!("Error: ledger is short\n{stack}").as_bytes(), 0, |_, _| {});
+            assert_eq!(lines.quote(true), "; its last output was: Error: ledger is short");
+            assert!(!lines.quote(false).contains("ledger"), "{stack}");
         }
     }
 }

@@ -36,6 +36,14 @@ pub(super) fn system_mounts() -> Vec<PathBuf> {
     SYSTEM.map(PathBuf::from).into_iter().chain(settings).collect()
 }
 
+/// Whether a real path exists, and is not one that must stay writable or simulated.
+pub(super) fn can_mount(path: &Path) -> bool {
+    path.canonicalize().is_ok_and(|path| {
+        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| path.starts_with(it));
+        !is_device && SIMULATED.iter().all(|it| path != Path::new(it))
+    })
+}
+
 /// Returns the absolute paths of the mounts that a test names at `place`. Relative ones begin in `directory`.
 pub(super) fn mounts(named: &[PathBuf], place: &Place, directory: &Path) -> Result<Vec<PathBuf>, Invalid> {
     let absolute = |(number, mount)| {
@@ -43,9 +51,8 @@ pub(super) fn mounts(named: &[PathBuf], place: &Place, directory: &Path) -> Resu
         let failed = |why: &dyn std::fmt::Display| {
             place.then("mounts").then(number).invalid(format!("cannot mount {}: {why}", path.display()))
         };
-        let canonical = path.canonicalize().map_err(|error| failed(&error))?;
-        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| canonical.starts_with(it));
-        if is_device || SIMULATED.iter().any(|it| canonical == Path::new(it)) {
+        path.canonicalize().map_err(|error| failed(&error))?;
+        if !can_mount(&path) {
             return Err(failed(
                 &"the hosts have their own; name a file or directory in /etc or /tmp, or use `files`",
             ));

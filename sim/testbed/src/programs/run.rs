@@ -77,7 +77,7 @@ impl Run {
     pub fn trace(&self, event: &Event<'_>, observer: &mut Observer) -> bool {
         match *event {
             Event::Output(_, stream, bytes) if stream >= FIRST_LABEL as i32 => {
-                lock(&self.inbox).add_output(stream as u32, bytes)
+                lock(&self.inbox).tails.get_mut(&(stream as u32)).into_iter().for_each(|tail| tail.add(bytes))
             }
             Event::Output(host, stream, bytes) => self.read_output(observer, host, stream, bytes),
             Event::Reported(host, description, bytes) => {
@@ -110,10 +110,11 @@ impl Run {
 
     /// Finds labels in the output of a program, and keeps its last line.
     fn read_output(&self, observer: &mut Observer, host: Host, stream: i32, bytes: &[u8]) {
-        let table = self.table(host);
-        lock(&self.lines).entry(host).or_default().add(stream, bytes, |line, before| {
-            let mut labels = table.iter().flat_map(|table| &table.labels);
-            if let Some((label, _)) = labels.find(|(_, text)| line.contains(*text) && !before.contains(*text))
+        let labels = || self.table(host).into_iter().flat_map(|table| &table.labels);
+        let overlap = labels().map(|(_, text)| 2 * text.len()).max().unwrap_or(0);
+        lock(&self.lines).entry(host).or_default().add(stream, bytes, overlap, |line, before| {
+            if let Some((label, _)) =
+                labels().find(|(_, text)| line.contains(*text) && !before.contains(*text))
             {
                 observer.label(self.shared.node(host), label);
             }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use eraft_testbed_os::kernel::{self, Host, Kernel};
 
+use super::lines::Tail;
 use super::run::Run;
 use crate::description::commands::{Command, Stage};
 use crate::description::config::ProgramSettings;
 use crate::execution::prepared::{self, Tree};
-use crate::hosts::{Shared, Start, processes};
+use crate::hosts::{Excuse, Shared, Start, processes};
 use crate::lock::lock;
 use crate::plan::{INVOCATIONS_MAX, MS, Plan};
 use crate::recording::observer::WORLD;
-use crate::recording::output::is_sdk_banner;
 use crate::recording::property::{Claim, Property};
 use crate::rng::Rng;
 
@@ -23,9 +23,6 @@ pub(super) const FIRST_LABEL: u32 = 16;
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
 const PREPARED_BYTES_MAX: usize = 1 << 30;
-/// A message quotes this many of the last lines, which are found in this many bytes.
-const QUOTED_LINES: usize = 3;
-const TAIL_BYTES: usize = 4_096;
 
 /// Chooses one of a template's commands for the whole run.
 fn choose(steps: &[(Host, usize)], seed: u64, purpose: &str) -> Option<(Host, usize)> {
@@ -37,31 +34,12 @@ fn choose(steps: &[(Host, usize)], seed: u64, purpose: &str) -> Option<(Host, us
 pub(super) struct Inbox {
     ended: Vec<(u32, Result<ExitStatus, String>)>,
     /// The end of the output of each running command.
-    tails: BTreeMap<u32, Vec<u8>>,
+    pub tails: BTreeMap<u32, Tail>,
     /// Whether a program has stated one of the following since the driver was last interrupted.
     pub has_news: bool,
     pub is_setup_complete: bool,
     /// The time until which a program has asked for no faults.
     pub quiet_until: Option<u64>,
-}
-
-impl Inbox {
-    pub fn add_output(&mut self, label: u32, bytes: &[u8]) {
-        let Some(tail) = self.tails.get_mut(&label) else { return };
-        tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
-        if tail.len() > 2 * TAIL_BYTES {
-            tail.drain(..tail.len() - TAIL_BYTES);
-        }
-    }
-
-    /// Ends a message about a command with its last output.
-    fn take_tail(&mut self, label: u32) -> String {
-        let text = String::from_utf8_lossy(&self.tails.remove(&label).unwrap_or_default()).into_owned();
-        let lines = text.lines().filter(|line| line.contains(char::is_alphanumeric) && !is_sdk_banner(line));
-        let lines: Vec<String> = lines.map(|line| line.trim().chars().take(200).collect()).collect();
-        let last = lines[lines.len().saturating_sub(QUOTED_LINES)..].join(" | ");
-        if last.is_empty() { last } else { format!("; its last output was: {last}") }
-    }
 }
 
 enum Step {
@@ -108,6 +86,8 @@ pub(super) struct Runner<'a> {
     faults_end: u64,
     /// Whether a fault has ended a workload command.
     is_interrupted: bool,
+    /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
+    is_eventual: bool,
 }
 
 impl<'a> Runner<'a> {
@@ -125,6 +105,7 @@ impl<'a> Runner<'a> {
             last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
             faults_end: 0,
             is_interrupted: false,
+            is_eventual: false,
         }
     }
 
@@ -134,7 +115,7 @@ impl<'a> Runner<'a> {
         let is_expected = |it: &&Command| {
             it.stage != Stage::Prepare && (self.settings.crash_points.is_none() || !it.stage.is_workload())
         };
-        self.settings.commands.iter().filter(is_expected).for_each(|command| self.record(command, None));
+        self.settings.commands.iter().filter(is_expected).for_each(|command| self.record(command, |_| {}));
     }
 
     /// The commands of a stage, each on all hosts that have it.
@@ -238,15 +219,15 @@ impl<'a> Runner<'a> {
         self.pending.sort_unstable();
     }
 
-    /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the workloads.
-    pub fn end_workloads(&mut self, kernel: &mut Kernel, seed: u64) -> Vec<(Host, usize)> {
+    /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the drivers, unless the plan awaits them.
+    pub fn end_workloads(&mut self, kernel: &mut Kernel, plan: &Plan) -> Vec<(Host, usize)> {
+        let (seed, commands) = (plan.settings_seed, &self.settings.commands);
         let finally = self.steps(Stage::Finally).into_iter().filter(|_| !self.is_interrupted);
         let chosen = choose(&finally.chain(self.steps(Stage::Eventually)).collect::<Vec<_>>(), seed, "last");
-        if chosen.is_some_and(|(_, command)| self.settings.commands[command].stage == Stage::Eventually) {
+        self.is_eventual = chosen.is_some_and(|(_, command)| commands[command].stage == Stage::Eventually);
+        if self.is_eventual && !plan.awaits_drivers {
             self.pending.clear();
-            for (label, running) in self.abandon(|running| running.queue.is_none(), "is killed") {
-                kernel.kill_labelled(running.host, label);
-            }
+            self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver());
         }
         self.steps(Stage::Check).into_iter().chain(chosen).collect()
     }
@@ -280,8 +261,11 @@ impl<'a> Runner<'a> {
     pub fn advance(&mut self, kernel: &mut Kernel) -> std::io::Result<()> {
         let (now, ended) = (kernel::now(), std::mem::take(&mut lock(&self.run.inbox).ended));
         ended.into_iter().for_each(|(label, result)| self.finish(label, result));
+        if self.is_eventual {
+            self.end_late_workloads(kernel);
+        }
         if let Some((label, late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since)) {
-            let tail = lock(&self.run.inbox).take_tail(*label);
+            let tail = self.take_tail(*label);
             self.fail(late, " does not finish", &format!("has not finished {}{tail}", self.limit()));
         }
         if self.shared.has_failed() {
@@ -306,6 +290,23 @@ impl<'a> Runner<'a> {
             }
         }
         Ok(())
+    }
+
+    fn end_late_workloads(&mut self, kernel: &mut Kernel) {
+        let (now, limit, faults_end) = (kernel::now(), self.deadline(0) - self.faults_end, self.faults_end);
+        for it in self.kill(kernel, |it| now >= it.since.max(faults_end) + limit) {
+            let failure =
+                format!("`{}` had not finished {}", self.settings.commands[it.command].name, self.limit());
+            self.shared
+                .observe(|observer| self.shared.excuse(observer, it.host, &failure, Excuse::Eventually));
+        }
+    }
+
+    /// Kills some of the running workloads.
+    fn kill(&mut self, kernel: &mut Kernel, is_wanted: impl Fn(&Running) -> bool) -> Vec<Running> {
+        let gone = self.abandon(|running| running.queue.is_none() && is_wanted(running), "is killed");
+        gone.iter().for_each(|(label, running)| kernel.kill_labelled(running.host, *label));
+        gone.into_iter().map(|(_, running)| running).collect()
     }
 
     fn is_ready(&self, host: Host) -> bool {
@@ -358,7 +359,7 @@ impl<'a> Runner<'a> {
         let number = if queue.is_none() { format!(" #{}", label - FIRST_LABEL) } else { String::new() };
         let short = format!("{}{number}", stage.word());
         lock(&run.shared.command_names).insert(label, short.clone());
-        lock(&run.inbox).tails.insert(label, Vec::new());
+        lock(&run.inbox).tails.insert(label, Tail::default());
         run.shared.observe(|observer| {
             let (node, text) = (run.shared.node(host), format!("{short}: {name}"));
             observer.record(node, "command", short.as_bytes());
@@ -371,6 +372,7 @@ impl<'a> Runner<'a> {
             }
         });
         self.running.insert(label, running);
+        self.record(&self.settings.commands[command], |property| property.begun_in = 1);
         kernel.spawn(host, move || {
             let result = run.installation.commands[command]
                 .run_command(&run, label)
@@ -382,29 +384,45 @@ impl<'a> Runner<'a> {
 
     fn finish(&mut self, label: u32, result: Result<ExitStatus, String>) {
         let Some(running) = self.running.remove(&label) else { return };
-        let (command, tail) =
-            (&self.settings.commands[running.command], lock(&self.run.inbox).take_tail(label));
+        let (command, tail) = (&self.settings.commands[running.command], self.take_tail(label));
         let (now, is_success) = (kernel::now(), result.as_ref().is_ok_and(ExitStatus::success));
-        let is_killed = result.as_ref().is_ok_and(|status| self.run.passes_on_kill(running.host, *status));
+        let status = result.as_ref().ok().copied();
         let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
         self.draw_end(label, &how);
-        // A program may fail after SIGTERM or after an injected disk error.
-        let is_excused = self.shared.may_exit(running.host) && running.queue != Some(self.is_up.len());
+        // No fault excuses the commands before and after the faults.
+        let excuse = self.shared.excuse_of(running.host).filter(|_| running.queue != Some(self.is_up.len()));
+        let is_killed = running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(running.host, it));
+        let excuse = if command.stage == Stage::Ready { Some(Excuse::NotReady) } else { excuse };
+        let excuse = is_killed.then_some(Excuse::ChildKilled).or(excuse);
+        if let Some((excuse, status)) = excuse.zip(status) {
+            let who = format!("`{}`", command.name);
+            self.shared
+                .observe(|observer| self.shared.excuse_exit(observer, running.host, &who, status, excuse));
+        }
         match running.queue {
             _ if is_success => {
-                self.record(command, Some(true));
+                self.record(command, |property| property.evaluate(true));
                 running.queue.map(|queue| self.pop(queue));
             }
-            Some(queue) if is_excused || command.stage == Stage::Ready => {
+            Some(queue) if excuse.is_some() => {
                 let retry_at = now + ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
                 self.queues[queue].retry_at = retry_at;
                 if retry_at >= self.deadline(running.since) {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
                 }
             }
-            None if is_excused || is_killed => self.is_interrupted = true,
+            None if excuse.is_some() => self.is_interrupted = true,
             _ => self.fail(&running, "", &format!("{how}{tail}")),
         }
+    }
+
+    /// Ends a message about a command with its last output.
+    fn take_tail(&self, label: u32) -> String {
+        lock(&self.run.inbox)
+            .tails
+            .remove(&label)
+            .unwrap_or_default()
+            .quote(self.shared.plan.follows_conventions)
     }
 
     fn limit(&self) -> String {
@@ -420,17 +438,16 @@ impl<'a> Runner<'a> {
         let message = format!("`{}` on {} {text}", command.name, self.shared.lane(running.host));
         let (node, class) = (self.shared.node(running.host), format!("{}{class}", command.name));
         if !self.shared.has_failed() {
-            self.record(command, Some(false));
+            self.record(command, |property| property.evaluate(false));
             self.shared.observe(|observer| observer.violate(node, command.stage.word(), &class, message));
         }
     }
 
     /// Each command counts as a property of the campaign.
-    fn record(&self, Command { role, stage, name }: &Command, is_success: Option<bool>) {
+    fn record(&self, Command { role, stage, name }: &Command, change: impl FnOnce(&mut Property)) {
         self.shared.observe(|observer| {
             let entry = observer.outcome.properties.entry(format!("{}: {name}", stage.word()));
-            let property = entry.or_insert_with(|| Property::new(Claim::Command, role.clone()));
-            is_success.into_iter().for_each(|is_success| property.evaluate(is_success));
+            change(entry.or_insert_with(|| Property::new(Claim::Command, role.clone())));
         });
     }
 

@@ -60,6 +60,16 @@ pub(crate) fn start_time(config: &Config, plan: &Plan, operation: &Operation) ->
     offset + operation.at_us * 1_000
 }
 
+/// The name of an operation's variant. All operations of a workload that is not an enum have the same kind.
+fn kind_of(op: &serde_json::Value) -> String {
+    let variant = op.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.keys().next());
+    let tag = ["f", "type", "op"].iter().find_map(|tag| op.get(tag)?.as_str());
+    let name = tag.or(variant.map(String::as_str)).or(op.as_str());
+    name.filter(|name| name.chars().all(|it| it.is_alphabetic() || it == '_'))
+        .unwrap_or("request")
+        .to_lowercase()
+}
+
 /// The end of the calm phase, in nanoseconds since the start of the plan.
 pub(crate) fn calm_end(config: &Config, plan: &Plan) -> u64 {
     plan.fault_phase_ms * MS + config.calm_phase().as_nanos() as u64
@@ -223,6 +233,10 @@ impl<W: Workload> Clients<W> {
         let begun = || self.calls.iter().filter_map(|(id, call)| Some((*id, call.began?, call)));
         let succeeded = begun().filter(|(.., call)| matches!(call.ended, Some((_, Some(_)))));
         observer.outcome.operations = (begun().count() as u64, succeeded.count() as u64);
+        for (.., call) in begun().filter(|(.., call)| !call.is_scripted) {
+            let counts = observer.outcome.operation_kinds.entry(kind_of(&call.planned.op)).or_default();
+            *counts = (counts.0 + 1, counts.1 + u64::from(matches!(call.ended, Some((_, Some(_))))));
+        }
         if observer.outcome.violation.is_some() || self.history.wants_intervals {
             observer.outcome.calls =
                 begun().map(|(_, began, call)| (began / 1_000, call.describe(observer))).collect();

@@ -31,6 +31,8 @@ pub(crate) struct Outcome {
     pub settings: BTreeMap<String, Setting>,
     /// The numbers of operations that started and that succeeded.
     pub operations: (u64, u64),
+    /// The same for each kind of operation, such as `read`.
+    pub operation_kinds: BTreeMap<String, (u64, u64)>,
     /// In a failed or drawn run, the start time in microseconds and the description of each operation.
     pub calls: Vec<(u64, String)>,
     /// For each assertion, how often it was evaluated and how often it held.

@@ -40,6 +40,9 @@ pub(crate) struct Property {
     /// To reach an unreachable place counts as false.
     pub true_in: u64,
     pub false_in: u64,
+    /// For a command, the number of runs in which it has started.
+    #[serde(default)]
+    pub begun_in: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +50,8 @@ pub(crate) enum Status {
     Failed,
     NeverReached,
     NeverTrue,
+    /// A command has started, but has always been interrupted or excused.
+    NeverSucceeded,
     Passed,
 }
 
@@ -56,18 +61,19 @@ impl Status {
             Self::Failed => "failed",
             Self::NeverReached => "never reached",
             Self::NeverTrue => "never true",
+            Self::NeverSucceeded => "never succeeded",
             Self::Passed => "passed",
         }
     }
 
     pub fn is_missed(self) -> bool {
-        matches!(self, Self::NeverReached | Self::NeverTrue)
+        matches!(self, Self::NeverReached | Self::NeverTrue | Self::NeverSucceeded)
     }
 }
 
 impl Property {
     pub fn new(claim: Claim, location: String) -> Self {
-        Self { claim, location, true_in: 0, false_in: 0 }
+        Self { claim, location, true_in: 0, false_in: 0, begun_in: 0 }
     }
 
     /// Records an evaluation in a single run.
@@ -81,6 +87,7 @@ impl Property {
         if other.status() == Status::Failed {
             self.claim = other.claim;
         }
+        self.begun_in = self.begun_in.saturating_add(other.begun_in);
         self.true_in = self.true_in.saturating_add(other.true_in);
         self.false_in = self.false_in.saturating_add(other.false_in);
     }
@@ -91,6 +98,7 @@ impl Property {
             (Claim::Sometimes, 1.., _) => Status::Passed,
             (_, _, 1..) => Status::Failed,
             (Claim::AlwaysOrUnreachable | Claim::Unreachable, ..) | (_, 1.., _) => Status::Passed,
+            _ if self.begun_in > 0 => Status::NeverSucceeded,
             _ => Status::NeverReached,
         }
     }

@@ -10,7 +10,9 @@ use super::Service;
 use crate::description::workload::Workload;
 use crate::execution::request::{Attachment, Job};
 use crate::execution::script::Body;
-use crate::hosts::{Client, Driver, Main, Node, STATICS_HINT, Shared, Supervisor, erased, processes};
+use crate::hosts::{
+    Client, Driver, Excuse, Main, Node, STATICS_HINT, Shared, Supervisor, describe_exit, erased, processes,
+};
 use crate::lock::lock;
 use crate::plan::{MS, NodeId};
 use crate::recording::observer::Observer;
@@ -26,6 +28,13 @@ struct Mains(Vec<Main<Node>>);
 impl Supervisor for Mains {
     fn main_of(&mut self, host: Host) -> Main<Node> {
         self.0[host].clone()
+    }
+
+    fn excuse(&mut self, shared: &Shared, host: Host, status: Option<i32>, excuse: Excuse) {
+        if status != Some(0) {
+            let failure = format!("the node {}", describe_exit(status));
+            shared.observe(|observer| shared.excuse(observer, host, &failure, excuse));
+        }
     }
 }
 

@@ -236,8 +236,16 @@ pub enum Event<'a> {
     /// A host has sent data over TCP or UDP.
     Sent(Host, &'a [u8]),
     /// A packet has arrived or was lost, `age` nanoseconds after it was sent. Without `data`, it is a TCP reset.
+    /// Under [`Options::traces_files`], it has the `ports` of its TCP connection.
     #[allow(missing_docs, reason = "the fields explain themselves")]
-    Packet { from: Host, to: Host, age: u64, is_delivered: bool, data: Option<&'a [u8]> },
+    Packet {
+        from: Host,
+        to: Host,
+        age: u64,
+        is_delivered: bool,
+        data: Option<&'a [u8]>,
+        ports: Option<(u16, u16)>,
+    },
     /// A packet has been delivered, under [`Options::captures`].
     Captured(Frame<'a>),
     /// A sync has completed after this many nanoseconds.

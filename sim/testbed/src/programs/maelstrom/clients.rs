@@ -16,7 +16,7 @@ use crate::description::workloads::{MicroOp, TransactionSettings, Transactions};
 use crate::hosts::{Call, Client, Error, Rejected};
 use crate::plan::RequestId;
 
-/// The further messages of an operation have its ID plus multiples of this number.
+/// In plans of earlier releases, the further messages of an operation have its ID plus multiples of this number.
 const ID_STEP: RequestId = 10_000_000;
 
 /// Why an operation has no result.
@@ -34,7 +34,9 @@ pub(super) struct Rpc<'a> {
     waiting: &'a Waiting<Value>,
     own: &'a str,
     pub node: String,
-    next_id: Cell<RequestId>,
+    next_id: &'a Cell<RequestId>,
+    /// Whether the client counts its messages from 1, and polls all of its keys together, as Maelstrom's do.
+    pub follows_conventions: bool,
     last_reply: RefCell<Value>,
     /// For `kafka`, the last offset of each key that this client has polled.
     pub polled: &'a RefCell<BTreeMap<u64, u64>>,
@@ -43,7 +45,8 @@ pub(super) struct Rpc<'a> {
 impl Rpc<'_> {
     /// Sends a request, and returns the body of its successful reply.
     pub async fn call(&self, mut body: Value) -> Result<Value, Failure> {
-        let (id, kind) = (self.next_id.replace(self.next_id.get() + ID_STEP), body["type"].clone());
+        let step = if self.follows_conventions { 1 } else { ID_STEP };
+        let (id, kind) = (self.next_id.replace(self.next_id.get() + step), body["type"].clone());
         let reply = self.waiting.add(id);
         body["msg_id"] = id.into();
         send(self.socket, &self.node, &kind, &line(self.own, &self.node, body)).map_err(Failure::Other)?;
@@ -98,11 +101,21 @@ pub(super) async fn run<T: Task>(client: Client<T>) -> Result<(), Error> {
             replies.reply(id, body.into());
         }
     });
+    let (count, follows_conventions) = (Cell::new(1), shared.plan.follows_conventions);
     let request = async move |call: Call<T>| {
-        let (node, next_id, last_reply) =
+        let (node, own_id, last_reply) =
             (node_id(&shared.plan, call.node), call.id.into(), RefCell::default());
-        let rpc =
-            Rpc { socket: &socket, waiting: &waiting, own: &own, node, next_id, last_reply, polled: &polled };
+        let (next_id, polled) = (if follows_conventions { &count } else { &own_id }, &polled);
+        let rpc = Rpc {
+            socket: &socket,
+            waiting: &waiting,
+            own: &own,
+            node,
+            next_id,
+            follows_conventions,
+            last_reply,
+            polled,
+        };
         T::perform(&call.op, &rpc).await.map_err(|failure| match failure {
             Failure::Code(code, _) if DEFINITE.contains(&code) => Rejected.into(),
             Failure::Code(code, text) => format!("error {code}: {text}").into(),

@@ -21,7 +21,7 @@ pub(super) enum Op {
         key: u64,
         message: u64,
     },
-    /// Polls from where the client has stopped or from the beginning, and commits the last offset.
+    /// Polls the key from the beginning, or it and the client's other keys from where it has stopped. Commits the last offsets.
     Poll {
         key: u64,
         resumes: bool,
@@ -202,12 +202,15 @@ impl Workload for Kafka {
     }
 }
 
-async fn poll(rpc: &Rpc<'_>, key: u64, from: u64) -> Result<Page, Failure> {
-    let name = key.to_string();
-    let reply = rpc.call(json!({"type": "poll", "offsets": {&name: from}})).await?;
-    let pairs = reply.get("msgs").and_then(|all| Option::deserialize(&all[&name]).ok());
-    let pairs = pairs.ok_or(Failure::Expected("`msgs` with a list of [offset, message] for each key"))?;
-    Ok(Page { key, from, pairs: pairs.unwrap_or_default() })
+/// Polls each key from an offset.
+async fn poll(rpc: &Rpc<'_>, offsets: BTreeMap<u64, u64>) -> Result<Vec<Page>, Failure> {
+    let reply = rpc.call(json!({"type": "poll", "offsets": offsets})).await?;
+    let page = |(key, from): (u64, u64)| {
+        let pairs = reply.get("msgs").and_then(|all| Option::deserialize(&all[key.to_string()]).ok());
+        let pairs = pairs.ok_or(Failure::Expected("`msgs` with a list of [offset, message] for each key"))?;
+        Ok(Page { key, from, pairs: pairs.unwrap_or_default() })
+    };
+    offsets.into_iter().map(page).collect()
 }
 
 impl Task for Kafka {
@@ -221,22 +224,21 @@ impl Task for Kafka {
                 Ok(Ret::Sent(offset.ok_or(Failure::Expected("an `offset` of at least 0"))?, rpc.node.clone()))
             }
             Op::Poll { key, resumes } => {
-                let from = rpc
-                    .polled
-                    .borrow()
-                    .get(&key)
-                    .filter(|_| resumes)
-                    .map_or(0, |last| last.saturating_add(1));
-                let page = poll(rpc, key, from).await?;
-                if let Some((last, _)) = page.pairs.last() {
-                    rpc.polled.borrow_mut().insert(key, *last);
-                    let commit =
-                        rpc.call(json!({"type": "commit_offsets", "offsets": {key.to_string(): last}})).await;
+                let mut offsets = rpc.polled.borrow().clone();
+                offsets.retain(|other, _| resumes && (rpc.follows_conventions || *other == key));
+                offsets.values_mut().for_each(|last| *last = last.saturating_add(1));
+                offsets.entry(key).or_insert(0);
+                let pages = poll(rpc, offsets).await?;
+                let ends: BTreeMap<u64, u64> =
+                    pages.iter().filter_map(|page| Some((page.key, page.pairs.last()?.0))).collect();
+                if !ends.is_empty() {
+                    rpc.polled.borrow_mut().extend(&ends);
+                    let commit = rpc.call(json!({"type": "commit_offsets", "offsets": ends})).await;
                     if let Err(failure @ Failure::Expected(_)) = commit {
                         return Err(failure);
                     }
                 }
-                Ok(Ret::Polled(vec![page]))
+                Ok(Ret::Polled(pages))
             }
             Op::ListCommitted { key } => {
                 let reply =
@@ -250,7 +252,7 @@ impl Task for Kafka {
                 for key in 0..KEYS {
                     let mut next = Some(0);
                     while let Some(from) = next {
-                        let page = poll(rpc, key, from).await?;
+                        let page = poll(rpc, [(key, from)].into()).await?.remove(0);
                         next = page
                             .pairs
                             .last()

@@ -2,6 +2,8 @@
 
 const OUTPUT_LISTED = 200;
 const LAST_LISTED = 20;
+// A message is late if it takes this many times the median.
+const LATE_FACTOR = 5;
 
 function element(name, text, className) {
   const made = document.createElement(name);
@@ -48,7 +50,12 @@ function fillPanels(data, things, select) {
   const unreadable = ['routine', 'binary', 'fragment', 'TLS'];
   const said = things.filter((thing) => data.labels_messages && thing.form === 'message' && thing.end <= failure?.end && !unreadable.includes(thing.kind));
   const route = (thing) => thing.lanes.map((lane) => data.scene.lanes[lane]).join(' → ');
-  byId('messages').replaceChildren(...said.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${route(thing)}: ${thing.text.slice(0, 120)}`)));
+  // A late message acts when it arrives. Its end names its connection.
+  said.sort((left, right) => left.end - right.end);
+  const usual = said.map((thing) => thing.end - thing.begin).sort((left, right) => left - right)[said.length >> 1];
+  const delay = (thing) => (thing.end - thing.begin > LATE_FACTOR * usual ? ` (sent ${seconds(thing.begin)})` : '');
+  const brief = (text) => (text.length > 130 ? `${text.slice(0, 100)} … ${text.slice(-24)}` : text);
+  byId('messages').replaceChildren(...said.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.end)}${delay(thing)} ${route(thing)}: ${brief(thing.text)}`)));
   byId('talk').hidden = said.length === 0;
   const used = things.filter((thing) => thing.kind === 'file' && thing.end <= failure?.end);
   byId('files').replaceChildren(...used.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${route(thing)}: ${thing.text}`)));

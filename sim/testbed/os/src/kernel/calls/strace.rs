@@ -62,7 +62,16 @@ pub(crate) fn uses_file(kernel: &Processes, call: &Call, result: isize) -> bool 
     match call.number {
         _ if result < 0 => false,
         SYS_read | SYS_readv | SYS_pread64 | SYS_write | SYS_writev | SYS_pwrite64 => result > 0 && is_own(),
-        SYS_ftruncate | SYS_fsync | SYS_fdatasync | SYS_flock => is_own(),
+        SYS_preadv | SYS_preadv2 | SYS_pwritev | SYS_pwritev2 | SYS_copy_file_range | SYS_sendfile => {
+            result > 0 && is_own()
+        }
+        SYS_ftruncate | SYS_fallocate | SYS_fsync | SYS_fdatasync | SYS_flock => is_own(),
+        SYS_fcntl => {
+            matches!(call.arguments[1] as i32, F_SETLK | F_SETLKW | F_OFD_SETLK | F_OFD_SETLKW) && is_own()
+        }
+        SYS_mkdir | SYS_mkdirat | SYS_rmdir | SYS_symlink | SYS_symlinkat | SYS_mknod | SYS_mknodat => true,
+        SYS_truncate | SYS_creat => true,
+        SYS_open => call.arguments[1] as i32 & (O_TRUNC | O_EXCL) != 0,
         SYS_rename | SYS_renameat | SYS_renameat2 | SYS_unlink | SYS_unlinkat | SYS_link | SYS_linkat => true,
         SYS_openat => call.arguments[2] as i32 & (O_TRUNC | O_EXCL) != 0,
         _ => false,

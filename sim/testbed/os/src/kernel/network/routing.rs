@@ -217,7 +217,8 @@ impl Network {
     }
 
     #[cold]
-    fn capture(&mut self, packet: &Packet) {
+    /// A packet with its addresses, unless its sockets have none.
+    fn frame<'a>(&mut self, packet: &'a Packet) -> Option<Frame<'a>> {
         let (kind, data, ends) = match &packet.payload {
             Payload::Datagram(it) => {
                 (FrameKind::Datagram, it.data.as_slice(), Some((it.source, it.destination)))
@@ -240,7 +241,7 @@ impl Network {
                 )
             }
         };
-        let Some((source, destination)) = ends else { return };
+        let (source, destination) = ends?;
         let is_v6 = destination.ip().to_canonical().is_ipv6();
         let [source, destination] =
             [(source, packet.from), (destination, packet.to)].map(|(address, host)| {
@@ -248,13 +249,17 @@ impl Network {
                     Some(address.ip().to_canonical()).filter(|it| !it.is_loopback() && !it.is_unspecified());
                 SocketAddr::new(ip.unwrap_or(self.address(host, is_v6)), address.port())
             });
-        self.trace(Event::Captured(Frame { source, destination, kind, data }));
+        Some(Frame { source, destination, kind, data })
     }
 
     pub(super) fn trace_packet(&mut self, packet: &Packet, is_delivered: bool) {
-        if is_delivered && self.options.captures {
-            self.capture(packet);
+        let frame =
+            (self.options.captures || self.options.traces_files).then(|| self.frame(packet)).flatten();
+        if let Some(frame) = frame.filter(|_| is_delivered && self.options.captures) {
+            self.trace(Event::Captured(frame));
         }
+        let connection = frame.filter(|_| matches!(packet.payload, Payload::Segment(_)));
+        let ports = connection.map(|frame| (frame.source.port(), frame.destination.port()));
         let data = match &packet.payload {
             Payload::Segment(Segment::Data(data)) => Some(data.as_slice()),
             Payload::Datagram(datagram) => Some(datagram.data.as_slice()),
@@ -262,6 +267,6 @@ impl Network {
             Payload::Segment(_) => return,
         };
         let age = self.now() - packet.sent;
-        self.trace(Event::Packet { from: packet.from, to: packet.to, age, is_delivered, data });
+        self.trace(Event::Packet { from: packet.from, to: packet.to, age, is_delivered, data, ports });
     }
 }
