@@ -36,7 +36,11 @@ pub(crate) fn install(socket: i32) {
 /// Gives up if a lack of memory has caused the abort of the calling thread. Tested code that has asked for an absurd amount, while
 /// the process could still get a usual one, has a bug of its own.
 pub(crate) fn check_abort(is_testbed: bool) {
-    if io::Error::last_os_error().raw_os_error() == Some(libc::ENOMEM) && (is_testbed || !can_allocate()) {
+    let has_failed = io::Error::last_os_error().raw_os_error() == Some(libc::ENOMEM);
+    // Rust can print a backtrace between the failed allocation and the abort, which overwrites `errno`.
+    // SAFETY: The name ends with a zero, and the result is not read. The thread may hold the lock of `std::env`.
+    let is_overwritten = unsafe { !libc::getenv(c"RUST_BACKTRACE".as_ptr()).is_null() };
+    if (is_testbed && has_failed) || ((has_failed || is_overwritten) && !can_allocate()) {
         give_up("the process of the run has run out of memory");
     }
 }
