@@ -10,9 +10,9 @@ use crate::generation::swarm;
 use crate::plan::{Plan, StartUp};
 use crate::rng::Rng;
 
-/// This many consecutive seeds share a start-up, except for a share that have their own.
-const SHARING_SEEDS: u64 = 512;
-const OWN_PERCENT: u64 = 5;
+/// This many consecutive seeds share a start-up, except that one in every `OWN_PERIOD` has its own.
+const SHARING_SEEDS: u64 = 64;
+const OWN_PERIOD: u64 = 11;
 /// The timer ticks that seeds choose from. Runtimes such as Go's poll in steps of microseconds, which a tick turns into one step.
 const TICKS_US: [u64; 10] = [0, 1_000, 1_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000];
 
@@ -21,7 +21,7 @@ pub(super) fn add(config: &Config, settings: &ProgramSettings, plan: &mut Plan, 
     let tick = |rng: &mut Rng| if settings.has_precise_timers { 0 } else { rng.pick(&TICKS_US) };
     let mut rng = Rng::new(seed, "start-up");
     plan.timer_tick_us = tick(&mut rng);
-    if !rng.percent(OWN_PERCENT) {
+    if seed % OWN_PERIOD != OWN_PERIOD - 1 {
         rng = Rng::new(seed / SHARING_SEEDS, "shared start-up");
     }
     plan.start_up = config.has_script.then(|| StartUp {

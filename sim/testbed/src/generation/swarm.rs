@@ -32,6 +32,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         tests_applications: programs.is_some(),
         follows_conventions: programs.is_some(),
         awaits_drivers: false,
+        has_sdk_library: programs.is_some(),
         counts_from_zero: programs.is_some_and(|it| it.counts_from_zero),
         invocations: Vec::new(),
         switching: None,

@@ -43,7 +43,11 @@ impl Shared {
                 let text = format!("{}: {}", self.thread(call), call.text);
                 observer.drawing.iter_mut().for_each(|it| it.file_used(now, self.node(host), &text));
             }
-            Event::Stopped(..) | Event::FileUsed(..) | Event::Reported(..) | Event::Exhausted(..) => {}
+            Event::Stopped(..)
+            | Event::FileUsed(..)
+            | Event::Reported(..)
+            | Event::Exhausted(..)
+            | Event::SdkLoaded => {}
             Event::Call(host, ref line) => {
                 output::write(&self.lane(host), now, CALLS, format!("{line}\n").as_bytes())
             }

@@ -67,6 +67,10 @@ pub(crate) struct Plan {
     /// Whether a template's `eventually_` command waits for the drivers, and does not kill them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_drivers: bool,
+    /// Whether hosts have the SDKs' library, and a file that replaces `sdk.jsonl` is read too. Plans from release 0.1.4 and
+    /// earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_sdk_library: bool,
     /// Whether the nodes are called `n0`, `n1` and so on, as in Maelstrom.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counts_from_zero: bool,

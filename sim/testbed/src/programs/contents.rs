@@ -108,6 +108,10 @@ impl Contents {
 
     /// Puts the files on the disk of the calling host.
     pub fn install(&self, shared: &Shared, host: Host) {
+        if shared.plan.has_sdk_library {
+            kernel::add_sdk_library();
+            kernel::follow_report_path(statements::FILE.as_ref());
+        }
         // The prepared files include what has become of the others.
         let (tree, fill) = (prepared::of(host), filler(shared, host));
         let is_needed = |path: &Path| tree.is_none() || !path.starts_with("/data");

@@ -94,6 +94,11 @@ impl Run {
                 "statement",
                 &format!("the key `{}` in {FILE} is ignored", text::message(&key)),
             ),
+            Statement::Diagnostic(key, message) => {
+                let text = format!("the SDK reports `{key}`: {}", text::message(&message));
+                self.shared.warn(observer, host, "statement", &text)
+            }
+            Statement::Version => observer.outcome.uses_sdk = true,
             Statement::SetupComplete => {
                 lock(&self.inbox).is_setup_complete = true;
                 lock(&self.inbox).has_news = true;

@@ -84,6 +84,7 @@ impl Run {
                 self.read_statements(observer, host, description, bytes);
                 return std::mem::take(&mut lock(&self.inbox).has_news);
             }
+            Event::SdkLoaded => observer.outcome.uses_sdk = true,
             Event::Packet { from, to, data: Some(_), .. } if from != to => {
                 self.has_traffic.store(true, Ordering::Relaxed)
             }

@@ -29,6 +29,10 @@ pub(super) enum Statement {
         is_true: Option<bool>,
         details: Value,
     },
+    /// The version of an SDK.
+    Version,
+    /// A warning or an error of an SDK, with its key and its text.
+    Diagnostic(String, String),
     SetupComplete,
     StopFaults(Duration),
     /// An event of the application, for the timeline.
@@ -86,7 +90,12 @@ fn statement((key, value): (String, Value)) -> Result<Option<Statement>, String>
     Ok(Some(match key.as_str() {
         "antithesis_assert" => property(value)?,
         "antithesis_setup" if value["status"] == "complete" => Statement::SetupComplete,
-        "antithesis_sdk" | "antithesis_guidance" => return Ok(None),
+        "antithesis_sdk" => Statement::Version,
+        "antithesis_guidance" => return Ok(None),
+        "antithesis_warning" | "antithesis_error" => {
+            let text = value["message"].as_str().or(value.as_str());
+            Statement::Diagnostic(key, text.map_or_else(|| value.to_string(), str::to_owned))
+        }
         "eraft_stop_faults" => {
             let seconds = value.as_str().and_then(|text| text.parse().ok());
             let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
@@ -104,10 +113,34 @@ fn statement((key, value): (String, Value)) -> Result<Option<Statement>, String>
     }))
 }
 
+/// Makes the strings of a line valid Unicode. Programs quote file names that are not UTF-8: as they are, or in Python as lone
+/// surrogates, whose escapes become text.
+fn to_unicode(line: &[u8]) -> String {
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let text = String::from_utf8_lossy(line);
+    let (mut rest, mut valid) = (text.trim_start_matches('\u{feff}'), String::new());
+    while let Some(start) = rest.find('\\') {
+        valid += &rest[..start];
+        rest = &rest[start..];
+        let length = match (unit(rest), rest.get(6..).and_then(unit)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 12,
+            (Some(0xd800..0xe000), _) => {
+                valid.push('\\');
+                1
+            }
+            _ if rest.starts_with("\\\\") => 2,
+            _ => 1,
+        };
+        valid += &rest[..length];
+        rest = &rest[length..];
+    }
+    valid + rest
+}
+
 /// Parses a line. Two threads that write their line feeds separately can put two objects on one.
 fn parse(line: &[u8], is_complete: bool) -> Result<Vec<Statement>, String> {
-    let (line, mut statements) = (line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line), Vec::new());
-    for object in serde_json::Deserializer::from_slice(line).into_iter::<Map<String, Value>>() {
+    let (line, mut statements) = (to_unicode(line), Vec::new());
+    for object in serde_json::Deserializer::from_str(&line).into_iter::<Map<String, Value>>() {
         match object {
             Ok(object) => {
                 object.into_iter().try_for_each(|entry| statement(entry).map(|it| statements.extend(it)))?
@@ -196,6 +229,20 @@ mod tests {
                 Statement::Property { name, claim: Claim::Always, location, is_true: Some(false), details };
             assert!(found.len() == 8 && found.iter().all(|it| *it == expected), "{found:?}");
             assert_eq!(reader.pending, 0);
+        }
+    }
+
+    #[test]
+    fn reader_accepts_strings_that_are_not_unicode() {
+        for (written, read) in [
+            (&b"a\xffb"[..], "a\u{fffd}b"),
+            (br"a\udcffb", r"a\udcffb"),
+            (br"\ud83d\ud83d\ude00\ude00", r"\ud83d😀\ude00"),
+            (br"\\udcff\u00e9\n", "\\udcffé\n"),
+        ] {
+            let line = [br#"{"antithesis_error":{"message":""#, written, b"\"}}\n"].concat();
+            let expected = Statement::Diagnostic("antithesis_error".to_owned(), read.to_owned());
+            assert_eq!(Reader::default().add(0, 0, &line), Ok(vec![expected]));
         }
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct Outcome {
     pub assertions: Vec<(u64, u64)>,
     /// The properties that programs have stated, and the test's commands, by their names.
     pub properties: BTreeMap<String, Property>,
+    /// Whether a program has loaded an Antithesis SDK, and so is expected to state properties.
+    pub uses_sdk: bool,
     /// The start time in microseconds and the description of each command.
     pub commands: Vec<(u64, String)>,
     pub switches: Vec<Taken>,

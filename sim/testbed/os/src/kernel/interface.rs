@@ -257,6 +257,8 @@ pub enum Event<'a> {
     /// A host has written to its [report file](super::Kernel::add_report_file) through the open file description with a number.
     /// Without bytes, that description has been closed.
     Reported(Host, usize, &'a [u8]),
+    /// A program has used the [SDKs' library](super::add_sdk_library).
+    SdkLoaded,
     /// A thread is held back at a point of [`Switches`], for `hold` nanoseconds or until the end of their period.
     #[allow(missing_docs, reason = "the fields explain themselves")]
     Switched { host: Host, point: u64, hold: u64, call: LastCall },

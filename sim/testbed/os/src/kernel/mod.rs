@@ -387,6 +387,23 @@ pub fn add_file(path: &Path, bytes: Option<&[u8]>, permissions: u32) {
     });
 }
 
+/// Puts `/usr/lib/libvoidstar.so` on the disk of the calling host. Each message to it is a line of [`Event::Reported`], and its
+/// random numbers come from the host's entropy.
+pub fn add_sdk_library() {
+    entry::with(|state| {
+        let host = state.host();
+        state.install_sdk_library(host)
+    });
+}
+
+/// Makes each regular file that gets this path on the calling host a [report file](Kernel::add_report_file).
+pub fn follow_report_path(path: &Path) {
+    entry::with(|state| {
+        let host = state.host();
+        state.follow_report_path(host, path)
+    });
+}
+
 /// Like [`add_file`], for a symbolic link.
 pub fn add_link(path: &Path, target: &[u8]) {
     entry::with(|state| {

@@ -36,12 +36,16 @@ impl Files {
     pub fn create(&mut self, place: Place, kind: Kind, mode: u32) -> Result<Inode> {
         self.check_addition(&place, kind == Kind::Directory)?;
         let (host, directory) = (place.disk, (place.disk, place.name.0));
-        self.check_disk(directory, true)?;
+        // No fault may keep a program from reporting.
+        if self.report_file_name(host).as_ref() != Some(&place.name) {
+            self.check_disk(directory, true)?;
+        }
         let mask = if let Kind::Link(_) = kind { 0 } else { self.context().umask };
         let now = self.wall_time(place.disk);
         self.note_change(directory, "create");
         let inode = self.disks[host].create(place.name.clone(), kind, mode & 0o7777 & !mask, now);
         self.report_name((host, inode), None, Some(&place.name));
+        self.adopt_report_file(host);
         Ok(inode)
     }
 
@@ -57,6 +61,7 @@ impl Files {
         let (now, transaction) =
             (self.wall_time(host), changes.iter().map(|(place, inode)| (place.name.clone(), *inode)));
         self.disks[host].change_names(transaction.collect(), now);
+        self.adopt_report_file(host);
         match &changes[..] {
             [(place, None)] => self.report_name((host, place.existing()?), Some(&place.name), None),
             [(place, Some(inode))] => self.report_name((host, *inode), None, Some(&place.name)),

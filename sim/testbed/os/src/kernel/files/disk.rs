@@ -58,6 +58,8 @@ pub(super) enum Storage {
     Generated,
     /// The tracer gets what is written, and the file stays empty.
     Report,
+    /// It is a part of the testbed, and never changes.
+    Embedded,
 }
 
 #[derive(Default)]
@@ -121,6 +123,8 @@ pub(super) struct Disk {
     pub locks: Locks,
     pub fifos: BTreeMap<Inode, Fifo>,
     pub watches: Vec<Watch>,
+    /// The components of the path at which every regular file becomes a report file.
+    pub report_path: Vec<Vec<u8>>,
     pub space: Space,
     pub model: DiskModel,
     pub sector_bytes: usize,

@@ -92,6 +92,7 @@ impl Files {
     pub fn mirror_name(&self, (host, inode): Found) -> String {
         match self.disks[host].files[inode].storage {
             Storage::Disk => format!("{host}.{}.{inode}", self.machine(host).generation),
+            Storage::Embedded => mirror::CONSTANT.to_owned(),
             _ => inode.to_string(),
         }
     }

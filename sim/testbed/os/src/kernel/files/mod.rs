@@ -17,6 +17,7 @@ mod open;
 mod pages;
 mod paths;
 mod remains;
+mod reports;
 mod saved;
 mod space;
 mod states;

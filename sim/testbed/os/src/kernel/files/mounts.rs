@@ -133,7 +133,7 @@ impl Files {
         self.disks[host].probe.is_some_and(|(_, is_used)| is_used)
     }
 
-    fn install(&mut self, host: Host, path: &Path, file: File) {
+    pub(super) fn install(&mut self, host: Host, path: &Path, file: File) {
         let disk = &mut self.disks[host];
         if let Some(name) = disk.ensure_parents(path) {
             disk.add_durable(name, file);
@@ -142,10 +142,6 @@ impl Files {
 
     pub fn install_link(&mut self, host: Host, path: &Path, target: &[u8]) {
         self.install(host, path, File::new(Kind::Link(target.to_vec()), 0o777, Storage::Disk, 0));
-    }
-
-    pub fn install_report_file(&mut self, host: Host, path: &Path) {
-        self.install(host, path, File::new(Kind::Regular, 0o666, Storage::Report, 0));
     }
 
     /// Adds the parts of `/dev` and `/proc` that only programs have.

@@ -96,8 +96,10 @@ impl Object for OpenFile {
         let Some(open) = kernel.get::<Self>(id) else { return };
         let event = if open.is_writable() { libc::IN_CLOSE_WRITE } else { libc::IN_CLOSE_NOWRITE };
         let (found, event) = ((open.disk, open.inode), if open.flags & O_PATH == 0 { event } else { 0 });
-        if kernel.inode(found).storage == Storage::Report {
-            kernel.trace(Event::Reported(found.0, id, &[]));
+        match kernel.inode(found).storage {
+            Storage::Report => kernel.trace(Event::Reported(found.0, id, &[])),
+            Storage::Embedded => kernel.trace(Event::SdkLoaded),
+            _ => {}
         }
         kernel
             .release_locks(found.0, |_, owner| owner == Owner::Flock(id) || owner == Owner::Description(id));

@@ -7,7 +7,7 @@ use std::io;
 
 use libc::{SYS_prctl, SYS_sigaltstack, stack_t};
 
-use super::mirror::Backup;
+use super::mirror::{Backup, may_change};
 use super::tracee::{self, THREAD_FLAGS, Tracee};
 use super::vdso::SCRATCH;
 
@@ -34,7 +34,7 @@ pub(crate) fn can_copy(process: i32, backups: &[Backup]) -> bool {
             ["VmFlags:", ..] if words.contains(&"dc") || words.contains(&"wf") => return false,
             ["VmFlags:", ..] => return mirror.take().unwrap_or(!words.contains(&"sh")),
             // Restoring a file discards the changed pages of its private mappings.
-            [_, permissions, _, _, inode, path, ..] if path.starts_with("/memfd:") => {
+            [_, permissions, _, _, inode, path, ..] if may_change(path) => {
                 let is_known = backups.iter().any(|backup| inode.parse() == Ok(backup.inode));
                 mirror = Some(is_known && permissions.ends_with('s'));
             }

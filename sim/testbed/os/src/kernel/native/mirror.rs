@@ -11,6 +11,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use crate::raw;
 
 const HAS_MEMORY: &str = "the machine has enough memory for a mapped file";
+/// The name of a mirror that never changes, and so needs no [`Backup`].
+pub(crate) const CONSTANT: &str = "constant";
 
 pub(crate) struct Mirror {
     file: File,
@@ -63,6 +65,11 @@ impl Mirror {
     }
 }
 
+/// Whether a path in the real `/proc` is that of a mirror whose contents can change.
+pub(super) fn may_change(path: &str) -> bool {
+    path.strip_prefix("/memfd:").is_some_and(|name| name.trim_end_matches(" (deleted)") != CONSTANT)
+}
+
 /// The contents that a mirror had when a snapshot was taken.
 pub(crate) struct Backup {
     pub inode: u64,
@@ -75,9 +82,7 @@ impl Backup {
     pub fn of_all_mirrors() -> io::Result<Vec<Self>> {
         let mut paths =
             std::fs::read_dir("/proc/self/fd")?.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>()?;
-        paths.retain(|path| {
-            path.read_link().is_ok_and(|target| target.to_string_lossy().starts_with("/memfd:"))
-        });
+        paths.retain(|path| path.read_link().is_ok_and(|target| may_change(&target.to_string_lossy())));
         let backup = |path| {
             let mirror =
                 Mirror { file: File::options().read(true).write(true).open(path)?, is_writable: true };

@@ -5,6 +5,7 @@ mod elf;
 pub(super) mod image;
 pub(super) mod instructions;
 pub(super) mod mirror;
+pub(super) mod sdk_library;
 pub(super) mod stack;
 pub(super) mod tracee;
 pub(super) mod usage;

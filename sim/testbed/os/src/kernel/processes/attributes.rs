@@ -6,6 +6,7 @@ use libc::*;
 
 use super::Processes;
 use crate::kernel::abi::{Call, Result, Stop, USER, absent, errno, names, unknown};
+use crate::kernel::native::sdk_library::PR_REPORT;
 use crate::kernel::signals::SIGNALS;
 
 const PR_GET_AUXV: i32 = 0x4155_5856;
@@ -147,6 +148,7 @@ impl Processes {
         match option {
             PR_GET_NAME => call.memory.write_bytes(first, &self.own_thread().name),
             PR_SET_NAME => self.name_thread(&call.memory.string(first)?),
+            PR_REPORT => self.report_message(&call.memory.bytes(first, second)),
             PR_GET_AUXV | PR_SET_VMA if self.program().is_none() => return Err(Stop::Real),
             PR_GET_AUXV => {
                 let vector = &self.task().auxiliary_vector;

@@ -1,0 +1,144 @@
+//! `libvoidstar.so`, through which the Antithesis SDKs state properties and draw random numbers.
+//!
+//! The ELF file is written here, and not by a linker, so its bytes are the same with every toolchain. A linker's layout would
+//! change the system calls of each program's loader, and thereby the digests. The library has no state, relocations or
+//! dependencies, so it works with any libc, in any thread, and after a fork or a snapshot.
+
+use libc::{Elf64_Ehdr, Elf64_Phdr, Elf64_Sym};
+
+use crate::kernel::abi::{PAGE, Plain};
+
+/// The path at which all SDKs look for the library.
+pub(crate) const PATH: &str = "/usr/lib/libvoidstar.so";
+/// The option of `prctl` that reports a message. Unlike a write to a file, it needs no path and no free descriptor.
+pub(crate) const PR_REPORT: i32 = i32::from_be_bytes(*b"ERFT");
+
+/// The offsets in [`functions`], and its length.
+const REPORT: usize = 0;
+const DRAW: usize = 32;
+const RETURN_ZERO: usize = 64;
+const CODE_BYTES: usize = 80;
+
+/// Messages are never buffered, and coverage is ignored. Go's SDK and programs that are linked with the library do not start
+/// without those functions.
+const SYMBOLS: [(&str, usize); 8] = [
+    ("fuzz_json_data", REPORT),
+    ("fuzz_get_random", DRAW),
+    ("fuzz_flush", RETURN_ZERO),
+    ("init_coverage_module", RETURN_ZERO),
+    ("notify_coverage", RETURN_ZERO),
+    ("__sanitizer_cov_trace_pc_guard", RETURN_ZERO),
+    ("__sanitizer_cov_trace_pc_guard_init", RETURN_ZERO),
+    ("__sanitizer_cov_trace_pc_guard_internal", RETURN_ZERO),
+];
+
+/// The tags of the dynamic section.
+const DT_HASH: usize = 4;
+const DT_STRTAB: usize = 5;
+const DT_SYMTAB: usize = 6;
+const DT_STRSZ: usize = 10;
+const DT_SYMENT: usize = 11;
+const DT_SONAME: usize = 14;
+/// `STB_GLOBAL` and `STT_FUNC`.
+const GLOBAL_FUNCTION: u8 = 0x12;
+const SEGMENTS: usize = 4;
+
+/// This code only runs as a copy.
+#[unsafe(naked)]
+unsafe extern "C" fn functions() {
+    std::arch::naked_asm!(
+        // `void fuzz_json_data(const char *message, size_t length)`
+        "2:",
+        "mov rdx, rsi", "mov rsi, rdi", "mov edi, {report}", "mov eax, {prctl}", "syscall", "ret",
+
+        // `uint64_t fuzz_get_random(void)`
+        ".org 2b + {draw}, 0xcc",
+        "push 0", "mov rdi, rsp", "mov esi, 8", "xor edx, edx", "mov eax, {getrandom}", "syscall", "pop rax", "ret",
+
+        ".org 2b + {return_zero}, 0xcc",
+        "xor eax, eax", "ret",
+        ".org 2b + {length}, 0xcc",
+        report = const PR_REPORT,
+        prctl = const libc::SYS_prctl,
+        getrandom = const libc::SYS_getrandom,
+        draw = const DRAW,
+        return_zero = const RETURN_ZERO,
+        length = const CODE_BYTES,
+    )
+}
+
+/// Adds an aligned part to a file, and returns its offset.
+fn append(file: &mut Vec<u8>, part: &[u8]) -> usize {
+    file.resize(file.len().next_multiple_of(16), 0);
+    file.extend(part);
+    file.len() - part.len()
+}
+
+/// The contents of the library. Addresses equal offsets, except in the dynamic section.
+pub(crate) fn contents() -> Vec<u8> {
+    let mut file = vec![0; size_of::<Elf64_Ehdr>() + SEGMENTS * size_of::<Elf64_Phdr>()];
+    // SAFETY: The function has this length, and is never changed.
+    let code = append(&mut file, unsafe { std::slice::from_raw_parts(functions as *const u8, CODE_BYTES) });
+
+    let (mut names, mut symbols) = (b"\0libvoidstar.so\0".to_vec(), Elf64_Sym::zero().bytes());
+    for (name, offset) in SYMBOLS {
+        let (st_name, st_value) = (names.len() as u32, (code + offset) as u64);
+        // The file has no sections, but the number 0 would make a symbol undefined.
+        let symbol =
+            Elf64_Sym { st_name, st_value, st_info: GLOBAL_FUNCTION, st_shndx: 1, ..Elf64_Sym::zero() };
+        symbols.extend(symbol.bytes());
+        names.extend(name.bytes().chain([0]));
+    }
+    // The hash table has one bucket, whose chain leads from the last symbol down to the null symbol.
+    let last = SYMBOLS.len() as u32;
+    let hashes: Vec<u8> = [1, last + 1, last, 0].into_iter().chain(0..last).flat_map(u32::bytes).collect();
+    let entries = [
+        [DT_SONAME, 1],
+        [DT_HASH, append(&mut file, &hashes)],
+        [DT_SYMTAB, append(&mut file, &symbols)],
+        [DT_SYMENT, size_of::<Elf64_Sym>()],
+        [DT_STRTAB, append(&mut file, &names)],
+        [DT_STRSZ, names.len()],
+        [0, 0],
+    ];
+    let dynamic = append(&mut file, &entries.map(|entry| entry.map(|it| it as u64)).bytes());
+
+    let segment = |p_type, p_flags, offsets: std::ops::Range<usize>, shift: usize| {
+        let (p_offset, size) = (offsets.start as u64, offsets.len() as u64);
+        let (p_vaddr, p_align) =
+            (p_offset + shift as u64, if p_type == libc::PT_LOAD { PAGE as u64 } else { 8 });
+        Elf64_Phdr {
+            p_type,
+            p_flags,
+            p_offset,
+            p_vaddr,
+            p_paddr: p_vaddr,
+            p_filesz: size,
+            p_memsz: size,
+            p_align,
+        }
+    };
+    // glibc writes to the dynamic section, so the file's page is mapped a second time.
+    let writable = libc::PF_R | libc::PF_W;
+    let segments: [_; SEGMENTS] = [
+        segment(libc::PT_LOAD, libc::PF_R | libc::PF_X, 0..dynamic, 0),
+        segment(libc::PT_LOAD, writable, dynamic..file.len(), PAGE),
+        segment(libc::PT_DYNAMIC, writable, dynamic..file.len(), PAGE),
+        segment(libc::PT_GNU_STACK, writable, 0..0, 0),
+    ];
+    let header = Elf64_Ehdr {
+        // 64 bits, little-endian, version 1.
+        e_ident: *b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0",
+        e_type: libc::ET_DYN,
+        e_machine: libc::EM_X86_64,
+        e_version: libc::EV_CURRENT,
+        e_phoff: size_of::<Elf64_Ehdr>() as u64,
+        e_ehsize: size_of::<Elf64_Ehdr>() as u16,
+        e_phentsize: size_of::<Elf64_Phdr>() as u16,
+        e_phnum: SEGMENTS as u16,
+        ..Elf64_Ehdr::zero()
+    };
+    let headers = [header.bytes(), segments.bytes()].concat();
+    file[..headers.len()].copy_from_slice(&headers);
+    file
+}
