@@ -12,7 +12,7 @@ use eraft_testbed_core::{Case, RunError, RunResult, campaign, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::corpus::{self, Corpus, Entry};
-use super::fuzz::{Arguments, Caller, Strategy};
+use super::fuzz::{Arguments, Caller, Strategy, annotated_file};
 use super::groups::Grouper;
 use super::log::Log;
 use super::progress::Progress;
@@ -298,8 +298,7 @@ impl<W: Write> Campaign<'_, W> {
             Progress::clear();
             failed.print(test, self.out)?;
             if self.arguments.github {
-                let is_file = self.test.config.kind.programs().is_some();
-                failed.run().annotate(self.out, test, if is_file { test } else { "Cargo.toml" })?;
+                failed.run().annotate(self.out, test, annotated_file(self.test))?;
             }
         }
         logged

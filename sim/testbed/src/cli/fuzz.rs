@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
+use eraft_testbed_core::ci;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::seeds::{Seeds, Shard};
 use eraft_testbed_os::interrupt;
@@ -75,7 +76,7 @@ pub(super) struct Arguments {
     /// --corpus, and else 0.
     #[arg(long, value_name = "SECONDS", conflicts_with = "keep_going")]
     shrink_seconds: Option<u64>,
-    /// Fail if a property was never reached or never true, or if a command never succeeded.
+    /// Fail if a property was never reached or never true, or if a command or a kind of operation never succeeded.
     #[arg(long, conflicts_with = "shard")]
     fail_unreached: bool,
     /// The share of seeds that run twice, to check that they repeat.
@@ -91,7 +92,7 @@ pub(super) struct Arguments {
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Print a GitHub annotation for each failure.
+    /// Print a GitHub annotation for each failure and each warning.
     #[arg(long)]
     pub github: bool,
     /// List every counter in the summary.
@@ -145,6 +146,11 @@ impl Arguments {
     }
 }
 
+/// The file on which the annotations of a pull request appear.
+pub(super) fn annotated_file(test: &Test) -> &str {
+    if test.config.kind.programs().is_some() { &test.config.name } else { "Cargo.toml" }
+}
+
 fn fresh_seeds() -> Seeds {
     let since = SystemTime::UNIX_EPOCH.elapsed();
     Seeds::new(since.map_or(0, |since| Rng::new(since.as_nanos() as u64, "").below(1 << 40)), None)
@@ -160,10 +166,14 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     }
     let mut tallies = Vec::new();
     for test in tests {
-        tallies.push(match interrupt::is_requested() && !tallies.is_empty() {
+        let tally = match interrupt::is_requested() && !tallies.is_empty() {
             true => tally::Tally::new(&test.config.name, 0, Shard::WHOLE),
             false => campaign::run(arguments, test, out)?,
-        });
+        };
+        for warning in tally.warnings().filter(|_| arguments.github) {
+            ci::warn(out, &test.config.name, annotated_file(test), &warning.to_string())?;
+        }
+        tallies.push(tally);
     }
     tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)
 }

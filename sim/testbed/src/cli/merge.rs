@@ -27,7 +27,7 @@ pub(super) struct Arguments {
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Fail if a property was never reached or never true, or if a command never succeeded.
+    /// Fail if a property was never reached or never true, or if a command or a kind of operation never succeeded.
     #[arg(long)]
     fail_unreached: bool,
     /// List every counter in the summary.

@@ -114,9 +114,13 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
     let properties = tally.all_properties();
     let missed = properties.iter().filter(|(_, it)| it.status().is_missed());
     let missed: Vec<String> = missed.map(|(name, it)| format!("{name} ({})", it.status().word())).collect();
+    let warnings = tally.warnings().count() as u64;
     let (class, verdict) = match (tally.failures.len() as u64, missed.len()) {
         (0, _) if tally.incomplete().next().is_some() => {
             ("never", format!("Incomplete after {}", count(tally.runs, "run")))
+        }
+        (0, 0) if warnings > 0 => {
+            ("never", format!("{} passed, with {}", count(tally.runs, "run"), count(warnings, "warning")))
         }
         (0, 0) => ("passed", format!("{} passed", count(tally.runs, "run"))),
         (0, missed) => {

@@ -54,6 +54,9 @@ pub(super) struct Tally {
     digest: u64,
     events: u64,
     operations: (u64, u64),
+    /// For each kind of operation, the numbers that have started and succeeded.
+    operation_kinds: BTreeMap<String, (u64, u64)>,
+    fails_on_warnings: bool,
     faults: BTreeMap<String, u64>,
     assertions: Vec<Assertion>,
     properties: BTreeMap<String, Property>,
@@ -63,6 +66,22 @@ pub(super) struct Tally {
     from_snapshots: u64,
     sim_seconds: f64,
     pub core_seconds: f64,
+}
+
+/// A line of the summary that qualifies its verdict.
+pub(super) struct Notice {
+    word: &'static str,
+    text: String,
+    /// The runs or operations to which it applies.
+    extent: String,
+    /// Whether it is about operations that have never succeeded. Other warnings can fail a single run.
+    is_of_campaign: bool,
+}
+
+impl std::fmt::Display for Notice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.text, self.extent)
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -116,7 +135,9 @@ pub(super) fn conclude(
     let is_incomplete = |tally: &Tally| tally.incomplete().next().is_some();
     let incomplete = tallies.iter().any(is_incomplete).then_some(Verdict::Undecided);
     let has_missed = |tally: &Tally| tally.all_properties().iter().any(|(_, it)| it.status().is_missed());
-    let missed = (fails_unreached && tallies.iter().any(has_missed)).then_some(Verdict::Fail);
+    let is_vacuous = |tally: &Tally| tally.warnings().any(|it| tally.fails_on(&it, fails_unreached));
+    let missed = ((fails_unreached && tallies.iter().any(has_missed)) || tallies.iter().any(is_vacuous))
+        .then_some(Verdict::Fail);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
     Ok(verdicts.chain(missed).chain(incomplete).map(Verdict::exit_code).min().unwrap_or(0))
 }
@@ -156,6 +177,8 @@ impl Tally {
             digest: 0,
             events: 0,
             operations: (0, 0),
+            operation_kinds: BTreeMap::new(),
+            fails_on_warnings: false,
             faults: BTreeMap::new(),
             assertions: registry::sites().map(assertion).collect(),
             properties: BTreeMap::new(),
@@ -194,7 +217,8 @@ impl Tally {
         self.runs += 1;
         self.from_snapshots += u64::from(outcome.is_from_snapshot);
         self.add_digest(outcome.digest());
-        self.add_totals(outcome.events.records, outcome.operations);
+        self.add_totals(outcome.events.records, outcome.operations, &outcome.operation_kinds);
+        self.fails_on_warnings |= outcome.fails_on_warnings;
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
         for fault in outcome.hits.keys().filter_map(|place| plan.faults.get(*place)) {
@@ -269,10 +293,15 @@ impl Tally {
         }
     }
 
-    fn add_totals(&mut self, events: u64, operations: (u64, u64)) {
+    fn add_totals(&mut self, events: u64, operations: (u64, u64), kinds: &BTreeMap<String, (u64, u64)>) {
+        let add = |total: &mut (u64, u64), more: (u64, u64)| {
+            *total = (total.0.saturating_add(more.0), total.1.saturating_add(more.1))
+        };
         self.events = self.events.saturating_add(events);
-        self.operations =
-            (self.operations.0.saturating_add(operations.0), self.operations.1.saturating_add(operations.1));
+        add(&mut self.operations, operations);
+        kinds
+            .iter()
+            .for_each(|(kind, more)| add(self.operation_kinds.entry(kind.clone()).or_default(), *more));
     }
 
     /// Adds another part of the same campaign.
@@ -290,7 +319,8 @@ impl Tally {
     fn add_counts(&mut self, other: Self) {
         self.runs = self.runs.saturating_add(other.runs);
         self.guided = (self.guided.0.saturating_add(other.guided.0), self.guided.1.max(other.guided.1));
-        self.add_totals(other.events, other.operations);
+        self.add_totals(other.events, other.operations, &other.operation_kinds);
+        self.fails_on_warnings |= other.fails_on_warnings;
         self.shrinking_runs = self.shrinking_runs.saturating_add(other.shrinking_runs);
         self.gaps.extend(other.gaps);
         self.seconds = self.seconds.max(other.seconds);
@@ -323,6 +353,40 @@ impl Tally {
         }
     }
 
+    /// The kinds of operation that have never succeeded, and the remarks that `is_wanted` selects.
+    fn notices(&self, is_wanted: fn(Remark) -> bool) -> impl Iterator<Item = Notice> {
+        // A failure cuts its run short.
+        let has_passed = self.runs > self.failures.len() as u64;
+        let kinds =
+            self.operation_kinds.iter().filter(move |(_, (_, succeeded))| has_passed && *succeeded == 0);
+        let kinds = kinds.map(|(kind, (started, _))| Notice {
+            word: Remark::Warning.word(),
+            text: format!("no `{kind}` has succeeded, so no result of one was checked"),
+            extent: count(*started, "operation"),
+            is_of_campaign: true,
+        });
+        let remarks = self.remarks.iter().filter(move |(remark, _)| is_wanted(**remark));
+        kinds.chain(remarks.flat_map(move |(remark, texts)| {
+            let texts = texts
+                .iter()
+                .filter(move |(_, (runs, _))| *remark != Remark::Persistent || *runs == self.runs);
+            texts.map(|(text, (runs, seed))| Notice {
+                word: remark.word(),
+                text: eraft_checker::text::message(text),
+                extent: format!("{}, first seed {seed}", count(*runs, "run")),
+                is_of_campaign: false,
+            })
+        }))
+    }
+
+    pub fn warnings(&self) -> impl Iterator<Item = Notice> {
+        self.notices(|remark| !matches!(remark, Remark::Absent | Remark::Unknown))
+    }
+
+    fn fails_on(&self, warning: &Notice, fails_unreached: bool) -> bool {
+        warning.is_of_campaign && (fails_unreached || self.fails_on_warnings)
+    }
+
     fn suite(&self, fails_unreached: bool) -> Suite {
         let mut suite = Suite::new(&self.test);
         self.failures.iter().for_each(|failed| suite.add_failed(&failed.run(), failed.core_seconds));
@@ -331,6 +395,13 @@ impl Tally {
         }
         self.checked.iter().for_each(|states| suite.add_check(&format!("checked {states}"), None));
         self.incomplete().for_each(|why| suite.add_error("the campaign is complete", "incomplete", why));
+        for warning in self.warnings() {
+            let name = format!("{}: {}", warning.word, warning.text);
+            match self.fails_on(&warning, fails_unreached) {
+                true => suite.add_failure(&name, &warning.extent),
+                false => suite.add_check(&name, Some(&warning.extent)),
+            }
+        }
         for (name, property) in self.all_properties() {
             match property.status() {
                 status if status.is_missed() && fails_unreached => suite.add_failure(&name, status.word()),
@@ -409,14 +480,7 @@ impl Tally {
         if started > 0 {
             facts.push(("clients", format!("{succeeded} of {} succeeded", count(started, "operation"))));
         }
-        for (remark, texts) in &self.remarks {
-            let texts =
-                texts.iter().filter(|(_, (runs, _))| *remark != Remark::Persistent || *runs == self.runs);
-            facts.extend(texts.map(|(text, (runs, seed))| {
-                let text = eraft_checker::text::message(text);
-                (remark.word(), format!("{text} ({}, first seed {seed})", count(*runs, "run")))
-            }));
-        }
+        facts.extend(self.notices(|_| true).map(|notice| (notice.word, notice.to_string())));
         for (name, are_commands) in [("commands", true), ("properties", false)] {
             let mut results = BTreeMap::<Status, u64>::new();
             let own = self.properties.values().filter(|it| (it.claim == Claim::Command) == are_commands);

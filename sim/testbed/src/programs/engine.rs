@@ -184,6 +184,7 @@ impl<'a> Driver<'a, Programs<'a>> {
     /// Applies the oracles and warnings that need the whole run, and records what the run has used.
     fn judge(&mut self, observer: &mut Observer) {
         let (run, nodes) = (self.supervisor.run.clone(), self.shared.nodes.len());
+        observer.outcome.fails_on_warnings = self.shared.fails_on_warnings;
         require_an_answer(observer);
         if !self.plan.invocations.is_empty() && nodes > 1 && !run.has_traffic.load(Ordering::Relaxed) {
             let text =

@@ -205,7 +205,12 @@ impl Launch {
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
             let excuse = if self.restarts { Excuse::Restart } else { Excuse::ChildKilled };
-            self.excuse(&run, node.identity.host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
+            self.excuse(
+                &run,
+                node.identity.host,
+                status,
+                Some(if is_terminating { Excuse::Shutdown } else { excuse }),
+            );
             if is_terminating || !restarts {
                 return Ok(());
             }

@@ -391,7 +391,8 @@ impl<'a> Runner<'a> {
         self.draw_end(label, &how);
         // No fault excuses the commands before and after the faults.
         let excuse = self.shared.excuse_of(running.host).filter(|_| running.queue != Some(self.is_up.len()));
-        let is_killed = running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(running.host, it));
+        let is_killed =
+            running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(running.host, it));
         let excuse = if command.stage == Stage::Ready { Some(Excuse::NotReady) } else { excuse };
         let excuse = is_killed.then_some(Excuse::ChildKilled).or(excuse);
         if let Some((excuse, status)) = excuse.zip(status) {

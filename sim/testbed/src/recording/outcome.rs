@@ -51,6 +51,8 @@ pub(crate) struct Outcome {
     pub files: Vec<String>,
     /// What the user should know about the run, whatever its verdict.
     pub remarks: BTreeSet<(Remark, String)>,
+    /// Whether the test turns the warnings of its campaign into failures.
+    pub fails_on_warnings: bool,
     /// Whether the run has continued from a snapshot, which its worker then holds.
     pub is_from_snapshot: bool,
     pub sim_seconds: f64,
