@@ -1,6 +1,6 @@
 //! The results of a campaign, which can be stored, merged and printed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 
@@ -64,6 +64,10 @@ pub(super) struct Tally {
     remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
     /// The number of runs that have continued from a snapshot.
     from_snapshots: u64,
+    /// The seeds of the start-ups.
+    start_ups: BTreeSet<u64>,
+    /// Whether a program has loaded an Antithesis SDK.
+    uses_sdk: bool,
     sim_seconds: f64,
     pub core_seconds: f64,
 }
@@ -184,6 +188,8 @@ impl Tally {
             properties: BTreeMap::new(),
             remarks: BTreeMap::new(),
             from_snapshots: 0,
+            start_ups: BTreeSet::new(),
+            uses_sdk: false,
             sim_seconds: 0.0,
             core_seconds: 0.0,
         }
@@ -216,6 +222,8 @@ impl Tally {
     pub fn add(&mut self, seed: u64, plan: &Plan, outcome: &Outcome) {
         self.runs += 1;
         self.from_snapshots += u64::from(outcome.is_from_snapshot);
+        self.start_ups.extend(plan.start_up.map(|it| it.seed));
+        self.uses_sdk |= outcome.uses_sdk;
         self.add_digest(outcome.digest());
         self.add_totals(outcome.events.records, outcome.operations, &outcome.operation_kinds);
         self.fails_on_warnings |= outcome.fails_on_warnings;
@@ -267,6 +275,10 @@ impl Tally {
                 )
             });
         let mut all: Vec<_> = assertions.chain(self.properties.clone()).collect();
+        if self.uses_sdk && self.properties.values().all(|it| it.claim == Claim::Command) {
+            let name = "any property, although a program has loaded an SDK".to_owned();
+            all.push((name, Property::new(Claim::Reachable, String::new())));
+        }
         all.sort_by_key(|(_, it)| (it.status() != Status::Failed, it.status() == Status::Passed));
         all
     }
@@ -325,6 +337,8 @@ impl Tally {
         self.gaps.extend(other.gaps);
         self.seconds = self.seconds.max(other.seconds);
         self.from_snapshots = self.from_snapshots.saturating_add(other.from_snapshots);
+        self.start_ups.extend(other.start_ups);
+        self.uses_sdk |= other.uses_sdk;
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
         self.failures.extend(other.failures);
@@ -461,6 +475,10 @@ impl Tally {
             ("events", format!("{}, digest {}", self.events, hex::text(self.digest))),
             ("faults", output::top_counts(&self.faults, details)),
         ]);
+        if !self.start_ups.is_empty() && self.checked.is_none() {
+            let text = format!("{} different in {}", self.start_ups.len(), count(self.runs, "run"));
+            facts.push(("start-ups", text));
+        }
         if details && self.from_snapshots > 0 {
             facts.push((
                 "start-up",
