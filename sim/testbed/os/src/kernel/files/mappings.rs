@@ -10,7 +10,7 @@ use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, when};
 use crate::kernel::descriptors::{Device, RealFile};
 use crate::kernel::interface::{Event, STORE};
-use crate::kernel::native::mirror;
+use crate::kernel::native::mirror::{self, Mirror};
 
 /// A crash test compares mapped files up to this size at each system call, and larger ones only at its crash points.
 const WATCHED_BYTES_MAX: usize = 256 << 10;
@@ -104,6 +104,13 @@ impl Files {
         }
         let name = self.mirror_name(found);
         Ok(self.inode(found).contents.mirror(&name).ok_or(Stop::Errno(libc::ENOMEM))?.descriptor())
+    }
+
+    /// A real file with the contents of a regular file, which no mapping shares. Making it changes no simulated state.
+    pub fn unshared_copy(&mut self, found: Found) -> Result<Mirror> {
+        let name = self.mirror_name(found);
+        let copy = self.inode(found).contents.mirror(&name).and_then(|mirror| mirror.copy(&name));
+        copy.ok_or(Stop::Errno(libc::ENOMEM))
     }
 
     /// The real kernel checks the arguments of a call that has nothing to sync.

@@ -5,8 +5,9 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, RawFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
 
 use crate::raw;
 
@@ -30,6 +31,19 @@ impl Mirror {
             (descriptor >= 0).then(|| File::from_raw_fd(descriptor as i32))?
         };
         Some(Self { file, is_writable: false })
+    }
+
+    /// Returns a new file with the same contents, or `None` if the real kernel refuses.
+    pub fn copy(&self, name: &str) -> Option<Self> {
+        let (copy, length) = (Self::new(name)?, self.file.metadata().ok()?.len() as usize);
+        copy.replace_contents(length, &self.extents(0..length));
+        Some(copy)
+    }
+
+    fn replace_contents(&self, length: usize, extents: &[(usize, Vec<u8>)]) {
+        self.resize(0);
+        self.resize(length);
+        extents.iter().for_each(|(offset, bytes)| self.write(*offset, bytes));
     }
 
     pub fn descriptor(&self) -> usize {
@@ -80,23 +94,29 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub fn of_all_mirrors() -> io::Result<Vec<Self>> {
-        let mut paths =
+        let paths =
             std::fs::read_dir("/proc/self/fd")?.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>()?;
-        paths.retain(|path| path.read_link().is_ok_and(|target| may_change(&target.to_string_lossy())));
-        let backup = |path| {
-            let mirror =
-                Mirror { file: File::options().read(true).write(true).open(path)?, is_writable: true };
+        let mirror_descriptor = |path: &PathBuf| {
+            let descriptor = path.file_name()?.to_str()?.parse().ok()?;
+            let is_mirror = may_change(&path.read_link().ok()?.to_string_lossy());
+            (is_mirror && descriptor > libc::STDERR_FILENO).then_some(descriptor)
+        };
+        // The list is complete before the first duplicate exists.
+        let descriptors: Vec<RawFd> = paths.iter().filter_map(mirror_descriptor).collect();
+        let backup = |descriptor| {
+            // Linux refuses to execute a file that has been opened for writing, but does not count `memfd_create`.
+            // SAFETY: The descriptor was open just now, and this process has one thread.
+            let duplicate = unsafe { BorrowedFd::borrow_raw(descriptor) }.try_clone_to_owned()?;
+            let mirror = Mirror { file: duplicate.into(), is_writable: true };
             let metadata = mirror.file.metadata()?;
             let length = metadata.len() as usize;
             Ok(Self { inode: metadata.ino(), length, extents: mirror.extents(0..length), mirror })
         };
-        paths.into_iter().map(backup).collect()
+        descriptors.into_iter().map(backup).collect()
     }
 
     pub fn restore(&self) {
-        self.mirror.resize(0);
-        self.mirror.resize(self.length);
-        self.extents.iter().for_each(|(offset, bytes)| self.mirror.write(*offset, bytes));
+        self.mirror.replace_contents(self.length, &self.extents);
     }
 }
 

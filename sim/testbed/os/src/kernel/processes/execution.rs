@@ -109,15 +109,14 @@ impl Processes {
                 let path = self.template().vdso.path(source.as_os_str().as_bytes());
                 self.traced().tracee.execute(libc::SYS_execve, [path, arguments, environment, 0, 0, 0])
             }
-            // The path ends up on the new stack, so it must not contain the real ID of this process.
-            None => {
-                let (theirs, empty) =
-                    (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
-                self.traced().tracee.execute(
-                    libc::SYS_execveat,
-                    [theirs, empty, arguments, environment, libc::AT_EMPTY_PATH as usize, 0],
-                )
-            }
+            None => match self.execute_mirror(descriptor, arguments, environment) {
+                // Any mapping keeps the mirror open for writing, even one that only a snapshot still has.
+                result if result == -libc::ETXTBSY as isize => {
+                    let copy = self.unshared_copy(found)?;
+                    self.execute_mirror(copy.descriptor(), arguments, environment)
+                }
+                result => result,
+            },
         };
         if result < 0 {
             return errno(-result as i32);
@@ -139,6 +138,17 @@ impl Processes {
         self.task().shares_memory = false;
         *self.executable(number) = self.path_of(found);
         Ok(())
+    }
+
+    /// Executes a file of this process. Its path would end up on the new stack, with the real ID of this process.
+    fn execute_mirror(&mut self, descriptor: usize, arguments: usize, environment: usize) -> isize {
+        let (theirs, empty) = (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
+        let (tracee, flags) = (&mut self.traced().tracee, libc::AT_EMPTY_PATH as usize);
+        let result = tracee.execute(libc::SYS_execveat, [theirs, empty, arguments, environment, flags, 0]);
+        if result < 0 {
+            tracee.execute(libc::SYS_close, [theirs, 0, 0, 0, 0, 0]);
+        }
+        result
     }
 
     /// Replaces the vDSO, the random bytes and the user on the stack of a new executable. Returns the whole vector.
