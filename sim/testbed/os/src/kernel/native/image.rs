@@ -5,14 +5,15 @@
 
 use std::io;
 
-use libc::{SYS_prctl, SYS_sigaltstack, stack_t};
+use libc::{SYS_prctl, SYS_sigaltstack, stack_t, user_regs_struct};
 
 use super::mirror::{Backup, may_change};
 use super::tracee::{self, THREAD_FLAGS, Tracee};
 use super::vdso::SCRATCH;
 
-/// What Linux keeps for a thread besides the registers of its [`Tracee`].
+/// What Linux keeps for a thread besides its memory.
 struct Context {
+    registers: user_regs_struct,
     vector_registers: Vec<u8>,
     mask: u64,
     signal_stack: stack_t,
@@ -49,11 +50,12 @@ impl Image {
     pub fn take(threads: &mut [&mut Tracee]) -> io::Result<Self> {
         let context = |thread: &mut &mut Tracee| {
             let (vector_registers, mask) = (thread.vector_registers(), tracee::mask(thread.thread));
+            let registers = thread.registers;
             thread.divert();
             thread.execute(SYS_sigaltstack, [0, SCRATCH, 0, 0, 0, 0]);
             let signal_stack =
                 thread.memory().read(SCRATCH).map_err(|_| io::Error::other("a program has died"))?;
-            Ok(Context { vector_registers, mask, signal_stack })
+            Ok(Context { registers, vector_registers, mask, signal_stack })
         };
         let contexts = threads.iter_mut().map(context).collect::<io::Result<_>>()?;
         let mut image = threads[0].fork(0, 0, 0).map_err(io::Error::from_raw_os_error)?;
@@ -80,7 +82,7 @@ impl Image {
             copy.memory().write(SCRATCH, context.signal_stack);
             copy.execute(SYS_sigaltstack, [SCRATCH, 0, 0, 0, 0, 0]);
             copy.enter_call();
-            copy.registers = thread.registers;
+            copy.registers = context.registers;
             copy.store_registers();
             copy.set_vector_registers(&context.vector_registers);
             copy.set_mask(context.mask);

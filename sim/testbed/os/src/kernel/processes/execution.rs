@@ -142,7 +142,8 @@ impl Processes {
 
     /// Executes a file of this process. Its path would end up on the new stack, with the real ID of this process.
     fn execute_mirror(&mut self, descriptor: usize, arguments: usize, environment: usize) -> isize {
-        let (theirs, empty) = (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
+        let (theirs, empty) =
+            (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
         let (tracee, flags) = (&mut self.traced().tracee, libc::AT_EMPTY_PATH as usize);
         let result = tracee.execute(libc::SYS_execveat, [theirs, empty, arguments, environment, flags, 0]);
         if result < 0 {

@@ -52,9 +52,7 @@ impl Processes {
         let mut images = Vec::new();
         for program in programs.into_iter().map(Some).chain([None]) {
             let mut threads = self.tracees(program);
-            let registers: Vec<_> = threads.iter().map(|thread| thread.registers).collect();
             images.push((program, Image::take(&mut threads)?));
-            threads.iter_mut().zip(registers).for_each(|(thread, registers)| thread.registers = registers);
             tracee::kill(threads[0].process, threads.iter().map(|thread| thread.thread));
         }
         self.template().leave_cpu();
