@@ -8,6 +8,7 @@ mod threads;
 mod timers;
 
 use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 
 pub(super) use futex::Futex;
@@ -43,6 +44,8 @@ pub(crate) struct Machine {
     entropy: u64,
     /// The time until which its timers do not wait for a tick.
     exact_until: u64,
+    /// The threads whose last wait times out only at the next tick, each with the exact time.
+    exact_timeouts: BTreeMap<usize, u64>,
     /// The process of the threads that are not traced.
     process: usize,
 }
@@ -231,7 +234,7 @@ impl Scheduler {
     }
 
     pub fn add_host(&mut self, names: Vec<String>) -> Host {
-        let (conditions, clock, generation, entropy, exact_until) = Default::default();
+        let (conditions, clock, generation, entropy, exact_until, exact_timeouts) = Default::default();
         let (has_power, random, process) = (true, Random(0), DRIVER);
         self.hosts.push(Machine {
             names,
@@ -242,6 +245,7 @@ impl Scheduler {
             random,
             entropy,
             exact_until,
+            exact_timeouts,
             process,
         });
         self.hosts.len() - 1

@@ -1,5 +1,7 @@
 //! Blocking and waking, timeouts, and the time that polling takes.
 
+use std::collections::BTreeMap;
+
 use super::{Due, Random, Scheduler};
 use crate::kernel::abi::{Call, Result, Stop, WALL_CLOCKS, errno, is_ordinary_clock, names, unknown};
 use crate::kernel::interface::Host;
@@ -74,13 +76,13 @@ impl Scheduler {
         let (current, now, clock) = (self.current, self.now, self.hosts[self.host].clock);
         let thread = self.own_thread();
         (thread.is_blocked, thread.was_signalled, thread.waits) = (true, false, thread.waits + 1);
-        thread.due_at = None;
         let waiter = Waiter { thread: current, wait: thread.waits };
+        self.hosts[self.host].exact_timeouts.remove(&current);
         let remaining = deadline.map(|deadline| deadline.saturating_sub(clock.monotonic(now)));
         if let Some(remaining) = remaining.filter(|remaining| *remaining < HORIZON) {
             let mut at = now + clock.true_duration(remaining);
             if tick > 0 && at > self.hosts[self.host].exact_until {
-                self.own_thread().due_at = Some(at);
+                self.hosts[self.host].exact_timeouts.insert(current, at);
                 // Hosts tick at different times.
                 let phase = Random(self.host as u64).below(tick);
                 at = (at + phase).next_multiple_of(tick) - phase;
@@ -97,12 +99,11 @@ impl Scheduler {
         let (now, host) = (self.now, &mut self.hosts[self.host]);
         let end = now + host.clock.true_duration(deadline.saturating_sub(host.clock.monotonic(now)));
         host.exact_until = host.exact_until.max(end);
-        for number in 0..self.threads.len() {
-            let thread = &mut self.threads[number];
-            if let Some(at) = thread.due_at.take_if(|at| thread.host == self.host && *at <= end) {
-                let waiter = Waiter { thread: number, wait: thread.waits };
-                self.schedule(at.max(now), Due::Wake(waiter));
-            }
+        let timeouts = std::mem::take(&mut host.exact_timeouts);
+        let due: BTreeMap<usize, u64>;
+        (due, host.exact_timeouts) = timeouts.into_iter().partition(|(_, at)| *at <= end);
+        for (thread, at) in due {
+            self.schedule(at.max(now), Due::Wake(Waiter { thread, wait: self.threads[thread].waits }));
         }
     }
 

@@ -27,8 +27,6 @@ pub(crate) struct Thread {
     pub(super) is_blocked: bool,
     pub(super) has_ended: bool,
     pub(super) waits: u64,
-    /// The exact time of the timeout of its last wait, if that ends only at the next tick.
-    pub(super) due_at: Option<u64>,
     /// Whether a futex wake has ended the last wait.
     pub(super) was_signalled: bool,
     /// The time at which its last wait on a futex timed out.
@@ -105,6 +103,7 @@ impl Scheduler {
     pub fn end_thread(&mut self, number: usize) {
         let thread = &mut self.threads[number];
         thread.has_ended = true;
+        self.hosts[thread.host].exact_timeouts.remove(&number);
         self.processes[thread.process].threads.retain(|other| *other != number);
         self.runnable.retain(|other| *other != number);
     }
@@ -112,6 +111,7 @@ impl Scheduler {
     /// Ends all threads of a host. Those of programs stay listed, so that the real ones can be ended too.
     pub fn end_threads(&mut self, host: Host) {
         self.threads[1..].iter_mut().for_each(|thread| thread.has_ended |= thread.host == host);
+        self.hosts[host].exact_timeouts.clear();
         self.runnable.retain(|thread| !self.threads[*thread].has_ended);
     }
 
