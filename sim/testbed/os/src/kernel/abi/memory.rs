@@ -43,6 +43,7 @@ plain!(
     i64,
     u64,
     libc::timespec,
+    libc::timeval,
     libc::iovec,
     libc::msghdr,
     libc::epoll_event,
@@ -265,6 +266,11 @@ pub(crate) fn nanoseconds(time: libc::timespec) -> Result<u64> {
 
 pub(crate) fn timespec(nanoseconds: u64) -> libc::timespec {
     libc::timespec { tv_sec: (nanoseconds / SECOND) as i64, tv_nsec: (nanoseconds % SECOND) as i64 }
+}
+
+pub(crate) fn timeval(nanoseconds: u64) -> libc::timeval {
+    let time = timespec(nanoseconds);
+    libc::timeval { tv_sec: time.tv_sec, tv_usec: time.tv_nsec / 1_000 }
 }
 
 /// The address and the length of a buffer.

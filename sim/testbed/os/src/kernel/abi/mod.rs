@@ -5,7 +5,7 @@ mod memory;
 pub(super) mod names;
 
 pub(super) use call::Call;
-pub(super) use memory::{Buffer, Memory, Plain, capacity, nanoseconds, timespec};
+pub(super) use memory::{Buffer, Memory, Plain, capacity, nanoseconds, timespec, timeval};
 
 use super::interface::Halt;
 
@@ -95,6 +95,11 @@ pub(crate) fn absent<T>(errno: i32, what: impl Into<String>) -> Result<T> {
 #[cold]
 pub(crate) fn unknown<T>(errno: i32, what: impl Into<String>) -> Result<T> {
     Err(Stop::Unknown(Box::new(Gap { errno, what: what.into() })))
+}
+
+/// Rejects a change to any user or group ID but [`USER`]. -1 keeps an ID.
+pub(crate) fn check_ids(ids: &[u32]) -> Result {
+    if ids.iter().all(|id| matches!(*id, USER | u32::MAX)) { Ok(0) } else { errno(libc::EPERM) }
 }
 
 /// Returns `flags` if the condition holds, and no flags otherwise.

@@ -39,6 +39,11 @@ pub(crate) trait Object: Any {
         true
     }
 
+    /// Whether `splice` accepts it. Anonymous descriptors, such as those of `eventfd`, have no file type and no data to move.
+    fn can_splice(&self) -> bool {
+        self.mode() & libc::S_IFMT != 0
+    }
+
     /// The `EPOLL*` events that hold.
     fn readiness(&self, _all: &Descriptors, _id: Id) -> i32 {
         with_synonyms(EPOLLIN | EPOLLOUT)
@@ -197,6 +202,10 @@ pub(super) struct Closed;
 
 impl Object for Closed {
     type Subsystem = Descriptors;
+
+    fn can_splice(&self) -> bool {
+        true
+    }
 
     fn read(_: &mut Descriptors, _: Id, _: &mut Call, _: &[Buffer]) -> Result {
         errno(EIO)

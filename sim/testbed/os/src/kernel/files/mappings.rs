@@ -9,15 +9,19 @@ use super::memory::WRITE_SEALS;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, when};
 use crate::kernel::descriptors::{Device, RealFile};
-use crate::kernel::interface::{Event, STORE};
+use crate::kernel::interface::{Event, Host, STORE};
 use crate::kernel::native::mirror::{self, Mirror};
 
 /// A crash test compares mapped files up to this size at each system call, and larger ones only at its crash points.
 const WATCHED_BYTES_MAX: usize = 256 << 10;
 
-/// The parts of a [`Files::mirror_name`].
-fn numbers(name: &str) -> Vec<usize> {
-    name.split('.').filter_map(|number| number.parse().ok()).collect()
+/// Parses a [`Files::mirror_name`] into the inode, and the host and its generation if the file is on a disk.
+fn parse_mirror_name(name: &str) -> Option<(usize, Option<(Host, u64)>)> {
+    match name.split('.').map(|number| number.parse().ok()).collect::<Option<Vec<usize>>>()?[..] {
+        [inode] => Some((inode, None)),
+        [host, generation, inode] => Some((inode, Some((host, generation as u64)))),
+        _ => None,
+    }
 }
 
 impl Files {
@@ -59,7 +63,8 @@ impl Files {
         let (host, process) = (self.host(), self.process(self.caller()).real);
         let mirrors = self.disks[host].has_read_only_mappings.then(|| mirror::mapped_at(process, addresses));
         for (name, _) in mirrors.flatten().unwrap_or_default() {
-            if let Some(file) = numbers(&name).last().and_then(|inode| self.disks[host].files.get_mut(*inode))
+            if let Some(file) =
+                parse_mirror_name(&name).and_then(|(inode, _)| self.disks[host].files.get_mut(inode))
             {
                 file.contents.expect_stores(true);
             }
@@ -126,10 +131,14 @@ impl Files {
         };
         let is_contiguous =
             mirrors.windows(2).all(|pair| pair[0].0 == pair[1].0 && pair[0].1.end == pair[1].1.start);
-        match numbers(name)[..] {
-            [_] => Ok(0),
-            [host, generation, _] if self.machine(host).generation != generation as u64 => errno(libc::EIO),
-            [host, _, inode] if is_contiguous => self.sync(call, host, Some(inode), first.start..last.end),
+        match parse_mirror_name(name) {
+            Some((_, None)) => Ok(0),
+            Some((_, Some((host, generation)))) if self.machine(host).generation != generation => {
+                errno(libc::EIO)
+            }
+            Some((inode, Some((host, _)))) if is_contiguous => {
+                self.sync(call, host, Some(inode), first.start..last.end)
+            }
             _ => unknown(libc::ENOMEM, "a range that spans several mappings"),
         }
     }

@@ -5,7 +5,7 @@ use libc::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW};
 use super::disk::{File, Kind, Storage, Times};
 use super::paths::NAME_BYTES_MAX;
 use super::{Files, Found};
-use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, errno};
+use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, check_ids, errno};
 use crate::kernel::descriptors::{Device, Id, RealFile};
 
 const INODES: u64 = 1 << 24;
@@ -193,7 +193,7 @@ impl Files {
     /// `fchownat`, or `fchown` if the path is null. The user may not give files away.
     pub fn chown(&mut self, call: &Call, directory: Fd, path: Text, owners: [u32; 2], flags: i32) -> Result {
         self.touch(call, directory, path, flags)?;
-        if owners.iter().all(|id| matches!(*id, USER | u32::MAX)) { Ok(0) } else { errno(libc::EPERM) }
+        check_ids(&owners)
     }
 
     /// `utimensat` and its predecessors. Without times, both become the current one.

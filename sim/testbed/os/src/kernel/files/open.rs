@@ -59,6 +59,10 @@ impl Object for OpenFile {
         false
     }
 
+    fn can_splice(&self) -> bool {
+        true
+    }
+
     fn ends_with_host(&self) -> bool {
         true
     }

@@ -123,13 +123,11 @@ pub(crate) fn splice(
     let (source, target) = ((files.lookup_usable(from.0)?, from.1), (files.lookup_usable(to.0)?, to.1));
     let (input, output) = (files.fifo(source.0), files.fifo(target.0));
     let waits = when(flags & libc::SPLICE_F_NONBLOCK != 0, libc::MSG_DONTWAIT);
-    let is_refused =
-        |id| files.get::<RealFile>(id).is_some() || files.object(id).mode() == 0o600 && !files.is_file(id);
     if (input.is_some() && from.1 != 0) || (output.is_some() && to.1 != 0) {
         return errno(libc::ESPIPE);
     } else if input.as_ref().or(output.as_ref()).is_none()
-        || is_refused(source.0)
-        || is_refused(target.0)
+        || !files.object(source.0).can_splice()
+        || !files.object(target.0).can_splice()
         || files.object(target.0).flags() & O_APPEND != 0
     {
         return errno(libc::EINVAL);

@@ -10,7 +10,9 @@ use super::endpoint::{Endpoint, Socket, Transport, UNSPECIFIED};
 use super::message::{Envelope, control_messages};
 use super::options::RECEIVE_BUFFER;
 use super::routing::{INTERFACE, Packet, Payload, is_broadcast};
-use crate::kernel::abi::{Buffer, Call, Result, SECOND, Stop, capacity, errno, names, unknown, when};
+use crate::kernel::abi::{
+    Buffer, Call, Plain, Result, Stop, capacity, errno, names, timespec, timeval, unknown, when,
+};
 use crate::kernel::descriptors::Id;
 use crate::kernel::interface::{Event, Host};
 
@@ -267,11 +269,9 @@ impl Network {
         };
         envelope.name = socket.encode(datagram.source);
         if socket.has(SOL_SOCKET, libc::SO_TIMESTAMPNS) {
-            let time = [arrived / SECOND, arrived % SECOND].map(u64::to_ne_bytes).concat();
-            envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMPNS, &time);
+            envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMPNS, &timespec(*arrived).bytes());
         } else if socket.has(SOL_SOCKET, libc::SO_TIMESTAMP) {
-            let time = [arrived / SECOND, arrived % SECOND / 1_000].map(u64::to_ne_bytes).concat();
-            envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMP, &time);
+            envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMP, &timeval(*arrived).bytes());
         }
         let target = datagram.destination.ip();
         let interface = if target.is_loopback() { 1 } else { INTERFACE }.to_ne_bytes();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use libc::*;
 
 use super::Processes;
-use crate::kernel::abi::{Call, Result, Stop, USER, absent, errno, names, unknown};
+use crate::kernel::abi::{Call, Result, Stop, USER, absent, check_ids, errno, names, unknown};
 use crate::kernel::native::sdk_library::PR_REPORT;
 use crate::kernel::signals::SIGNALS;
 
@@ -101,9 +101,9 @@ impl Processes {
         }
     }
 
-    /// The calls that set user or group IDs. There is only one user, and -1 keeps an ID.
+    /// The calls that set user or group IDs. There is only one user.
     pub fn set_ids(&self, ids: &[u32]) -> Result {
-        if ids.iter().all(|id| matches!(*id, USER | u32::MAX)) { Ok(0) } else { errno(EPERM) }
+        check_ids(ids)
     }
 
     pub fn get_ids(&self, call: &Call, addresses: [usize; 3]) -> Result {

@@ -6,7 +6,7 @@ use super::Processes;
 use crate::ambient;
 use crate::kernel::abi::{
     Call, PAGE, Plain, Result, SECOND, WALL_CLOCKS, capacity, errno, is_cpu_clock, is_ordinary_clock,
-    timespec,
+    timespec, timeval,
 };
 
 pub(super) const MEMORY_BYTES: u64 = 8 << 30;
@@ -37,7 +37,7 @@ impl Processes {
     pub fn gettimeofday(&self, call: &Call, time: usize, zone: usize) -> Result {
         let now = self.wall_time(self.host());
         call.memory.write(zone, 0u64);
-        call.reply(time, [now / SECOND, now % SECOND / 1_000])
+        call.reply(time, timeval(now))
     }
 
     /// `time`.
@@ -53,7 +53,7 @@ impl Processes {
 
     pub fn getrusage(&self, call: &Call, who: i32, address: usize) -> Result {
         let (mut usage, own) = (rusage::zero(), if who == RUSAGE_CHILDREN { 0 } else { self.cpu_time() });
-        usage.ru_utime = timeval { tv_sec: (own / SECOND) as i64, tv_usec: (own % SECOND / 1_000) as i64 };
+        usage.ru_utime = timeval(own);
         call.reply(address, usage)
     }
 
@@ -85,8 +85,7 @@ impl Processes {
         if call.memory.read::<u32>(address)? != 0 {
             return errno(EPERM);
         }
-        (state.time, state.tick) =
-            (timeval { tv_sec: (now / SECOND) as i64, tv_usec: (now % SECOND / 1_000) as i64 }, 10_000);
+        (state.time, state.tick) = (timeval(now), 10_000);
         call.reply(address, state)
     }
 

@@ -5,6 +5,7 @@ use libc::*;
 use super::{SIGNALS, Signal, Signals};
 use crate::kernel::abi::{
     Call, Result, SECOND, Stop, WALL_CLOCKS, errno, is_cpu_clock, is_ordinary_clock, nanoseconds, timespec,
+    timeval,
 };
 use crate::kernel::waiting::{Due, HORIZON};
 
@@ -111,7 +112,7 @@ impl Signals {
     /// `setitimer`, or `getitimer` if `new` is `None`.
     pub fn setitimer(&mut self, call: &Call, which: i32, new: Option<usize>, old: usize) -> Result {
         let key = self.interval_timer(which)?;
-        let previous = self.setting(key)?.map(|time| [time / SECOND, time % SECOND / 1_000]);
+        let previous = self.setting(key)?.map(timeval);
         if let Some(address) = new {
             let times: [[i64; 2]; 2] = if address == 0 { [[0; 2]; 2] } else { call.memory.read(address)? };
             let [interval, first] = times.map(|[tv_sec, micros]| {

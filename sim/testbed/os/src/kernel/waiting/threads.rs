@@ -134,10 +134,6 @@ impl Scheduler {
             // Hosts take turns in order. Within a host, the seed chooses.
             let mut waiting = runnable.iter().map(|thread| threads[*thread].host);
             if let Some(host) = waiting.find(|host| !hosts[*host].conditions.is_paused) {
-                if let [only] = runnable[..] {
-                    runnable.clear();
-                    return Ok(only);
-                }
                 let places = || (0..runnable.len()).filter(|place| threads[runnable[*place]].host == host);
                 let count = places().count() as u64;
                 let choice = if count > 1 { hosts[host].random.below(count) } else { 0 };
