@@ -90,26 +90,34 @@ impl Run {
         self.stopped.load(Ordering::Relaxed) || self.around.clock.now() >= self.until
     }
 
-    async fn work(self: Arc<Self>, client: Arc<Client>, store: Store, name: String, number: u64) {
+    /// Awaits a request, and records its latency or its error.
+    async fn measure<T>(&self, kind: &'static str, request: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let begun = self.around.clock.now();
+        let outcome = request.await;
+        let took = self.around.clock.now().since(begun);
+        self.counts().add(kind, took, &outcome);
+        outcome
+    }
+
+    async fn work(self: Arc<Self>, client: Arc<Client>, store: Option<Store>, name: String, number: u64) {
         let draws = self.around.draws.site("bench", number);
         let mut worker = Worker::new(&self.mix, &self.keys, self.value_bytes, name, draws);
         while !self.is_over() {
-            let (request, begun) = (worker.next(), self.around.clock.now());
-            let operation = match request {
-                Request::Plain(operation) => operation,
-                Request::Transaction(transaction) => {
-                    let outcome = store.transact(transaction).await.map_or_else(outcome_of, Outcome::Ok);
-                    let took = self.around.clock.now().since(begun);
-                    self.counts().add(TXN, took, &outcome);
-                    continue;
+            match worker.next() {
+                Request::Plain(operation) => {
+                    let outcome = self.measure(operation.name(), client.execute(operation.clone())).await;
+                    if let (Operation::Get { key }, Outcome::Ok(OperationResult::Value(value))) =
+                        (operation, outcome)
+                    {
+                        worker.saw(key, value);
+                    }
                 }
-            };
-            let outcome = client.execute(operation.clone()).await;
-            let took = self.around.clock.now().since(begun);
-            self.counts().add(operation.name(), took, &outcome);
-            if let (Operation::Get { key }, Outcome::Ok(OperationResult::Value(value))) = (operation, outcome)
-            {
-                worker.saw(key, value);
+                Request::Transaction(transaction) => {
+                    let store = store.as_ref().expect("a mix with transactions has a store");
+                    let request =
+                        async { store.transact(transaction).await.map_or_else(outcome_of, Outcome::Ok) };
+                    let _ = self.measure(TXN, request).await;
+                }
             }
         }
     }
@@ -144,12 +152,14 @@ impl Bench {
             counts: Mutex::default(),
         });
         let mut workers = JoinSet::new();
-        let mut clients = Vec::new();
+        let (mut clients, mut stores) = (Vec::new(), Vec::new());
         for number in 0..self.clients {
             let client = Arc::new(self.client.connect_to(&target)?.client(recorder.clone()));
-            // It connects only if the mix has transactions.
-            let store = Store::from(self.client.connect_to(&target)?.client(None));
-            clients.push((client.clone(), store.clone()));
+            let connection =
+                self.mix.has_transactions().then(|| self.client.connect_to(&target)).transpose()?;
+            let store = connection.map(|connection| Store::from(connection.client(None)));
+            clients.push(client.clone());
+            stores.extend(store.clone());
             for lane in 0..self.pipeline {
                 let worker = u64::from(number) * u64::from(self.pipeline) + u64::from(lane);
                 workers.spawn(run.clone().work(
@@ -164,7 +174,11 @@ impl Bench {
         let interrupted = self.wait(&run, begun, &mut workers, &mut signals, &bar).await;
         let took = run.around.clock.now().since(begun);
         bar.finish_and_clear();
-        join_all(clients.iter().map(|(client, store)| join(client.close(), store.close()))).await;
+        join(
+            join_all(clients.iter().map(|client| client.close())),
+            join_all(stores.iter().map(Store::close)),
+        )
+        .await;
         self.history.finish(recorder.as_deref())?;
         self.print(&run.counts(), took, interrupted, output)
     }
