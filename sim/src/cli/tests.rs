@@ -1,6 +1,9 @@
 //! Checks that the commands in `deploy/fuzz/`, the Makefile and the documentation exist: they are parsed by the same
 //! definitions as the command line.
 
+#[path = "../../tests/common/executable.rs"]
+mod executable;
+
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -49,10 +52,7 @@ fn called(script: &str, variables: &[(&str, &str)]) -> Vec<Vec<String>> {
     for tool in ["eraft-sim", "cargo"] {
         let path = tools.path().join(tool);
         let text = format!("#!/bin/sh\nprintf '%s\\n' {tool} \"$@\" '' >> '{}'\n", said.display());
-        // If this process opened the file, a concurrent fork could keep it open, and executing it would fail.
-        let mut writer = Process::new("/bin/sh");
-        writer.args(["-c", r#"printf %s "$1" >"$0" && chmod 700 "$0""#]).arg(path).arg(text);
-        assert!(writer.status().unwrap().success());
+        executable::write_script(&path, &text);
     }
     let path = format!("{}:{}", tools.path().display(), std::env::var("PATH").unwrap_or_default());
     let mut shell = Process::new("/bin/sh");

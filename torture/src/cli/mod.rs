@@ -130,11 +130,6 @@ fn program(asked: Option<&Path>, mutant: Option<MutantId>) -> Result<PathBuf, Fa
     })
 }
 
-/// Writes an executable script in a child process. If this process opened the file for writing, a concurrent test could
-/// fork and keep it open, and executing it would fail with `ETXTBSY`.
 #[cfg(test)]
-fn write_script(path: &Path, text: &str) {
-    let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", r#"printf %s "$1" >"$0" && chmod 700 "$0""#]).arg(path).arg(text);
-    assert!(shell.status().unwrap().success());
-}
+#[path = "../../../sim/tests/common/executable.rs"]
+mod executable;

@@ -365,7 +365,7 @@ echo '{"scenario":"s","seed":4,"rounds":3,"verdict":"pass","wall_seconds":60.0,"
     async fn a_soak_goes_on_where_it_was() {
         let home = tempfile::tempdir().unwrap();
         let tool = home.path().join("tool");
-        crate::cli::write_script(&tool, TOOL);
+        crate::cli::executable::write_script(&tool, TOOL);
         let scenario = Scenario::parse("s.toml", "").unwrap();
         let source = Source { file: "s.toml".to_owned(), text: String::new(), scenario };
         for (minutes, calls) in [("2", 2), ("2", 2), ("3", 3)] {

@@ -190,7 +190,7 @@ echo '{"scenario":"s","seed":0,"digest":"0000000000000001","verdict":"pass","sim
     async fn a_cell_is_run_once_and_again_only_if_something_has_changed() {
         let home = tempfile::tempdir().unwrap();
         let (sim, keep) = (home.path().join("sim"), home.path().join("keep"));
-        crate::cli::write_script(&sim, SIM);
+        crate::cli::executable::write_script(&sim, SIM);
         let words = ["parity", "--sim", sim.to_str().unwrap(), "--keep", keep.to_str().unwrap()];
         let mut table = Cli::parse_from(words).table;
         let source = Source {
