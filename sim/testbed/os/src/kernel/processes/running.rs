@@ -192,12 +192,12 @@ impl Processes {
         if flags as i32 & libc::MAP_ANONYMOUS != 0 {
             return self.traced().tracee.execute(libc::SYS_mmap, arguments);
         }
-        let theirs = self
-            .task()
-            .mapped
-            .get(&ours)
-            .copied()
-            .map_or_else(|| self.reopen(ours, libc::O_RDWR), |theirs| theirs as isize);
+        let known = self.task().mapped.get(&ours).copied();
+        let mut theirs = known.map_or_else(|| self.reopen(ours, libc::O_RDWR), |theirs| theirs as isize);
+        // Linux does not open the executable of a running program for writing.
+        if theirs == -libc::ETXTBSY as isize {
+            theirs = self.reopen(ours, libc::O_RDONLY);
+        }
         if theirs < 0 {
             return theirs;
         }
