@@ -158,30 +158,49 @@ pub fn check_single_thread() -> io::Result<()> {
 pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
     check_single_thread()?;
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    while let Ok(seconds) = read(&mut socket) {
-        // SAFETY: The process has one thread, so the child may do anything that the parent could.
-        let child = unsafe { libc::fork() };
-        if child < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        if child == 0 {
-            limit_life(u32::from_le_bytes(seconds));
-            crate::shortage::install(socket.as_raw_fd());
-            run(read_frame(&mut socket)?, Responder(socket));
-            return Err(io::Error::other("the run sent no response"));
-        }
+    let Ok(seconds) = read(&mut socket).map(u32::from_le_bytes) else { return Ok(()) };
+    // SAFETY: The process has one thread, so the child may do anything that the parent could.
+    let fork = || match unsafe { libc::fork() } {
+        ..0 => Err(io::Error::last_os_error()),
+        child => Ok(child),
+    };
+    let await_run = |child, _socket: &UnixStream| {
         #[cfg(target_os = "linux")]
-        if is_abandoned(child, &socket) {
+        if is_abandoned(child, _socket) {
             // The run ends with the worker.
-            break;
+            return Ok(None);
         }
-        let (_, status, micros) = wait(child)?;
-        report_exit(&mut socket, status, micros)?;
-        if status != 0 {
-            break;
-        }
+        wait(child).map(|(_, status, micros)| Some((status, micros)))
+    };
+    if !fork_runs(&mut socket, seconds, fork, await_run)? {
+        return Ok(());
     }
-    Ok(())
+    crate::shortage::install(socket.as_raw_fd());
+    run(read_frame(&mut socket)?, Responder(socket));
+    Err(io::Error::other("the run sent no response"))
+}
+
+/// Forks for a run that has `seconds`, and then for each further request. `await_run` returns the status and the CPU time of a
+/// run, unless it is abandoned. Returns true in each new process, and false once a run has failed or the parent is gone.
+fn fork_runs(
+    socket: &mut UnixStream,
+    mut seconds: u32,
+    fork: fn() -> io::Result<libc::pid_t>,
+    mut await_run: impl FnMut(libc::pid_t, &UnixStream) -> io::Result<Option<(i32, u64)>>,
+) -> io::Result<bool> {
+    loop {
+        let child = fork()?;
+        if child == 0 {
+            limit_life(seconds);
+            return Ok(true);
+        }
+        let Some((status, micros)) = await_run(child, socket)? else { return Ok(false) };
+        if report_exit(socket, status, micros).is_err() || status != 0 {
+            return Ok(false);
+        }
+        let Ok(next) = read(socket) else { return Ok(false) };
+        seconds = u32::from_le_bytes(next);
+    }
 }
 
 /// The run that a copy of a process must continue.
@@ -196,20 +215,17 @@ pub enum Resumed {
 /// Makes the process of a run take the place of its worker, and returns only in the processes that it forks. Its other children
 /// are those of the runs, or have used `other_micros` of CPU time so far.
 #[cfg(all(feature = "kernel", target_os = "linux"))]
-pub(crate) fn serve_copies(mut seconds: u32, other_micros: impl Fn() -> u64) -> io::Result<Resumed> {
+pub(crate) fn serve_copies(seconds: u32, other_micros: impl Fn() -> u64) -> io::Result<Resumed> {
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // SAFETY: `alarm` takes no pointers.
     unsafe { libc::alarm(0) };
     let mut reported = None;
-    loop {
-        // SAFETY: The process has one kernel thread. libc's `fork` would make a call that the simulated kernel answers.
-        let child = unsafe { crate::raw::syscall(libc::SYS_fork, [0; 6]) } as i32;
-        if child < 0 {
-            return Err(io::Error::from_raw_os_error(-child));
-        } else if child == 0 {
-            limit_life(seconds);
-            return reported.map_or(Ok(Resumed::Original), |_| read_frame(&mut socket).map(Resumed::Request));
-        }
+    // SAFETY: The process has one kernel thread. libc's `fork` would make a call that the simulated kernel answers.
+    let fork = || match unsafe { crate::raw::syscall(libc::SYS_fork, [0; 6]) } as i32 {
+        error @ ..0 => Err(io::Error::from_raw_os_error(-error)),
+        child => Ok(child),
+    };
+    let await_run = |child, _: &UnixStream| {
         let status = loop {
             let (ended, status, _) = wait(-1)?;
             if ended == child {
@@ -226,16 +242,13 @@ pub(crate) fn serve_copies(mut seconds: u32, other_micros: impl Fn() -> u64) -> 
             })
         };
         let total = own[0] + own[1] + other_micros();
-        let result =
-            report_exit(&mut socket, status, total.saturating_sub(reported.replace(total).unwrap_or(0)));
-        match result
-            .and_then(|()| if status == 0 { read(&mut socket) } else { Err(io::ErrorKind::Other.into()) })
-        {
-            Ok(next) => seconds = u32::from_le_bytes(next),
-            // SAFETY: `_exit` has no preconditions.
-            Err(_) => unsafe { libc::_exit(1) },
-        }
+        Ok(Some((status, total.saturating_sub(reported.replace(total).unwrap_or(0)))))
+    };
+    if !fork_runs(&mut socket, seconds, fork, await_run)? {
+        // SAFETY: `_exit` has no preconditions.
+        unsafe { libc::_exit(1) };
     }
+    reported.map_or(Ok(Resumed::Original), |_| read_frame(&mut socket).map(Resumed::Request))
 }
 
 /// Makes the process of a run end at its time limit, or with its parent.

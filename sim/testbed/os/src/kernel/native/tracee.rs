@@ -97,7 +97,10 @@ pub(crate) fn reap(thread: i32) {
 
 /// Kills a process, and waits until it and its threads are gone.
 pub(crate) fn kill(process: i32, threads: impl Iterator<Item = i32>) {
-    plain_call(libc::SYS_kill, [process as usize, libc::SIGKILL as usize, 0]);
+    // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
+    if is_child(process) {
+        plain_call(libc::SYS_kill, [process as usize, libc::SIGKILL as usize, 0]);
+    }
     threads.filter(|thread| *thread != process).chain([process]).for_each(reap);
 }
 

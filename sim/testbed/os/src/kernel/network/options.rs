@@ -7,7 +7,9 @@ use super::endpoint::Socket;
 use super::interfaces::MTU;
 use super::routing::INTERFACE;
 use super::tcp::SEGMENT_BYTES;
-use crate::kernel::abi::{Call, Fd, Result, SECOND, Stop, USER, absent, errno, names, unknown};
+use crate::kernel::abi::{
+    Call, Fd, Plain, Result, SECOND, Stop, USER, absent, errno, names, timeval, unknown,
+};
 use crate::kernel::interface::Options;
 
 /// The level and the name of an option.
@@ -276,10 +278,7 @@ impl Network {
             (SOL_SOCKET, SO_PEERCRED) => vec![0, -1, -1],
             key => match (describe(key, false).map_or_else(|| missing(key), Ok)?.0, socket.option(key)) {
                 (Values::Linger, seconds) => vec![i32::from(seconds >= 0), seconds.max(0) as i32],
-                (Values::Timeout, time) => {
-                    let (seconds, micros) = (time / SECOND as i64, time % SECOND as i64 / 1_000);
-                    vec![seconds as i32, (seconds >> 32) as i32, micros as i32, 0]
-                }
+                (Values::Timeout, time) => return store(call, buffer, length, &timeval(time as u64).bytes()),
                 (_, value) => vec![value as i32],
             },
         };

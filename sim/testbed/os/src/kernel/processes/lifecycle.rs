@@ -13,7 +13,7 @@ use crate::ambient;
 use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::interface::{Event, Exit, Host, Origin};
-use crate::kernel::native::tracee::{self, THREAD_FLAGS, Tracee, plain_call};
+use crate::kernel::native::tracee::{self, THREAD_FLAGS, Tracee};
 use crate::kernel::native::{context, usage};
 use crate::kernel::signals::Signal;
 use crate::kernel::waiting::{Limits, Process, Random};
@@ -216,7 +216,6 @@ impl Processes {
         let Process { real: Some(real), threads, host, .. } = self.process(number).clone() else { return };
         self.tasks[number].status = Some(status);
         self.undo_semaphores(number);
-        // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
         if tracee::is_child(real) {
             if usage::exceeds_limit(real) {
                 let name = self.program_name(number);
@@ -226,13 +225,9 @@ impl Processes {
                 let memory = self.traced_thread(*thread).tracee.memory();
                 self.release_robust_list(*thread, &memory);
             }
-            plain_call(SYS_kill, [real as usize, SIGKILL as usize, 0]);
         }
-        for thread in threads {
-            self.end_thread(thread);
-            self.thread(thread).real.filter(|it| *it != real).into_iter().for_each(tracee::reap);
-        }
-        tracee::reap(real);
+        tracee::kill(real, threads.iter().filter_map(|thread| self.thread(*thread).real));
+        threads.into_iter().for_each(|thread| self.end_thread(thread));
     }
 
     /// Ends the programs of a host that stops. The caller closes their sockets and files.
