@@ -11,6 +11,9 @@ use crate::plan::Plan;
 use crate::recording::observer::describe;
 use crate::recording::outcome::{Outcome, violation};
 
+/// A snapshot is blamed for a difference only after this many further runs with it, and as many without it.
+const CONFIRMATIONS: usize = 3;
+
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum Origin {
     /// The plan of the seed.
@@ -55,15 +58,32 @@ pub(super) fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> R
     }
     first.is_from_snapshot = second.is_from_snapshot;
     if let Some(found) = campaign::nondeterminism(case.seed, &first, &second) {
+        let digests = [first.events.digest, second.events.digest];
         let traced = if has_start_up { test.execute(case, &Attachment::Trace)? } else { second };
-        let hint = format!("; only the run from a snapshot differs, so set {SNAPSHOTS_VARIABLE}=0");
-        let difference = first_difference(&first.attachment, &traced.attachment)
-            .or(first.is_from_snapshot.then_some(hint))
-            .unwrap_or_default();
+        let digest = |kind: usize| Ok(test.execute(case, [&Attachment::Trace, usual][kind])?.events.digest);
+        let difference = match first_difference(&first.attachment, &traced.attachment) {
+            None if first.is_from_snapshot && each_kind_repeats(digests, digest)? => {
+                format!("; only the run from a snapshot differs, so set {SNAPSHOTS_VARIABLE}=0")
+            }
+            difference => difference.unwrap_or_default(),
+        };
         first.violation = Some(violation(&found.oracle, "", format!("{}{difference}", found.message)));
         first.is_undecided = false;
     }
     Ok(first)
+}
+
+/// Whether both kinds of run keep their `digests`. Otherwise the tested code is nondeterministic, if only sometimes.
+fn each_kind_repeats(
+    digests: [u64; 2],
+    mut run: impl FnMut(usize) -> Result<u64, RunError>,
+) -> Result<bool, RunError> {
+    for kind in [1, 0].repeat(CONFIRMATIONS) {
+        if run(kind)? != digests[kind] {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn first_difference(first: &[u8], second: &[u8]) -> Option<String> {
@@ -76,4 +96,19 @@ fn first_difference(first: &[u8], second: &[u8]) -> Option<String> {
         event(&found.left),
         event(&found.right)
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_is_not_blamed_if_any_further_run_deviates() {
+        let is_blamed = |deviating: usize| {
+            let mut runs = 0..;
+            let run = |kind| Ok([7, 8][kind ^ usize::from(runs.next() == Some(deviating))]);
+            each_kind_repeats([7, 8], run).unwrap()
+        };
+        assert_eq!((0..).find(|run| is_blamed(*run)), Some(2 * CONFIRMATIONS));
+    }
 }
