@@ -29,6 +29,10 @@ pub(crate) type Start = Box<dyn FnOnce() + Send>;
 
 /// What an engine does when its nodes start, run and stop.
 pub(crate) trait Supervisor {
+    /// Whether the hosts' runtimes get the drivers for I/O that the build has. Those make system calls, so the digest then depends
+    /// on the features that other crates enable in tokio.
+    const HAS_IO: bool;
+
     /// Returns the main function of a node that is about to start.
     fn main_of(&mut self, host: Host) -> Main<Node>;
 
@@ -172,7 +176,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
     ) -> Result<(), String> {
         let shared = self.shared.clone();
         let run = move || {
-            runtime::run(async move {
+            runtime::run(S::HAS_IO, async move {
                 let error = match main(argument).await {
                     Ok(()) if shared.is_terminating(host) => kernel::exit(0),
                     Ok(()) => return,

@@ -161,7 +161,7 @@ fn run_node(main: Main<Node>, node: Node) {
         request(&Request::Report(Report::Panic(location, message)));
     }));
     let run = move || {
-        runtime::run(async move {
+        runtime::run(true, async move {
             _ = request(&Request::Returned(main(node).await.err().map(|error| error.to_string())))
         })
     };

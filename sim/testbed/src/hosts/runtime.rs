@@ -65,10 +65,11 @@ impl Turn {
 }
 
 /// Runs `main`, and the tasks that it spawns, until the host stops.
-pub(crate) fn run(main: impl Future<Output = ()> + 'static) -> ! {
+pub(crate) fn run(has_io: bool, main: impl Future<Output = ()> + 'static) -> ! {
+    let mut builder = Builder::new_current_thread();
+    let builder = if has_io { builder.enable_all() } else { builder.enable_time() };
     // A host never frees its memory.
-    let runtime: &Runtime =
-        Box::leak(Box::new(Builder::new_current_thread().enable_all().build().expect("a runtime")));
+    let runtime: &Runtime = Box::leak(Box::new(builder.build().expect("a runtime")));
     // A main function that waits for another thread may be waiting for the runtime, as in `Handle::block_on`.
     let start_worker = move || drop(std::thread::spawn(move || runtime.block_on(pending::<()>())));
     let mut start_worker: Option<&dyn Fn()> = Some(Box::leak(Box::new(start_worker)));

@@ -40,6 +40,8 @@ impl<'a> Programs<'a> {
 }
 
 impl Supervisor for Programs<'_> {
+    const HAS_IO: bool = false;
+
     fn main_of(&mut self, host: Host) -> Main<Node> {
         // A large server needs much of the limit for each start, and the plan bounds the number of starts.
         renew_time_limit(seconds_max());

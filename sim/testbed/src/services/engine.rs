@@ -26,6 +26,8 @@ const STATIC_SYMPTOMS: [&str; 4] = ["panic", "exit", "recovery", "convergence"];
 struct Mains(Vec<Main<Node>>);
 
 impl Supervisor for Mains {
+    const HAS_IO: bool = true;
+
     fn main_of(&mut self, host: Host) -> Main<Node> {
         self.0[host].clone()
     }
