@@ -76,7 +76,8 @@ pub(super) struct Arguments {
     /// --corpus, and else 0.
     #[arg(long, value_name = "SECONDS", conflicts_with = "keep_going")]
     shrink_seconds: Option<u64>,
-    /// Fail if a property was never reached or never true, or if a command or a kind of operation never succeeded.
+    /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
+    /// program crashed or a failure was excused.
     #[arg(long, conflicts_with = "shard")]
     fail_unreached: bool,
     /// The share of seeds that run twice, to check that they repeat.

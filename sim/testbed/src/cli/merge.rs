@@ -27,7 +27,8 @@ pub(super) struct Arguments {
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Fail if a property was never reached or never true, or if a command or a kind of operation never succeeded.
+    /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
+    /// program crashed or a failure was excused.
     #[arg(long)]
     fail_unreached: bool,
     /// List every counter in the summary.

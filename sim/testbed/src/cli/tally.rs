@@ -78,8 +78,8 @@ pub(super) struct Notice {
     text: String,
     /// The runs or operations to which it applies.
     extent: String,
-    /// Whether it is about operations that have never succeeded. Other warnings can fail a single run.
-    is_of_campaign: bool,
+    /// Whether `--fail-unreached` and `fail_on_warnings` make it fail the campaign.
+    can_fail: bool,
 }
 
 impl std::fmt::Display for Notice {
@@ -138,10 +138,11 @@ pub(super) fn conclude(
     }
     let is_incomplete = |tally: &Tally| tally.incomplete().next().is_some();
     let incomplete = tallies.iter().any(is_incomplete).then_some(Verdict::Undecided);
-    let has_missed = |tally: &Tally| tally.all_properties().iter().any(|(_, it)| it.status().is_missed());
-    let is_vacuous = |tally: &Tally| tally.warnings().any(|it| tally.fails_on(&it, fails_unreached));
-    let missed = ((fails_unreached && tallies.iter().any(has_missed)) || tallies.iter().any(is_vacuous))
-        .then_some(Verdict::Fail);
+    let shortfall = tallies.iter().find_map(|tally| tally.shortfall(fails_unreached));
+    if let Some(text) = &shortfall {
+        let _ = writeln!(std::io::stderr(), "{}", eraft_checker::text::message(text));
+    }
+    let missed = shortfall.map(|_| Verdict::Fail);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
     Ok(verdicts.chain(missed).chain(incomplete).map(Verdict::exit_code).min().unwrap_or(0))
 }
@@ -377,7 +378,7 @@ impl Tally {
             word: Remark::Warning.word(),
             text: format!("no `{kind}` has succeeded, so no result of one was checked"),
             extent: count(*started, "operation"),
-            is_of_campaign: true,
+            can_fail: true,
         });
         let remarks = self.remarks.iter().filter(move |(remark, _)| is_wanted(**remark));
         kinds.chain(remarks.flat_map(move |(remark, texts)| {
@@ -388,7 +389,7 @@ impl Tally {
                 word: remark.word(),
                 text: eraft_checker::text::message(text),
                 extent: format!("{}, first seed {seed}", count(*runs, "run")),
-                is_of_campaign: false,
+                can_fail: *remark == Remark::Tolerated,
             })
         }))
     }
@@ -398,7 +399,18 @@ impl Tally {
     }
 
     fn fails_on(&self, warning: &Notice, fails_unreached: bool) -> bool {
-        warning.is_of_campaign && (fails_unreached || self.fails_on_warnings)
+        warning.can_fail && (fails_unreached || self.fails_on_warnings)
+    }
+
+    /// Says why the campaign fails even if no run has.
+    fn shortfall(&self, fails_unreached: bool) -> Option<String> {
+        let mut properties = self.all_properties().into_iter();
+        let missed = properties.find(|(_, it)| fails_unreached && it.status().is_missed());
+        let missed = missed.map(|(name, it)| format!("{name} ({})", it.status().word()));
+        let cause =
+            self.warnings().find(|it| self.fails_on(it, fails_unreached)).map(|it| it.text).or(missed)?;
+        let option = if fails_unreached { "--fail-unreached" } else { "`fail_on_warnings`" };
+        Some(format!("{} fails under {option}: {cause}", self.test))
     }
 
     fn suite(&self, fails_unreached: bool) -> Suite {

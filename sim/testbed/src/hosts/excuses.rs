@@ -1,5 +1,5 @@
 //! The one list of the rules that let a program or a command fail without failing the run.
-//! A use of one is a warning, unless the failure is only the direct effect of a signal or of a start that takes time.
+//! A use of one is a warning, unless the failure is the expected effect of a signal, of a slow start or of a crash test.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -25,6 +25,8 @@ pub(crate) enum Excuse {
     Restart,
     /// A program or a workload passes on that `process.kill` has ended its child, as a shell does.
     ChildKilled,
+    /// The command of a crash test fails after a disk error. The test's check judges that.
+    Checked,
     /// A `ready` command is repeated until it succeeds.
     NotReady,
     /// A workload outlasts `command_timeout` in a run that ends with a template's `eventually_` command.
@@ -34,7 +36,7 @@ pub(crate) enum Excuse {
 impl Excuse {
     fn reason(self) -> &'static str {
         match self {
-            Self::DiskError => "after an injected disk error",
+            Self::DiskError | Self::Checked => "after an injected disk error",
             Self::Shutdown => "during its shutdown",
             Self::Restart | Self::ChildKilled => "and was restarted",
             Self::NotReady => "and was repeated",
@@ -65,9 +67,9 @@ impl Shared {
             // `check_exit` has warned of a crash during a shutdown.
             _ if status.success() || (self.is_terminating(host) && (obeys_sigterm || is_crash(status))) => {}
             _ if is_crash(status) => {
-                self.warn(observer, host, "crash", &format!("{text} {}", excuse.reason()))
+                self.tolerate(observer, host, "crash", &format!("{text} {}", excuse.reason()))
             }
-            Excuse::NotReady | Excuse::ChildKilled => {}
+            Excuse::NotReady | Excuse::ChildKilled | Excuse::Checked => {}
             _ => self.excuse(observer, host, &text, excuse),
         }
     }
@@ -79,7 +81,7 @@ impl Shared {
             // The test itself has asked for this, so `fail_on_warnings` does not overrule it.
             observer.remark(Remark::Warning, format!("{}: {text}", self.lane(host)));
         } else {
-            self.warn(observer, host, "excused", &text);
+            self.tolerate(observer, host, "excused", &text);
         }
     }
 }

@@ -20,11 +20,20 @@ pub(super) fn is_crash(status: ExitStatus) -> bool {
 impl Shared {
     /// `class` names the kind of warning, for shrinking.
     pub fn warn(&self, observer: &mut Observer, host: Host, class: &str, text: &str) {
+        self.report(observer, host, Remark::Warning, class, text);
+    }
+
+    /// Warns of a crash or a failure after which the run continues.
+    pub(super) fn tolerate(&self, observer: &mut Observer, host: Host, class: &str, text: &str) {
+        self.report(observer, host, Remark::Tolerated, class, text);
+    }
+
+    fn report(&self, observer: &mut Observer, host: Host, remark: Remark, class: &str, text: &str) {
         let text = format!("{}: {text}", self.lane(host));
         if self.fails_on_warnings {
             observer.violate(self.node(host), "warning", class, text);
         } else {
-            observer.remark(Remark::Warning, text);
+            observer.remark(remark, text);
         }
     }
 
@@ -43,6 +52,6 @@ impl Shared {
             (Origin::Child, _) if has_crashed => ("child", format!("the child process {name} {how}")),
             _ => return,
         };
-        self.warn(observer, host, class, &text);
+        self.tolerate(observer, host, class, &text);
     }
 }

@@ -394,6 +394,8 @@ impl<'a> Runner<'a> {
         let is_killed =
             running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(running.host, it));
         let excuse = if command.stage == Stage::Ready { Some(Excuse::NotReady) } else { excuse };
+        let is_checked = excuse == Some(Excuse::DiskError) && self.settings.crash_points.is_some();
+        let excuse = is_checked.then_some(Excuse::Checked).or(excuse);
         let excuse = is_killed.then_some(Excuse::ChildKilled).or(excuse);
         if let Some((excuse, status)) = excuse.zip(status) {
             let who = format!("`{}`", command.name);

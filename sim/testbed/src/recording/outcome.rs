@@ -72,6 +72,8 @@ pub(crate) enum Remark {
     Unproved,
     /// A warning that counts only if all runs of a campaign have it, because faults can cause it in some.
     Persistent,
+    /// A warning that a program has crashed, or that its failure has been excused.
+    Tolerated,
 }
 
 impl Remark {
@@ -79,7 +81,7 @@ impl Remark {
         match self {
             Self::Absent => "absent",
             Self::Unknown => "unknown",
-            Self::Warning | Self::Persistent => "warning",
+            Self::Warning | Self::Persistent | Self::Tolerated => "warning",
             Self::Unproved => "unproved",
         }
     }
