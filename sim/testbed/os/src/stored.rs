@@ -73,6 +73,8 @@ pub enum LossKind {
     Zeros,
     /// The zeros in new blocks whose data is lost.
     Garbage,
+    /// The old bytes in the rest of the page in which a truncation ends, although the truncation itself is lost.
+    Tail,
     /// The last pages of a write that a kill has ended.
     Torn,
 }

@@ -108,7 +108,7 @@ impl Watch {
         true
     }
 
-    /// Differs between two points at which the check would read different files of this module.
+    /// Differs between two points at which the files for the check differ.
     fn progress(&self) -> u64 {
         2 * self.output.len() as u64 + u64::from(self.status.is_some())
     }

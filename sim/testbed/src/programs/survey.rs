@@ -21,6 +21,8 @@ const PEAK_WIDTH: usize = 48;
 const WIDTH: usize = 4;
 /// A survey lists about this many crashes and losses, which bounds its memory and the wait for the first result.
 const LISTED_MAX: usize = 4_096;
+/// Large states take long to list, so this many of their sectors count like one loss.
+const SECTORS_PER_LOSS: usize = 64;
 
 pub(super) struct Surveyor {
     survey: Survey,
@@ -78,7 +80,7 @@ impl Surveyor {
         let wanted = match (kind == FaultKind::Kill, is_thorough) {
             (true, false) => Wanted::Kill,
             (true, true) if point.has("write") => Wanted::Tears { few },
-            (true, true) => return States { list: Vec::new(), is_complete: true },
+            (true, true) => return States { is_complete: true, ..States::default() },
             (false, false) => Wanted::Corners,
             (false, true) => Wanted::Power { few, width, samples, seed: Rng::new(number, "states").bits() },
         };
@@ -87,7 +89,8 @@ impl Surveyor {
 
     fn add_states(&mut self, point: u64, progress: u64, states: Option<States>) {
         self.report.points += 1;
-        let Some(States { list, is_complete }) = states else { return };
+        let Some(States { list, is_complete, sectors }) = states else { return };
+        self.size += list.len() * sectors / SECTORS_PER_LOSS;
         let candidate =
             |(disk, losses)| Candidate { disk, progress, crash: Crash { point, losses, ..Crash::default() } };
         self.add(list.into_iter().map(candidate).collect(), is_complete);

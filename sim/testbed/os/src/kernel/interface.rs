@@ -44,6 +44,8 @@ pub struct States {
     pub list: Vec<(u64, Vec<Loss>)>,
     /// Whether the crash can leave no other state.
     pub is_complete: bool,
+    /// The number of unsynced sector writes, to which the cost of listing one state is proportional.
+    pub sectors: usize,
 }
 
 /// The effect of [`Kernel::terminate`](super::Kernel::terminate).

@@ -53,6 +53,8 @@ struct Choice {
     is_kept: Vec<bool>,
     /// Whether that length cannot be on the disk without a step.
     is_needed: Vec<bool>,
+    /// The lost truncations before this step have cleared the rest of their pages.
+    cleared: usize,
 }
 
 /// The unsynced changes of a file.
@@ -97,6 +99,10 @@ impl<'a> Unsynced<'a> {
         Self { file, durable: &contents.durable, steps, model, sector, end }
     }
 
+    pub fn len(&self) -> usize {
+        self.steps.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
@@ -129,13 +135,14 @@ impl<'a> Unsynced<'a> {
     /// The state nearest to `losses` that the model allows.
     fn choose(&self, losses: &[Loss]) -> Choice {
         let place = |position: u64| self.steps.partition_point(|step| step.position < position);
-        let (mut sized, mut zeros) = (self.steps.len(), self.steps.len());
+        let (mut sized, mut zeros, mut cleared) = (self.steps.len(), self.steps.len(), 0);
         let mut is_kept = vec![true; self.steps.len()];
         for loss in losses {
             let range = place(loss.from)..place(loss.to.max(loss.from));
             match loss.kind {
                 LossKind::Changes | LossKind::Torn | LossKind::Length => sized = sized.min(range.start),
                 LossKind::Zeros => zeros = zeros.min(range.start),
+                LossKind::Tail => cleared = cleared.max(range.end),
                 _ => {}
             }
             if matches!(loss.kind, LossKind::Changes | LossKind::Torn | LossKind::Data) {
@@ -149,7 +156,7 @@ impl<'a> Unsynced<'a> {
             behind.extend((is_lost && !is_needed[place]).then_some(step.offset / self.sector));
             is_kept[place] = !behind.contains(&(step.offset / self.sector));
         }
-        Choice { sized, is_kept, is_needed }
+        Choice { sized, is_kept, is_needed, cleared }
     }
 
     /// Returns the file, and the kept writes that have changed a byte of it. `filler` gives the bytes of new blocks.
@@ -161,8 +168,17 @@ impl<'a> Unsynced<'a> {
             let Some(bytes) = step.bytes else {
                 if place < choice.sized {
                     pages.resize(step.offset);
-                } else if self.model == DiskModel::Linux {
-                    limit = limit.min(step.offset);
+                    continue;
+                }
+                // The file keeps the block in which the truncation ends.
+                let end =
+                    if place < choice.cleared { step.offset.next_multiple_of(PAGE) } else { step.offset };
+                pages.write(
+                    step.offset,
+                    &vec![0; end.min(pages.length).min(limit).saturating_sub(step.offset)],
+                );
+                if self.model == DiskModel::Linux {
+                    limit = limit.min(end);
                 }
                 continue;
             };
@@ -213,7 +229,7 @@ impl<'a> Unsynced<'a> {
         let (is_kept, exposes_garbage) = (is_kept.collect(), random.percent(50));
         let filler =
             |count| (0..count).map(|_| if exposes_garbage { random.below(256) as u8 } else { 0 }).collect();
-        self.apply(&Choice { sized, is_kept, is_needed }, filler).0
+        self.apply(&Choice { sized, is_kept, is_needed, cleared: 0 }, filler).0
     }
 
     fn places(&self, is_wanted: impl Fn(&Step<'_>) -> bool) -> Vec<usize> {
@@ -223,6 +239,12 @@ impl<'a> Unsynced<'a> {
     /// The steps at which a tail of zeros can begin.
     fn zero_tails(&self) -> Vec<usize> {
         self.places(|step| step.appends && step.begins_change())
+    }
+
+    /// The losses that let each truncation from a step on clear the rest of its page.
+    fn cleared_tails(&self, first: usize) -> impl Iterator<Item = Loss> {
+        let places = self.places(|step| step.bytes.is_none() && !step.offset.is_multiple_of(PAGE));
+        places.into_iter().filter(move |it| *it >= first).map(|it| self.loss(LossKind::Tail, it..it + 1))
     }
 
     /// The losses that lead to each state of the file, unless there are more than `most`. Some states may be equal.
@@ -241,9 +263,11 @@ impl<'a> Unsynced<'a> {
                 DiskModel::Linux if step.is_some_and(|step| !step.begins_change()) => Vec::new(),
                 DiskModel::Linux => before.map(|first| self.loss_from(LossKind::Zeros, *first)).collect(),
             };
-            for filler in [None].into_iter().chain(fillers.into_iter().map(Some)) {
-                let length = step.map(|_| self.loss_from(LossKind::Length, sized));
-                let mut states = vec![length.into_iter().chain(filler).collect::<Vec<_>>()];
+            let length = step.map(|_| self.loss_from(LossKind::Length, sized));
+            let cleared: Vec<_> = or_none(self.cleared_tails(sized)).collect();
+            for (filler, tail) in or_none(fillers).flat_map(|it| cleared.iter().map(move |tail| (it, *tail)))
+            {
+                let mut states = vec![[length, filler, tail].into_iter().flatten().collect::<Vec<_>>()];
                 let ((choice, _, effective), mut sectors) = (self.evaluate(&states[0]), BTreeMap::new());
                 for place in effective.into_iter().filter(|place| !choice.is_needed[*place]) {
                     let options = sectors.entry(self.steps[place].offset / self.sector).or_insert(vec![None]);
@@ -313,6 +337,12 @@ impl<'a> Unsynced<'a> {
         tails.flat_map(|zeros| [vec![zeros]].into_iter().chain(garbage.map(|it| vec![zeros, it]))).collect()
     }
 
+    /// The losses of `width` truncations that still clear the rest of their pages.
+    pub fn torn_truncations(&self, width: usize) -> Vec<Vec<Loss>> {
+        let tails = some_of(&self.cleared_tails(0).collect::<Vec<_>>(), width);
+        tails.into_iter().map(|tail| vec![Loss { kind: LossKind::Length, ..tail }, tail]).collect()
+    }
+
     /// Random losses.
     pub fn sample(&self, random: &mut Random) -> Vec<Loss> {
         let (count, tails, mut losses) = (self.steps.len() as u64, self.zero_tails(), Vec::new());
@@ -332,6 +362,10 @@ impl<'a> Unsynced<'a> {
         losses.extend(has_garbage.then(|| self.loss_from(LossKind::Garbage, 0)));
         losses
     }
+}
+
+fn or_none(losses: impl IntoIterator<Item = Loss>) -> impl Iterator<Item = Option<Loss>> {
+    [None].into_iter().chain(losses.into_iter().map(Some))
 }
 
 /// At most `most` items, the last one first. Half of them are the last ones, and the others are spread from the first one on.

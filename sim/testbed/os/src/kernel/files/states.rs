@@ -87,6 +87,7 @@ impl<'a> Crash<'a> {
             of_each(&|file| file.torn_writes(CUTS)),
             of_each(&|file| file.single_writes(writes)),
             of_each(&|file| file.missing_data(writes.min(CUTS), !has_small_zeros)),
+            of_each(&|file| file.torn_truncations(if has_small_zeros { writes } else { 0 })),
         ]
     }
 
@@ -289,7 +290,8 @@ impl Disk {
         };
         let (all, mut seen) =
             (all.into_iter().map(|losses| (hashes.state(&losses), losses)), BTreeSet::new());
-        States { list: all.filter(|(hash, _)| seen.insert(*hash)).collect(), is_complete }
+        let sectors = crash.files.iter().map(|(_, file)| file.len()).sum();
+        States { list: all.filter(|(hash, _)| seen.insert(*hash)).collect(), is_complete, sectors }
     }
 
     /// The files and directories of which a sync would each prevent some of `losses`.
@@ -417,18 +419,20 @@ mod tests {
         listed.len() == drawn.len() && listed.iter().zip(drawn).all(is_same)
     }
 
-    /// The independent random power loss is the reference. It has no zeros in the `linux` model, which another test covers.
+    /// The independent random power loss is the reference. It lacks the zeros of appends and truncations, which other tests cover.
     #[test]
     fn enumeration_has_exactly_the_states_of_random_power_losses() {
         let mut total = 0;
         for (model, seed) in (0..60).flat_map(|seed| [(DiskModel::Linux, seed), (DiskModel::Posix, seed)]) {
             let (disk, place) = (|| generate(model, seed), format!("{model:?}, seed {seed}"));
-            let States { list, is_complete } = disk().crash_states(ALL);
+            let States { list, is_complete, .. } = disk().crash_states(ALL);
             if !is_complete {
                 continue;
             }
             let listed: Vec<State> = list.iter().map(|(_, losses)| after(disk(), losses)).collect();
-            let has_zeros = |losses: &[Loss]| losses.iter().any(|loss| loss.kind == LossKind::Zeros);
+            let has_zeros = |losses: &[Loss]| {
+                losses.iter().any(|loss| matches!(loss.kind, LossKind::Zeros | LossKind::Tail))
+            };
             let ordinary = list.iter().zip(&listed).filter(|((_, losses), _)| !has_zeros(losses));
             let mut unreached: Vec<&State> = ordinary.map(|(_, state)| state).collect();
             total += unreached.len();
@@ -469,6 +473,20 @@ mod tests {
         };
         let files: Vec<Vec<u8>> = states(disk, ALL).into_iter().map(|mut state| state.remove(0).1).collect();
         assert_eq!(files, [&b"0"[..], b"0\0", b"0\0\0", b"01", b"01\0", b"012"]);
+    }
+
+    #[test]
+    fn lost_truncation_can_clear_the_rest_of_its_page_and_let_later_writes_in() {
+        let disk = || {
+            let mut disk = Disk::new(0);
+            let file = create(&mut disk, b'a', b"000");
+            sync(&mut disk, file);
+            disk.files[file].contents.resize(1);
+            disk.files[file].contents.write(1, b"1");
+            disk
+        };
+        let files: Vec<Vec<u8>> = states(disk, ALL).into_iter().map(|mut state| state.remove(0).1).collect();
+        assert_eq!(files, [&b"0"[..], b"0\0", b"0\0\0", b"000", b"01", b"01\0"]);
     }
 
     #[test]
