@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "programs")]
 use crate::plan::crash::Crash;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,6 +24,7 @@ pub(crate) struct CrashReport {
 
 /// One crash point in the attachment of a survey.
 #[derive(Serialize, Deserialize)]
+#[cfg(feature = "programs")]
 pub(crate) struct Listed {
     pub crashes: Vec<Candidate>,
     /// Whether these and the crashes of earlier points leave every state that is possible here.
@@ -31,6 +33,7 @@ pub(crate) struct Listed {
 
 /// A crash that a test should try.
 #[derive(Serialize, Deserialize)]
+#[cfg(feature = "programs")]
 pub(crate) struct Candidate {
     /// Equal for the crashes that leave the same disk.
     pub disk: u64,

@@ -69,6 +69,7 @@ pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
 ///
 /// It is certain if one file or directory has lost changes, the crash passes without that loss, and the same loss is harmless one
 /// crash point earlier. The step between the two points then relies on those changes.
+#[cfg_attr(not(feature = "programs"), expect(dead_code, reason = "only the command `crash` needs it"))]
 pub(crate) fn advice(
     test: &AsSubject<'_>,
     case: &Case<Plan>,

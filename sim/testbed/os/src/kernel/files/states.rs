@@ -412,11 +412,11 @@ mod tests {
 
     /// Whether a random state is a listed one, whose garbage stands for any byte.
     fn matches(listed: &State, drawn: &State) -> bool {
-        let is_same = |((name, ours), (other, theirs)): (&(u8, Vec<u8>), &(u8, Vec<u8>))| {
-            (name, ours.len()) == (other, theirs.len())
-                && ours.iter().zip(theirs).all(|(our, their)| our == their || *our == GARBAGE)
-        };
-        listed.len() == drawn.len() && listed.iter().zip(drawn).all(is_same)
+        listed.len() == drawn.len()
+            && listed.iter().zip(drawn).all(|((name, ours), (other, theirs))| {
+                (name, ours.len()) == (other, theirs.len())
+                    && ours.iter().zip(theirs).all(|(our, their)| our == their || *our == GARBAGE)
+            })
     }
 
     /// The independent random power loss is the reference. It lacks the zeros of appends and truncations, which other tests cover.
