@@ -382,9 +382,9 @@ impl Tally {
         });
         let remarks = self.remarks.iter().filter(move |(remark, _)| is_wanted(**remark));
         kinds.chain(remarks.flat_map(move |(remark, texts)| {
-            let texts = texts
-                .iter()
-                .filter(move |(_, (runs, _))| *remark != Remark::Persistent || *runs == self.runs);
+            let texts = texts.iter().filter(move |(_, (runs, _))| {
+                *remark != Remark::Persistent || (has_passed && *runs == self.runs)
+            });
             texts.map(|(text, (runs, seed))| Notice {
                 word: remark.word(),
                 text: eraft_checker::text::message(text),
