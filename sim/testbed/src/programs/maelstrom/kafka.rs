@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::calls::{Ending, calls};
+use super::calls::{Call, Ending, calls};
 use super::clients::{Failure, Rpc, Task};
 use crate::description::workload::{Checked, History, Workload};
 use crate::plan::RequestId;
@@ -57,8 +57,21 @@ impl Kafka {
 
 type Violation = (&'static str, String, Vec<RequestId>);
 
+type Calls<'a> = BTreeMap<RequestId, Call<'a, Kafka>>;
+/// The message at each offset of each key, with the first request that has seen it.
+type Log = BTreeMap<(u64, u64), (u64, RequestId)>;
+
+fn pages<'a>(call: &'a Call<'_, Kafka>) -> &'a [Page] {
+    if let Some(Ret::Polled(pages)) = call.result() { pages } else { &[] }
+}
+
 fn check(history: &History<Kafka>) -> Result<(), Violation> {
     let calls = calls(history);
+    check_reads(&calls, &check_offsets(&calls)?)
+}
+
+/// Requires that the sends and polls agree on one log, and returns it.
+fn check_offsets(calls: &Calls<'_>) -> Result<Log, Violation> {
     let sent: BTreeMap<_, _> = calls
         .iter()
         .filter_map(|(id, call)| match (*call.op, &call.ending) {
@@ -67,15 +80,12 @@ fn check(history: &History<Kafka>) -> Result<(), Violation> {
             _ => None,
         })
         .collect();
-    let pages = |id: &RequestId| {
-        if let Some(Ret::Polled(pages)) = calls[id].result() { pages.as_slice() } else { &[] }
-    };
-    // The message at each offset of each key, and the reverse, with the first request that has seen it.
+    // `offsets` is the reverse of `log`.
     let (mut log, mut offsets, mut acknowledged) =
         (BTreeMap::new(), BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    for (id, call) in &calls {
+    for (id, call) in calls {
         let mut seen: Vec<_> =
-            pages(id).iter().flat_map(|page| page.pairs.iter().map(|pair| (page.key, *pair))).collect();
+            pages(call).iter().flat_map(|page| page.pairs.iter().map(|pair| (page.key, *pair))).collect();
         if let (Op::Send { key, message }, Ending::Succeeded(ended, Ret::Sent(offset, node))) =
             (*call.op, &call.ending)
         {
@@ -120,8 +130,13 @@ fn check(history: &History<Kafka>) -> Result<(), Violation> {
             latest = if send.1 > latest.1 { send } else { latest };
         }
     }
-    for (id, call) in &calls {
-        for Page { key, from, pairs } in pages(id) {
+    Ok(log)
+}
+
+/// Requires that polls skip no message, and that committed offsets lie within the log.
+fn check_reads(calls: &Calls<'_>, log: &Log) -> Result<(), Violation> {
+    for (id, call) in calls {
+        for Page { key, from, pairs } in pages(call) {
             if !pairs.is_sorted_by(|left, right| left.0 < right.0)
                 || pairs.first().is_some_and(|first| first.0 < *from)
             {
