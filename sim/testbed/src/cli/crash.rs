@@ -27,9 +27,9 @@ enum Fault {
     Power,
     /// Kill the processes, which keeps all changes but can tear a write.
     Kill,
-    /// Fail each operation that needs space with ENOSPC, also after a short write.
+    /// Fail each creation, link, rename, write, allocation and sync with ENOSPC, also after a short write.
     Full,
-    /// Fail each operation with EIO.
+    /// Fail each change of a file or directory, and each sync, with EIO. Reads, lookups and `close` never fail.
     Error,
 }
 

@@ -83,6 +83,8 @@ pub(super) struct Sweep<'a, W> {
     last_ms: u64,
     /// Whether a crash has failed although it has lost nothing.
     fails_intact: bool,
+    /// Whether the crash points cannot show all states.
+    is_partial: bool,
 }
 
 impl<'a, W: Write> Sweep<'a, W> {
@@ -96,9 +98,20 @@ impl<'a, W: Write> Sweep<'a, W> {
         let (mut tally, points) = (Tally::new(&test.config.name, 0, Shard::WHOLE), first.crash.points);
         tally.add(0, &case.plan, &first);
         let (progress, seen, last_ms) = (Progress::new(), BTreeSet::new(), first.crash.last_ms);
-        let settled = &Mutex::default();
-        let mut sweep =
-            Sweep { options, test, case, out, progress, tally, seen, settled, last_ms, fails_intact: false };
+        let (settled, is_partial) = (&Mutex::default(), first.crash.is_partial);
+        let mut sweep = Sweep {
+            options,
+            test,
+            case,
+            out,
+            progress,
+            tally,
+            seen,
+            settled,
+            last_ms,
+            fails_intact: false,
+            is_partial,
+        };
         let mut passes = [Covered::default(); 2];
         let result = sweep.pass(Some(first), &mut passes[0]).and_then(|()| sweep.pass(None, &mut passes[1]));
         // An interrupt cancels the runs in progress, which then end with errors.
@@ -277,7 +290,11 @@ impl<'a, W: Write> Sweep<'a, W> {
         let (crashes, all) = (self.tally.runs - 1, count(points, "crash point"));
         let is_crash = matches!(self.options.kind, FaultKind::Crash | FaultKind::Kill);
         let checked = count(crashes, if is_crash { "state" } else { "disk error" });
-        if second.complete == points {
+        if second.complete == points && self.is_partial {
+            return format!(
+                "{checked} of this execution, at {all}; a warning says which others were left out"
+            );
+        } else if second.complete == points {
             return format!("all {checked} of this execution, at {all}");
         } else if self.has_failed() {
             return format!("{checked} until the first failure; the execution has {all}");

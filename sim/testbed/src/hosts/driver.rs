@@ -158,6 +158,9 @@ impl<'a, S: Supervisor> Driver<'a, S> {
         self.kernel.add_host(names, mounts);
         let sector_bytes = disks.sector_bytes.unwrap_or(kernel::SECTOR_BYTES);
         self.kernel.set_disk(host, disks.model, sector_bytes, disks.bytes.unwrap_or(kernel::DISK_BYTES));
+        if self.plan.refines_disk {
+            self.kernel.refine_disk(host);
+        }
         if self.plan.has_extreme_losses {
             self.kernel.choose_extreme_losses(host);
         }

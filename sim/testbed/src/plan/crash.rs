@@ -10,7 +10,7 @@ use super::{FaultKind, Plan, is_zero};
 pub(crate) struct Crash {
     /// The number of the crash point. Point 0 precedes the command.
     pub point: u64,
-    /// What a power loss or a kill undoes.
+    /// What a power loss or a kill undoes, or the restart after a failed sync.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
     /// The number of bytes that a full disk still accepts.

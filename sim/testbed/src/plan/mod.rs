@@ -97,6 +97,9 @@ pub(crate) struct Plan {
     /// without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_extreme_losses: bool,
+    /// Whether programs have a `tmpfs` at `/run`, and `O_TMPFILE`. Plans from release 458bd485 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refines_disk: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash: Option<crash::Crash>,
 }

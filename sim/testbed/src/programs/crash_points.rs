@@ -144,7 +144,7 @@ impl Driver<'_, Programs<'_>> {
         self.kernel.watch_crash_points(HOST, true);
         let mut surveyor = crash.survey.map(|survey| Surveyor::new(survey, origin));
         let (mut point, mut ended_at, mut stores) = (Point::default(), None, self.kernel.hash_stores(HOST));
-        let (mut has_stores, mut is_down, mut has_failed_sync) = (false, None, false);
+        let mut is_down = None;
         for number in 0.. {
             match plan.faults.first().filter(|_| number == crash.point) {
                 Some(fault) if matches!(fault.kind, FaultKind::Crash | FaultKind::Kill) => {
@@ -158,7 +158,6 @@ impl Driver<'_, Programs<'_>> {
             if ended_at.is_some() && !self.kernel.has_labelled(HOST, label) {
                 break;
             }
-            let was_syncing = point.has(SYNC_BEGINS);
             if !self.run_until(limit)? {
                 break;
             }
@@ -172,12 +171,10 @@ impl Driver<'_, Programs<'_>> {
             }
             // This also turns the stores into writes.
             if std::mem::replace(&mut stores, self.kernel.hash_stores(HOST)) != stores {
-                has_stores = true;
                 point.causes.extend((!point.has(STORE)).then_some(STORE));
             }
             ended_at = ended_at.or(point.has(END).then(kernel::now));
             if point.has(ERROR) {
-                has_failed_sync |= was_syncing;
                 self.note_error(&point, crash);
             }
             let progress = self.watch(|watch| watch.progress());
@@ -187,18 +184,14 @@ impl Driver<'_, Programs<'_>> {
         self.kernel.release(0);
         lock(&self.supervisor.run.watch).take().iter().for_each(Watch::install_files);
         self.kernel.probe_directory(HOST, DIRECTORY.as_ref());
-        if has_stores && crash.survey.is_some_and(|survey| survey.kind == FaultKind::Kill) {
-            self.warn(
-                "no kill comes between two stores to a mapped file, unless a system call lies between them"
-                    .into(),
-            );
-        }
-        surveyor.map_or(Ok(()), |it| self.shared.observe(|observer| it.finish(&mut observer.outcome)))?;
+        let notes = self.kernel.disk_notes(HOST);
+        let has_failed_sync = notes.has_failed_sync;
+        surveyor.map_or(Ok(()), |it| self.shared.observe(|observer| it.finish(notes, observer)))?;
         match is_down {
             Some(fault) => self.crash_host(fault, crash, &point),
-            // The pages of a failed sync stay readable until the page cache is lost.
+            // The pages and names of a failed sync stay readable until the page cache is lost.
             None if has_failed_sync && !self.shared.has_failed() => {
-                self.kernel.sync_disk(HOST);
+                self.kernel.plan_losses(HOST, crash.losses.clone());
                 let place = self.faults.add(Fault::new(FaultKind::Crash, 0, 0, vec![self.shared.node(HOST)]));
                 self.step(Step::Start(place))?;
                 self.step(Step::End(place))
@@ -209,10 +202,11 @@ impl Driver<'_, Programs<'_>> {
 
     fn crash_host(&mut self, fault: &Fault, crash: &Crash, point: &Point) -> Result<(), String> {
         self.note("call", &format!("is interrupted after {}", point.describe()));
-        let unsynced = self.kernel.plan_losses(HOST, crash.losses.clone());
+        let syncs = self.kernel.plan_losses(HOST, crash.losses.clone());
         self.shared.observe(|observer| {
-            (observer.outcome.crash.moment, observer.outcome.crash.unsynced) =
-                (point.describe().to_owned(), unsynced)
+            let report = &mut observer.outcome.crash;
+            (report.moment, report.unsynced, report.remaining) =
+                (point.describe().to_owned(), syncs.preventing, syncs.remaining)
         });
         self.step(Step::Start(0))?;
         if fault.kind == FaultKind::Kill {

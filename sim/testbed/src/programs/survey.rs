@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eraft_testbed_os::kernel::{self, Kernel, STORE, States, Wanted};
+use eraft_testbed_os::kernel::{self, ATTRIBUTES, DiskNotes, Kernel, Loss, STORE, States, Wanted};
 use eraft_testbed_os::process::renew_time_limit;
 
 use super::crash_points::{HOST, OUTPUT, Point, SYNC};
@@ -10,7 +10,8 @@ use crate::execution::test::seconds_max;
 use crate::plan::crash::{Crash, Survey};
 use crate::plan::{FaultKind, MS};
 use crate::recording::crash::{Candidate, CrashReport, Listed};
-use crate::recording::outcome::Outcome;
+use crate::recording::observer::Observer;
+use crate::recording::outcome::Remark;
 use crate::rng::Rng;
 
 /// All states of a point are tried if it has at most this many.
@@ -30,6 +31,7 @@ pub(super) struct Surveyor {
     listed: Vec<Listed>,
     seen: BTreeSet<(u64, u64)>,
     size: usize,
+    has_stores: bool,
     report: CrashReport,
     /// A point that only output has caused, with its time and states. It counts unless more output follows immediately.
     pending: Option<(u64, u64, u64, Option<States>)>,
@@ -37,18 +39,19 @@ pub(super) struct Surveyor {
 
 impl Surveyor {
     pub fn new(survey: Survey, origin: u64) -> Self {
-        let (listed, seen, size, report, pending) = Default::default();
-        Self { survey, origin, listed, seen, size, report, pending }
+        let (listed, seen, size, has_stores, report, pending) = Default::default();
+        Self { survey, origin, listed, seen, size, has_stores, report, pending }
     }
 
     /// `progress` tells the points apart at which the check learns different things about the command.
     pub fn visit(&mut self, kernel: &mut Kernel, number: u64, point: &Point, progress: u64) {
         let now_ms = (kernel::now() - self.origin) / MS;
         self.report.last_ms = now_ms;
+        self.has_stores |= point.has(STORE);
         self.report.operations +=
             point.causes.iter().filter(|it| **it == STORE || is_operation(it)).count() as u64;
         if matches!(self.survey.kind, FaultKind::DiskFull | FaultKind::DiskError) {
-            return self.add_errors(number, point);
+            return self.add_errors(kernel, number, point);
         }
         let is_output = point.causes == [OUTPUT];
         match self.pending.take() {
@@ -97,10 +100,10 @@ impl Surveyor {
     }
 
     /// The fault of an operation begins at the point before it.
-    fn add_errors(&mut self, number: u64, point: &Point) {
+    fn add_errors(&mut self, kernel: &Kernel, number: u64, point: &Point) {
         let is_full = self.survey.kind == FaultKind::DiskFull;
         let can_fail = |cause: &&str| match *cause {
-            "write" | "create" | "resize" | "fallocate" => true,
+            "write" | "create" | "resize" | "fallocate" | "rename" | "link" | SYNC => true,
             cause => !is_full && is_operation(cause),
         };
         if !point.causes.iter().any(can_fail) {
@@ -113,15 +116,19 @@ impl Surveyor {
                 true => vec![(half, false), (half, true), (0, true)],
                 false => vec![(0, false)],
             };
-            let crash = |(space, is_brief): (u64, bool)| {
-                let disk = number << 2 | u64::from(space > 0) << 1 | u64::from(is_brief);
+            // The names that a failed sync was to commit can reach the disk or not.
+            let names = if point.has(SYNC) { kernel.disk_notes(HOST).synced_names } else { Vec::new() };
+            let variants = variants.into_iter().flat_map(|it| [(it, Vec::new()), (it, names.clone())]);
+            let crash = |((space, is_brief), losses): ((u64, bool), Vec<Loss>)| {
+                let flags = [space > 0, is_brief, losses.is_empty()];
+                let disk = flags.into_iter().fold(number, |bits, flag| bits << 1 | u64::from(flag));
                 Candidate {
                     disk,
                     progress: 0,
-                    crash: Crash { point: number - 1, space, is_brief, ..Crash::default() },
+                    crash: Crash { point: number - 1, space, is_brief, losses, ..Crash::default() },
                 }
             };
-            self.add(variants.into_iter().map(crash).collect(), true);
+            self.add(variants.map(crash).collect(), true);
         }
     }
 
@@ -131,8 +138,33 @@ impl Surveyor {
         self.listed.push(Listed { crashes, is_complete });
     }
 
+    /// Warns of the states that the crash points cannot show.
+    fn add_warnings(&mut self, notes: DiskNotes, observer: &mut Observer) {
+        let omission = match (self.survey.kind, notes.large_mapping) {
+            (FaultKind::Crash | FaultKind::Kill, Some(path)) => Some(format!(
+                "the mapped file {path} is larger than 256 KiB, so no crash comes between two of its stores unless a file \
+                 operation or output lies between them; test with a smaller file"
+            )),
+            (FaultKind::Kill, None) if self.has_stores => Some(
+                "no kill comes between two stores to a mapped file, unless a system call lies between them"
+                    .to_owned(),
+            ),
+            _ => None,
+        };
+        self.report.is_partial = omission.is_some();
+        let crossing = notes.crossing.map(|[from, to]| {
+            format!(
+                "a file is renamed or linked from {from} to {to}, which is atomic here; on many machines these are different \
+                 file systems, so the call fails and `mv` copies instead; create the file in its final directory"
+            )
+        });
+        omission.into_iter().chain(crossing).for_each(|text| observer.remark(Remark::Warning, text));
+    }
+
     /// The list becomes the attachment.
-    pub fn finish(mut self, outcome: &mut Outcome) -> Result<(), String> {
+    pub fn finish(mut self, notes: DiskNotes, observer: &mut Observer) -> Result<(), String> {
+        self.add_warnings(notes, observer);
+        let outcome = &mut observer.outcome;
         if let Some((_, number, progress, states)) = self.pending.take() {
             self.add_states(number, progress, states);
         }
@@ -143,5 +175,5 @@ impl Surveyor {
 }
 
 fn is_operation(cause: &str) -> bool {
-    ["write", "create", "resize", "fallocate", "rename", "link", "remove", SYNC].contains(&cause)
+    ["write", "create", "resize", "fallocate", "rename", "link", "remove", ATTRIBUTES, SYNC].contains(&cause)
 }

@@ -1,5 +1,6 @@
 //! What a run of a crash test reports beyond its verdict.
 
+use eraft_testbed_os::stored::Loss;
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "programs")]
@@ -11,6 +12,10 @@ pub(crate) struct CrashReport {
     pub moment: String,
     /// The files and directories of which a sync would each have prevented some of the losses.
     pub unsynced: Vec<String>,
+    /// The losses that the same files could still have after those syncs.
+    pub remaining: Vec<Loss>,
+    /// Whether a survey lacks states that no crash point shows. A warning says which.
+    pub is_partial: bool,
     /// Whether the check has looked at what the command had printed, or at its status.
     pub has_read_progress: bool,
     /// The number of crash points at which a survey's fault can strike, and the time of the last one in milliseconds.

@@ -2,7 +2,7 @@
 
 use eraft_testbed_core::shrink::Search;
 use eraft_testbed_core::{Case, RunError, Subject};
-use eraft_testbed_os::stored::{CHANGE_POSITIONS, Loss, LossKind};
+use eraft_testbed_os::stored::{CHANGE_POSITIONS, DiskModel, Loss, LossKind};
 
 use crate::execution::test::AsSubject;
 use crate::plan::crash::Crash;
@@ -68,7 +68,8 @@ pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
 /// Says which sync would have prevented a failed power loss, or that none would, if that is certain.
 ///
 /// It is certain if one file or directory has lost changes, the crash passes without that loss, and the same loss is harmless one
-/// crash point earlier. The step between the two points then relies on those changes.
+/// crash point earlier. The step between the two points then relies on those changes. A file needs both its name and its data, so the
+/// crash is also tried with the loss of the other of the two.
 #[cfg_attr(not(feature = "programs"), expect(dead_code, reason = "only the command `crash` needs it"))]
 pub(crate) fn advice(
     test: &AsSubject<'_>,
@@ -80,13 +81,36 @@ pub(crate) fn advice(
     } else if losses(&case.plan).is_empty() {
         return Ok(Some("no change was lost, so no sync prevents this failure".to_owned()));
     }
-    let run = |change: fn(&mut Crash)| test.run(&Case { seed: case.seed, plan: with(&case.plan, change) });
-    let (earlier, intact) = (run(|it| it.point = it.point.saturating_sub(1))?, run(|it| it.losses.clear())?);
-    Ok(match (&earlier.crash.unsynced[..], &outcome.crash.unsynced[..]) {
-        ([file], [_]) if earlier.violation.is_none() && intact.violation.is_none() => Some(format!(
-            "a sync of {file} is missing: it must be durable by the time {}",
-            outcome.crash.moment
-        )),
+    let run = |back: u64, losses: &[Loss]| {
+        let change =
+            |it: &mut Crash| (it.point, it.losses) = (it.point.saturating_sub(back), losses.to_vec());
+        test.run(&Case { seed: case.seed, plan: with(&case.plan, change) })
+    };
+    let earlier = run(1, losses(&case.plan))?;
+    let Some(first) = culprit(&earlier, outcome) else { return Ok(None) };
+    let (moment, remaining) = (&outcome.crash.moment, &earlier.crash.remaining);
+    let one = |file| format!("a sync of {file} is missing: it must be durable by the time {moment}");
+    if run(0, &[])?.violation.is_some() {
+        return Ok(None);
+    }
+    let other = run(0, remaining)?;
+    if other.violation.is_none() {
+        return Ok(Some(one(first)));
+    }
+    let (earlier, model) = (run(1, remaining)?, test.0.config.kind.disks().unwrap_or_default().model);
+    Ok(culprit(&earlier, &other).map(|second| match model {
+        // The sync of a file also commits its name.
+        DiskModel::Linux => one(second),
+        _ => {
+            format!("syncs of {first} and of {second} are missing: both must be durable by the time {moment}")
+        }
+    }))
+}
+
+/// The only file or directory with a loss in a failed crash, if the same loss one point `earlier` is harmless.
+fn culprit<'a>(earlier: &'a Outcome, failed: &Outcome) -> Option<&'a str> {
+    match (&earlier.crash.unsynced[..], &failed.crash.unsynced[..]) {
+        ([file], [_]) if earlier.violation.is_none() => Some(file),
         _ => None,
-    })
+    }
 }

@@ -19,6 +19,8 @@ pub const DISK_BYTES: usize = 2 << 30;
 
 /// The operations of the further [`Event::Changed`] under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
 pub const STORE: &str = "store";
+/// See [`STORE`]. It is a change of permissions, owners or timestamps.
+pub const ATTRIBUTES: &str = "change of attributes";
 /// See [`STORE`].
 pub const SYNC_BEGINS: &str = "start of a sync";
 
@@ -40,12 +42,36 @@ pub enum Wanted {
 /// Distinct states of a disk.
 #[derive(Debug, Default)]
 pub struct States {
-    /// For each, a hash of its names, permissions and contents, and the losses that lead to it.
+    /// For each, a hash of its names, permissions, contents and modification times, and the losses that lead to it.
     pub list: Vec<(u64, Vec<Loss>)>,
     /// Whether the crash can leave no other state.
     pub is_complete: bool,
     /// The number of unsynced sector writes, to which the cost of listing one state is proportional.
     pub sectors: usize,
+}
+
+/// What has happened on a disk under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
+#[derive(Clone, Debug, Default)]
+pub struct DiskNotes {
+    /// Whether a fault has failed an operation.
+    pub has_failed: bool,
+    /// Whether a fault has failed a sync.
+    pub has_failed_sync: bool,
+    /// The changes to directories that the last sync has made durable.
+    pub synced_names: Vec<Loss>,
+    /// The first file with a writable mapping that is too large to be compared at each system call.
+    pub large_mapping: Option<String>,
+    /// The directories of the first rename or link into or out of a temporary directory.
+    pub crossing: Option<[String; 2]>,
+}
+
+/// What a sync could change about a planned power loss.
+#[derive(Debug)]
+pub struct Syncs {
+    /// The files and directories whose syncs would each prevent some of the losses.
+    pub preventing: Vec<String>,
+    /// The losses that the same files could still have after those syncs: of their data instead of their names, or the reverse.
+    pub remaining: Vec<Loss>,
 }
 
 /// The effect of [`Kernel::terminate`](super::Kernel::terminate).
@@ -120,7 +146,8 @@ pub enum DiskEffect {
     /// The disk fills during a write, which gets this many new bytes, modulo the number that it needs. Later writes that need
     /// space fail with `ENOSPC`, but empty files can still be created.
     Fill(usize),
-    /// Each operation that needs space fails with `ENOSPC`, including the creation of a file.
+    /// Each operation that needs space fails with `ENOSPC`, including the creation of a name. So does a sync, if it is the
+    /// first operation to fail.
     Full,
     /// One operation fails with `EIO`.
     Error,

@@ -220,14 +220,24 @@ impl Kernel {
         })
     }
 
+    /// Makes `/run` a `tmpfs` on the new disk of a host with programs, and lets them use `O_TMPFILE`.
+    pub fn refine_disk(&mut self, host: Host) {
+        entry::with(|state| state.refine_disk(host));
+    }
+
     /// Makes the random power losses of a host often leave an extreme state, such as all names and no data.
     pub fn choose_extreme_losses(&mut self, host: Host) {
         entry::with(|state| state.choose_extreme_losses(host));
     }
 
-    /// Sets whether [`STORE`], [`SYNC_BEGINS`] and a `fallocate` that writes zeros count as changes of a host's disk.
+    /// Sets whether [`STORE`], [`ATTRIBUTES`], [`SYNC_BEGINS`] and a `fallocate` that writes zeros count as changes of a host's disk.
     pub fn watch_crash_points(&mut self, host: Host, is_watched: bool) {
         entry::with(|state| state.watch_crash_points(host, is_watched));
+    }
+
+    /// Tells what has happened on the disk of a host while its crash points were watched.
+    pub fn disk_notes(&self, host: Host) -> DiskNotes {
+        entry::with(|state| state.disk_notes(host))
     }
 
     /// Lists states in which a crash would leave the disk of a host now. Call [`Self::hash_stores`] first, which collects those.
@@ -235,8 +245,8 @@ impl Kernel {
         entry::with(|state| state.crash_states(host, wanted))
     }
 
-    /// Makes the next power loss of a host undo exactly `losses`. Names the files and directories whose syncs would prevent that.
-    pub fn plan_losses(&mut self, host: Host, losses: Vec<Loss>) -> Vec<String> {
+    /// Makes the next power loss of a host undo exactly `losses`.
+    pub fn plan_losses(&mut self, host: Host, losses: Vec<Loss>) -> Syncs {
         entry::with(|state| state.plan_losses(host, losses))
     }
 

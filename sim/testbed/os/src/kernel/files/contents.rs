@@ -30,6 +30,8 @@ pub(super) struct Contents {
     changes: u64,
     /// The numbers of the changes of the last write, one for each page.
     pub last_write: Range<u64>,
+    /// The number of changes after the last write with `O_DIRECT`.
+    pub direct_changes: u64,
     /// The pages that count as clean, although their sync has failed.
     dropped: BTreeSet<usize>,
     /// The number of syncs that have dropped data.
@@ -153,6 +155,10 @@ impl Contents {
         self.mirror.iter_mut().for_each(|mirror| mirror.is_writable |= may_change);
     }
 
+    pub fn has_writable_mapping(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.is_writable)
+    }
+
     /// Turns the stores through shared mappings into writes, for the pages that overlap `range`.
     fn collect_stores(&mut self, range: Range<usize>) {
         let Some(mirror) = self.mirror.as_ref().filter(|mirror| mirror.is_writable) else { return };
@@ -231,7 +237,12 @@ impl Contents {
             std::mem::take(&mut self.dropped).into_iter().map(|page| page * PAGE..(page + 1) * PAGE);
         let is_lost = |range: &Range<usize>| before.read(range.clone()) != self.cached.read(range.clone());
         let ranges = written.chain(dropped).map(|range| range.start..range.end.min(before.length));
-        Damage::new(ranges.filter(is_lost).collect(), before.length, self.cached.length)
+        let lost: Vec<_> = ranges.filter(is_lost).collect();
+        // A lost truncation can clear the rest of its page.
+        let tail = before.length..before.length.next_multiple_of(PAGE);
+        let is_zeros = |range: &Range<usize>| self.cached.read(range.clone()).iter().max() == Some(&0);
+        let has_zeros = lost.iter().any(is_zeros) || is_zeros(&tail);
+        Damage::new(lost, before.length, self.cached.length, has_zeros)
     }
 }
 

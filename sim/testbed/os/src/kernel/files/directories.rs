@@ -1,11 +1,16 @@
 //! The system calls that list directories, and that add, remove and change names.
 
+use std::path::Path;
+
 use super::disk::{Inode, Kind, ROOT};
 use super::paths::{Place, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Text, errno};
 use crate::kernel::descriptors::EXECUTABLE_LINK;
 use crate::kernel::interface::Host;
+
+/// The directories that are often file systems of their own.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 impl Files {
     /// Checks that the name of `place` can be added to its directory.
@@ -57,6 +62,9 @@ impl Files {
         };
         let directory = (host, changes[0].0.name.0);
         self.check_operation(directory)?;
+        if operation != "remove" {
+            self.check_full(directory)?;
+        }
         self.note_change(directory, operation);
         let (now, transaction) =
             (self.wall_time(host), changes.iter().map(|(place, inode)| (place.name.clone(), *inode)));
@@ -79,6 +87,18 @@ impl Files {
     fn are_apart(&self, first: Found, second: Found) -> bool {
         let system = |(host, inode): Found| (host, self.disks[host].files[inode].storage);
         system(first) != system(second)
+    }
+
+    /// Notes a rename or link between two directories that many machines have on different file systems.
+    fn note_crossing(&mut self, host: Host, directories: [Inode; 2]) {
+        let disk = &mut self.disks[host];
+        if disk.has_crash_points && disk.notes.crossing.is_none() {
+            let paths = directories
+                .map(|it| String::from_utf8_lossy(&disk.path(it).unwrap_or_default()).into_owned());
+            let crosses =
+                |top: &&str| Path::new(&paths[0]).starts_with(top) != Path::new(&paths[1]).starts_with(top);
+            disk.notes.crossing = TEMPORARY.iter().any(crosses).then_some(paths);
+        }
     }
 
     pub fn mknodat(&mut self, call: &Call, directory: Fd, path: Text, mode: u32) -> Result {
@@ -163,10 +183,14 @@ impl Files {
             return errno(libc::EXDEV);
         } else if self.inode((host, inode)).is_directory() {
             return errno(libc::EPERM);
-        } else if self.inode((host, inode)).links == 0 {
+        } else if self.inode((host, inode)).links == 0 && !self.inode((host, inode)).is_linkable {
             return errno(libc::ENOENT);
         }
-        self.change_names(host, vec![(to, Some(inode))])
+        let origin = self.inode((host, inode)).name.0;
+        self.note_crossing(host, [origin, to.name.0]);
+        self.change_names(host, vec![(to, Some(inode))])?;
+        self.inode((host, inode)).is_linkable = false;
+        Ok(0)
     }
 
     pub fn renameat(
@@ -212,6 +236,7 @@ impl Files {
             None => self.check_addition(&to, true)?,
         }
         self.permit((from.disk, from.name.0), WRITE)?;
+        self.note_crossing(from.disk, [from.name.0, to.name.0]);
         let left = to.inode.filter(|_| exchanges);
         self.change_names(from.disk, vec![(from, left), (to, Some(inode))])
     }

@@ -14,7 +14,7 @@ use super::remains::Unsynced;
 use super::space::Space;
 use super::states::{Crash, by_file};
 use crate::kernel::descriptors::{Device, Fifo, Id};
-use crate::kernel::interface::{DiskModel, Loss, SECTOR_BYTES};
+use crate::kernel::interface::{DiskModel, DiskNotes, Loss, SECTOR_BYTES};
 use crate::kernel::waiting::Random;
 
 pub(crate) type Inode = usize;
@@ -45,6 +45,8 @@ pub(super) struct Times {
     pub accessed: u64,
     pub modified: u64,
     pub changed: u64,
+    /// The last value of `modified` that a program has set explicitly.
+    pub given: u64,
 }
 
 /// Where a file is kept. A new one is where its directory is.
@@ -71,6 +73,10 @@ pub(super) struct File {
     /// The real file or directory that this one shows. It is then read-only.
     pub source: Option<PathBuf>,
     pub storage: Storage,
+    /// Whether it outlasts a power loss even in a `tmpfs`, because a machine would create it again when it boots.
+    pub is_restored: bool,
+    /// Whether `O_TMPFILE` has made it, so that it can get its first name.
+    pub is_linkable: bool,
     /// The seals of a `memfd`.
     pub seals: Option<i32>,
     /// The description that a link in `/proc/PID/fd` leads to.
@@ -86,7 +92,7 @@ pub(super) struct File {
 
 impl File {
     pub fn new(kind: Kind, permissions: u32, storage: Storage, now: u64) -> Self {
-        let times = Times { created: now, accessed: now, modified: now, changed: now };
+        let times = Times { created: now, accessed: now, modified: now, changed: now, given: 0 };
         let contents = if storage == Storage::Disk { Contents::default() } else { Contents::volatile() };
         Self { kind, permissions, times, contents, storage, ..Self::default() }
     }
@@ -136,6 +142,11 @@ pub(super) struct Disk {
     pub transactions: u64,
     /// Whether stores through mappings and the beginnings of syncs are reported as changes.
     pub has_crash_points: bool,
+    /// The wall-clock time at which that began.
+    pub watched_since: u64,
+    pub notes: DiskNotes,
+    /// The directory `/run`, if the disk is [refined](super::Files::refine_disk).
+    pub run: Option<Inode>,
     /// The files that programs have mapped so that they could change them.
     pub mapped: BTreeSet<Inode>,
     /// The file of the last write, if a kill could have ended that write early.
@@ -191,7 +202,7 @@ impl Disk {
     /// Adds a file that is durable from the start, or replaces one.
     pub fn add_durable(&mut self, name: Name, file: File) -> Inode {
         let inode = self.files.len();
-        self.files.push(File { pins: 1, ..file });
+        self.files.push(File { pins: 1, is_restored: self.run.is_some(), ..file });
         self.set_name(name.clone(), Some(inode));
         self.commit(vec![(name, Some(inode))]);
         self.sweep();
@@ -297,8 +308,8 @@ impl Disk {
     }
 
     /// Commits what a sync of a file, or of the whole disk, promises of the first `count` transactions. `has_metadata` tells
-    /// whether it writes the file's inode, which a rename has changed too.
-    pub fn sync_names(&mut self, inode: Option<Inode>, count: u64, has_metadata: bool) {
+    /// whether it writes the file's inode, which a rename has changed too. Returns their numbers, in order.
+    pub fn sync_names(&mut self, inode: Option<Inode>, count: u64, has_metadata: bool) -> Vec<u64> {
         let (mut is_committed, mut needed, mut rest) = (false, BTreeSet::new(), Vec::new());
         let mut committed = Vec::new();
         for (number, transaction) in std::mem::take(&mut self.journal).into_iter().rev() {
@@ -313,15 +324,17 @@ impl Disk {
                 };
             if is_committed {
                 needed.extend(transaction.iter().map(|(name, _)| name.clone()));
-                committed.push(transaction);
+                committed.push((number, transaction));
             } else {
                 rest.push((number, transaction));
             }
         }
-        committed.into_iter().rev().for_each(|transaction| self.commit(transaction));
+        let (numbers, committed): (Vec<u64>, Vec<Transaction>) = committed.into_iter().rev().unzip();
+        committed.into_iter().for_each(|transaction| self.commit(transaction));
         self.sweep();
         rest.reverse();
         self.journal = rest;
+        numbers
     }
 
     /// Returns a description of each change that is undone.
@@ -344,8 +357,10 @@ impl Disk {
             self.files[inode].pins -= 1;
             self.unused.push(inode);
         }
-        let volatile = self.durable_names.keys().filter(|name| self.files[name.0].storage == Storage::Memory);
-        self.commit(volatile.map(|name| (name.clone(), None)).collect());
+        let volatile = self.durable_names.iter().filter(|(name, inode)| {
+            self.files[name.0].storage == Storage::Memory && !self.files[**inode].is_restored
+        });
+        self.commit(volatile.map(|(name, _)| (name.clone(), None)).collect());
         self.names = self.durable_names.clone();
         self.files.iter_mut().for_each(|file| file.links = 0);
         self.names.values().for_each(|inode| self.files[*inode].links += 1);

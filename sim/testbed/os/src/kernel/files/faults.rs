@@ -52,6 +52,7 @@ impl Files {
     }
 
     fn fail(&mut self, host: Host, code: i32) -> Result<()> {
+        self.disks[host].notes.has_failed = true;
         let kind = if code == libc::ENOSPC { ErrorKind::StorageFull } else { ErrorKind::Other };
         self.trace(Event::DiskError(host, kind));
         errno(code)
@@ -66,6 +67,11 @@ impl Files {
         self.fail(found.0, libc::EIO)
     }
 
+    /// Fails if a [`DiskEffect::Full`] is due.
+    pub(super) fn check_full(&mut self, found: Found) -> Result<()> {
+        if self.has_effect(found, DiskEffect::Full) { self.fail(found.0, libc::ENOSPC) } else { Ok(()) }
+    }
+
     /// Fails if the disk is faulty, and the file is on it. `grows` tells whether the operation needs space.
     pub(super) fn check_disk(&mut self, found: Found, grows: bool) -> Result<()> {
         if self.inode(found).storage != Storage::Disk {
@@ -76,9 +82,8 @@ impl Files {
         let is_full = machine.conditions.is_disk_full;
         match machine.random.percent(machine.conditions.disk_error_percent) {
             true => self.fail(found.0, libc::EIO),
-            false if grows && (is_full || self.has_effect(found, DiskEffect::Full)) => {
-                self.fail(found.0, libc::ENOSPC)
-            }
+            false if grows && is_full => self.fail(found.0, libc::ENOSPC),
+            false if grows => self.check_full(found),
             false => Ok(()),
         }
     }

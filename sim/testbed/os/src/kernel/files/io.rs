@@ -106,6 +106,9 @@ impl Files {
             let (bytes, is_on_disk) =
                 (call.memory.gather(buffers, 0, call.progress), file.storage == Storage::Disk);
             file.contents.write(start, &bytes);
+            if flags & libc::O_DIRECT != 0 {
+                file.contents.direct_changes = file.contents.last_write.end;
+            }
             file.mark_modified(now);
             open.position = if offset.is_none() { start + call.progress } else { open.position };
             if is_on_disk {

@@ -16,26 +16,29 @@ pub(super) struct Damage {
     ranges: Vec<Range<usize>>,
     before: usize,
     after: usize,
+    /// Whether zeros have taken the place of some of the bytes.
+    has_zeros: bool,
 }
 
 impl Damage {
     /// Takes the lost writes and the file's lengths. Returns `None` if the file is intact.
-    pub fn new(mut ranges: Vec<Range<usize>>, before: usize, after: usize) -> Option<Self> {
+    pub fn new(mut ranges: Vec<Range<usize>>, before: usize, after: usize, has_zeros: bool) -> Option<Self> {
         ranges.sort_by_key(|range| range.start);
         ranges.dedup_by(|next, last| {
             let is_adjacent = next.start <= last.end;
             last.end = if is_adjacent { last.end.max(next.end) } else { last.end };
             is_adjacent
         });
-        (!ranges.is_empty() || before != after).then_some(Self { ranges, before, after })
+        (!ranges.is_empty() || before != after).then_some(Self { ranges, before, after, has_zeros })
     }
 
     pub fn describe(&self, path: &str) -> String {
-        let Self { ranges, before, after } = self;
-        let length = if before == after {
-            String::new()
-        } else {
-            format!(" (its length is {after} instead of {before})")
+        let Self { ranges, before, after, has_zeros } = self;
+        let length = match (before == after, has_zeros) {
+            (true, false) => String::new(),
+            (true, true) => " (the file keeps its length but holds zeros)".to_owned(),
+            (false, false) => format!(" (its length is {after} instead of {before})"),
+            (false, true) => format!(" (its length is {after} instead of {before}, and it holds zeros)"),
         };
         if ranges.is_empty() {
             return format!("resize of {path}{length}");

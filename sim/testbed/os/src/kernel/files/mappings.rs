@@ -79,14 +79,20 @@ impl Files {
         if !disk.has_crash_points {
             return;
         }
-        let mut has_stores = false;
+        let (mut has_stores, mut large) = (false, None);
         for inode in &disk.mapped {
             let File { contents, storage: Storage::Disk, .. } = &mut disk.files[*inode] else { continue };
             if contents.allocated_bytes() <= WATCHED_BYTES_MAX {
                 let before = contents.stores;
                 contents.begin_sync(EVERYTHING);
                 has_stores |= contents.stores != before;
+            } else if contents.has_writable_mapping() {
+                large = Some(*inode);
             }
+        }
+        if let Some(path) = large.filter(|_| disk.notes.large_mapping.is_none()).and_then(|it| disk.path(it))
+        {
+            disk.notes.large_mapping = Some(String::from_utf8_lossy(&path).into_owned());
         }
         if has_stores {
             self.trace(Event::Changed(host, STORE));

@@ -7,6 +7,7 @@ use super::paths::NAME_BYTES_MAX;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, check_ids, errno};
 use crate::kernel::descriptors::{Device, Id, RealFile};
+use crate::kernel::interface::ATTRIBUTES;
 
 const INODES: u64 = 1 << 24;
 
@@ -179,6 +180,10 @@ impl Files {
         if self.inode(found).source.is_some() {
             return errno(libc::EROFS);
         }
+        if self.disks[found.0].has_crash_points {
+            self.check_operation(found)?;
+            self.note_change(found, ATTRIBUTES);
+        }
         self.inode(found).times.changed = self.wall_time(found.0);
         self.report_use(found, libc::IN_ATTRIB);
         Ok(Some(self.inode(found)))
@@ -220,6 +225,7 @@ impl Files {
         let [accessed, modified] = given.unwrap_or([[0, libc::UTIME_NOW]; 2]);
         (times.accessed, times.modified) =
             (convert(accessed, times.accessed)?, convert(modified, times.modified)?);
+        times.given = times.modified;
         Ok(0)
     }
 }

@@ -24,7 +24,9 @@ const LINKS_MAX: u32 = 40;
 impl Disk {
     /// Returns the directory with a name, which is created if necessary.
     fn ensure_directory(&mut self, name: Name) -> Inode {
-        let directory = File { kind: Kind::Directory, permissions: 0o755, ..File::default() };
+        let is_in_memory = self.run.is_some() && self.files[name.0].storage == Storage::Memory;
+        let storage = if is_in_memory { Storage::Memory } else { Storage::Disk };
+        let directory = File { kind: Kind::Directory, permissions: 0o755, storage, ..File::default() };
         self.child(&name).unwrap_or_else(|| self.add_durable(name, directory))
     }
 
@@ -34,6 +36,15 @@ impl Disk {
         let mut names: Vec<Vec<u8>> = names.map(|name| name.as_os_str().as_bytes().to_vec()).collect();
         let last = names.pop()?;
         Some((names.into_iter().fold(ROOT, |directory, name| self.ensure_directory((directory, name))), last))
+    }
+
+    /// Lets the present contents of `/run` outlast power losses.
+    pub fn restore_run_at_boot(&mut self) {
+        let mut pending = Vec::from_iter(self.run);
+        while let Some(inode) = pending.pop() {
+            self.files[inode].is_restored = true;
+            pending.extend(self.entries(inode).map(|(_, child)| child));
+        }
     }
 
     /// Shows a real file, directory or symbolic link under a name.
@@ -159,6 +170,17 @@ impl Files {
         ] {
             self.install(host, Path::new(path), file);
         }
+    }
+
+    pub fn refine_disk(&mut self, host: Host) {
+        let disk = &mut self.disks[host];
+        let run = disk.ensure_directory((ROOT, "run".into()));
+        (disk.files[run].storage, disk.run) = (Storage::Memory, Some(run));
+        disk.restore_run_at_boot();
+    }
+
+    pub fn is_refined(&self, host: Host) -> bool {
+        self.disks[host].run.is_some()
     }
 
     /// Shows real paths on the disk of a host.

@@ -147,12 +147,10 @@ impl Files {
         let has = |flag: i32| flags & flag == flag;
         let wanted = [READ, WRITE, READ | WRITE, READ | WRITE][(flags & O_ACCMODE) as usize]
             | if has(O_TRUNC) { WRITE } else { 0 };
-        if has(libc::O_TMPFILE) || has(O_CREAT | O_DIRECTORY) {
-            return if has(O_CREAT) {
-                errno(libc::EINVAL)
-            } else {
-                absent(libc::EOPNOTSUPP, "the flag O_TMPFILE")
-            };
+        if has(O_CREAT | O_DIRECTORY) {
+            return errno(libc::EINVAL);
+        } else if has(libc::O_TMPFILE) {
+            return self.open_unnamed(directory, &path, flags, mode);
         } else if let Some(real) =
             RealFile::open(&path).filter(|_| wanted == READ && self.program().is_none())
         {
@@ -196,6 +194,30 @@ impl Files {
             }
         };
         self.open_inode((host, inode), flags)
+    }
+
+    /// Creates a file without a name, for `O_TMPFILE`.
+    fn open_unnamed(&mut self, directory: Fd, path: &[u8], flags: i32, mode: u32) -> Result {
+        if !self.is_refined(self.host()) {
+            return absent(libc::EOPNOTSUPP, "the flag O_TMPFILE");
+        } else if flags & O_ACCMODE == O_RDONLY {
+            return errno(libc::EINVAL);
+        }
+        let parent = self.find(directory, path, 0)?;
+        if !self.inode(parent).is_directory() {
+            return errno(libc::ENOTDIR);
+        }
+        self.permit(parent, WRITE)?;
+        self.check_disk(parent, true)?;
+        self.note_change(parent, "create");
+        let (host, permissions) = (parent.0, mode & 0o7777 & !self.context().umask);
+        let file = File::new(Kind::Regular, permissions, self.inode(parent).storage, self.wall_time(host));
+        self.disks[host].files.push(File {
+            is_linkable: flags & O_EXCL == 0,
+            name: (parent.1, Vec::new()),
+            ..file
+        });
+        self.open_inode((host, self.disks[host].files.len() - 1), flags)
     }
 
     /// Opens a link in `/proc` to a description that is not a file.

@@ -66,6 +66,8 @@ pub(super) struct Unsynced<'a> {
     sector: usize,
     /// The position after the last step.
     end: u64,
+    /// No tail of zeros begins before this position.
+    first_zeros: u64,
 }
 
 impl<'a> Unsynced<'a> {
@@ -96,7 +98,9 @@ impl<'a> Unsynced<'a> {
             }
         }
         let end = contents.unsynced.last().map_or(0, |(number, _)| position(number + 1));
-        Self { file, durable: &contents.durable, steps, model, sector, end }
+        // A direct write extends the file only after its data has been written.
+        let first_zeros = if model == DiskModel::Linux { position(contents.direct_changes) } else { 0 };
+        Self { file, durable: &contents.durable, steps, model, sector, end, first_zeros }
     }
 
     pub fn len(&self) -> usize {
@@ -238,7 +242,7 @@ impl<'a> Unsynced<'a> {
 
     /// The steps at which a tail of zeros can begin.
     fn zero_tails(&self) -> Vec<usize> {
-        self.places(|step| step.appends && step.begins_change())
+        self.places(|step| step.appends && step.begins_change() && step.position >= self.first_zeros)
     }
 
     /// The losses that let each truncation from a step on clear the rest of its page.

@@ -53,7 +53,10 @@ impl Files {
         let name = self.report_file_name(host);
         let Some(inode) = name.and_then(|name| self.disks[host].names.get(&name).copied()) else { return };
         let file = self.inode((host, inode));
-        if file.kind == Kind::Regular && file.storage == Storage::Disk && file.source.is_none() {
+        if file.kind == Kind::Regular
+            && matches!(file.storage, Storage::Disk | Storage::Memory)
+            && file.source.is_none()
+        {
             let bytes = file.contents.read(0..file.contents.len());
             (file.storage, file.contents) = (Storage::Report, Contents::volatile());
             self.trace(Event::Reported(host, NO_DESCRIPTION, &bytes));

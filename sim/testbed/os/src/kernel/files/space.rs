@@ -129,6 +129,7 @@ impl Files {
         let disk = &mut self.disks[host];
         disk.collect_stores();
         disk.write_back(disk.mark());
+        disk.restore_run_at_boot();
     }
 }
 

@@ -6,7 +6,7 @@ use super::Files;
 use super::disk::{Disk, Inode, Kind, Name, ROOT, Storage, apply};
 use super::pages::hash;
 use super::remains::{Unsynced, position, some_of};
-use crate::kernel::interface::{DiskModel, Host, Loss, LossKind, States, Wanted};
+use crate::kernel::interface::{DiskModel, DiskNotes, Host, Loss, LossKind, States, Syncs, Wanted};
 use crate::kernel::waiting::Random;
 
 /// The number of places at which the last write of a file is torn.
@@ -136,7 +136,7 @@ impl<'a> Crash<'a> {
     }
 }
 
-/// Tells states apart by their names, permissions and contents.
+/// Tells states apart by their names, permissions, contents and modification times.
 struct Hashes<'a> {
     crash: &'a Crash<'a>,
     /// The durable names of the files that the crash can leave, other than mounted ones.
@@ -151,7 +151,8 @@ impl<'a> Hashes<'a> {
         let own = crash.disk.durable_names.iter().filter(|(_, inode)| {
             let file = &crash.disk.files[**inode];
             file.source.is_none()
-                && (file.storage == Storage::Disk || (keeps_memory && file.storage == Storage::Memory))
+                && (file.storage == Storage::Disk
+                    || (file.storage == Storage::Memory && (keeps_memory || file.is_restored)))
         });
         let durable = own.map(|(name, inode)| (name.clone(), *inode)).collect();
         let unsynced = crash.files.iter().map(|(inode, file)| (*inode, file)).collect();
@@ -187,6 +188,7 @@ impl<'a> Hashes<'a> {
             };
             tree.1 = tree.1.wrapping_add(hash((path, file.mode(), own)));
         }
+        tree.1 = tree.1.wrapping_add(disk.hash_times(&paths));
         self.trees.entry(lost).or_insert(tree).clone()
     }
 
@@ -238,6 +240,21 @@ impl Disk {
     /// Whether a file has unsynced changes, and can have a name after a power loss.
     fn is_at_risk(&self, inode: Inode) -> bool {
         self.files[inode].pins > 0 && self.files[inode].contents.unsynced_changes().is_some()
+    }
+
+    /// A hash of what a check can conclude from the modification times of the regular files with these paths: their order, which
+    /// of them the command has changed, and the times that were set explicitly. Exact times would make most states differ.
+    fn hash_times(&self, paths: &BTreeMap<Inode, u64>) -> u64 {
+        let files = paths.iter().filter(|(inode, _)| self.files[**inode].kind == Kind::Regular);
+        let mut by_time = BTreeMap::<u64, BTreeSet<_>>::new();
+        for (times, path) in files.map(|(inode, path)| (self.files[*inode].times, *path)) {
+            by_time.entry(times.modified).or_default().insert((
+                path,
+                times.modified > self.watched_since,
+                times.given,
+            ));
+        }
+        hash(Vec::from_iter(by_time.into_values()))
     }
 
     pub fn unsynced(&self, inode: Inode) -> Unsynced<'_> {
@@ -310,11 +327,31 @@ impl Disk {
         });
         files.into_keys().chain(directories).collect()
     }
+
+    /// The loss of the data of the files whose names `losses` undo, and of the names that a sync of their data would not commit.
+    fn remaining_losses(&self, losses: &[Loss]) -> Vec<Loss> {
+        let (crash, files, mut remaining) = (Crash::new(self), by_file(losses), BTreeSet::new());
+        for (place, is_lost) in self.lost_transactions(losses).into_iter().enumerate() {
+            for inode in self.journal[place].1.iter().filter_map(|(_, inode)| *inode) {
+                if is_lost && self.is_at_risk(inode) {
+                    remaining.insert(self.unsynced(inode).everything());
+                } else if self.model == DiskModel::Posix && files.contains_key(&inode) {
+                    remaining.extend(crash.names(place..place + 1));
+                }
+            }
+        }
+        remaining.into_iter().collect()
+    }
 }
 
 impl Files {
     pub fn watch_crash_points(&mut self, host: Host, is_watched: bool) {
-        self.disks[host].has_crash_points = is_watched;
+        (self.disks[host].has_crash_points, self.disks[host].watched_since) =
+            (is_watched, self.wall_time(host));
+    }
+
+    pub fn disk_notes(&self, host: Host) -> DiskNotes {
+        self.disks[host].notes.clone()
     }
 
     pub fn choose_extreme_losses(&mut self, host: Host) {
@@ -325,14 +362,15 @@ impl Files {
         self.disks[host].crash_states(wanted)
     }
 
-    pub fn plan_losses(&mut self, host: Host, losses: Vec<Loss>) -> Vec<String> {
+    pub fn plan_losses(&mut self, host: Host, losses: Vec<Loss>) -> Syncs {
         let disk = &mut self.disks[host];
         let describe = |inode: Inode| {
             let what = if disk.files[inode].is_directory() { "the directory " } else { "" };
             let path = disk.path(inode).unwrap_or_else(|| b"a deleted file".to_vec());
             format!("{what}{}", String::from_utf8_lossy(&path))
         };
-        let syncs = disk.preventing_syncs(&losses).into_iter().map(describe).collect();
+        let preventing = disk.preventing_syncs(&losses).into_iter().map(describe).collect();
+        let syncs = Syncs { preventing, remaining: disk.remaining_losses(&losses) };
         disk.planned_losses = Some(losses);
         syncs
     }

@@ -7,7 +7,7 @@ use super::contents::EVERYTHING;
 use super::disk::{Disk, Inode, ROOT, Storage};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Halt, Host, SYNC_BEGINS};
+use crate::kernel::interface::{Event, Halt, Host, Loss, LossKind, SYNC_BEGINS};
 
 /// The shortest duration of a sync, and the largest addition to it, in nanoseconds.
 const SYNC_DURATION: (u64, u64) = (100_000, 2_000_000);
@@ -34,7 +34,7 @@ impl Files {
         if let Ok(_) | Err(Stop::Errno(_)) = result {
             let (open, file) = self.file(id)?;
             if std::mem::replace(&mut open.failures, file.contents.failures) != file.contents.failures {
-                return errno(libc::EIO);
+                return result.and(errno(libc::EIO));
             }
         }
         result
@@ -81,7 +81,13 @@ impl Files {
             call.kept = Some(covered);
             return Err(stop);
         }
-        let (result, disk) = (self.check_disk((host, ROOT), false), &mut self.disks[host]);
+        let mut result = self.check_disk((host, ROOT), false);
+        // Writes reserve their space, so a disk that is known to be full still syncs them.
+        if !self.disks[host].notes.has_failed && call.number != libc::SYS_sync {
+            result = self.check_full((host, ROOT));
+        }
+        let disk = &mut self.disks[host];
+        disk.notes.has_failed_sync |= result.is_err();
         let durable_length = |disk: &Disk| inode.map(|inode| disk.files[inode].contents.durable_len());
         let before = durable_length(disk);
         for (inode, count) in covered.files {
@@ -90,7 +96,14 @@ impl Files {
         }
         result?;
         let has_metadata = call.number == libc::SYS_fsync || durable_length(disk) != before;
-        disk.sync_names(inode, covered.transactions, has_metadata);
+        let numbers = disk.sync_names(inode, covered.transactions, has_metadata);
+        let loss = |run: &[u64]| Loss {
+            kind: LossKind::Names,
+            file: 0,
+            from: run[0],
+            to: run[0] + run.len() as u64,
+        };
+        disk.notes.synced_names = numbers.chunk_by(|last, next| last + 1 == *next).map(loss).collect();
         let duration = self.now() - covered.began;
         self.count_operation(host);
         self.trace(Event::Synced(host, duration));

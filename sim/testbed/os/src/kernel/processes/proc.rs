@@ -170,10 +170,12 @@ impl Processes {
             ["coredump_filter"] => "00000033\n".to_owned(),
             ["mounts"] => {
                 "/dev/vda / ext4 rw 0 0\nproc /proc proc rw 0 0\ntmpfs /dev/shm tmpfs rw 0 0\n".to_owned()
+                    + if self.is_refined(process.host) { "tmpfs /run tmpfs rw 0 0\n" } else { "" }
             }
             ["mountinfo"] => format!(
-                "1 0 {}:0 / / rw - ext4 /dev/vda rw\n2 1 0:2 / /proc rw - proc proc rw\n3 1 0:1 / /dev/shm rw - tmpfs tmpfs rw\n",
-                process.host + 1
+                "1 0 {}:0 / / rw - ext4 /dev/vda rw\n2 1 0:2 / /proc rw - proc proc rw\n3 1 0:1 / /dev/shm rw - tmpfs tmpfs rw\n{}",
+                process.host + 1,
+                if self.is_refined(process.host) { "4 1 0:1 / /run rw - tmpfs tmpfs rw\n" } else { "" }
             ),
             [name] => self.describe_state(number, thread.or(process.threads.first().copied()), name)?,
             _ => return None,
