@@ -17,9 +17,16 @@ use super::{artifacts, paths, tally};
 use crate::description::programs::{Hosts, ProgramTest};
 use crate::description::test_file;
 use crate::description::values::{Lines, Time};
-use crate::plan::FaultKind;
+use crate::plan::{DURATION_MAX, FaultKind};
 use crate::programs::{build, words};
 use crate::recording::artifact::Artifact;
+use crate::recording::outcome::Remark;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// After a crash, the check may take this long, plus a multiple of its time without a crash. A check that polls costs real time
+/// until then.
+const CHECK_MS: u64 = 120_000;
+const CHECK_FACTOR: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Fault {
@@ -72,10 +79,14 @@ pub(super) struct Arguments {
     /// What a power loss keeps: what ext4 and XFS guarantee, or only what a sync promises.
     #[arg(long, value_name = "MODEL", default_value = "linux", value_parser = ["linux", "posix"])]
     disk_model: String,
+    /// The simulated time that each command may take, such as 10min. The default is one hour, but the check after a crash gets
+    /// two minutes plus ten times its time without a crash.
+    #[arg(long, value_name = "DURATION", value_parser = timeout)]
+    command_timeout: Option<Duration>,
     /// Continue after a failure, and count all of them.
     #[arg(long)]
     keep_going: bool,
-    /// Start no run after this time. If a crash point has not been tried by then, the test is undecided.
+    /// Start no run after this time. If a state has not been tried by then, the test is undecided.
     #[arg(long)]
     seconds: Option<u64>,
     /// The number of parallel runs. The default is the number of CPUs.
@@ -89,13 +100,41 @@ pub(super) struct Arguments {
     junit: Option<PathBuf>,
 }
 
+fn timeout(text: &str) -> Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text).ok();
+    time.filter(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(time))
+        .ok_or("expected a duration from 1 ms to one day, such as 30s or 10min")
+}
+
+/// A file that is left over from a real run of the command already has what a crash could lose.
+fn leftover_warning(changed: &[String], implicit: &BTreeSet<String>) -> Option<String> {
+    let is_suspect = |file: &&String| {
+        // Python rewrites its cache for the copies.
+        implicit.iter().any(|top| Path::new(file).starts_with(top)) && !file.contains("__pycache__/")
+    };
+    let mut files = changed.iter().filter(is_suspect);
+    let first = files.next()?;
+    let others = match files.count() as u64 {
+        0 => String::new(),
+        more => format!(" and {}", count(more, "other file")),
+    };
+    Some(format!(
+        "the command changes {first}{others}, copied from the real directory; a leftover of an earlier run can hide a bug, so \
+         remove it, or confirm the copy with --copy"
+    ))
+}
+
 impl Arguments {
-    /// The test, without the settings that depend on the run without a crash.
-    fn description(&self) -> Result<ProgramTest, Failure> {
-        let command = match &self.command[..] {
+    fn line(&self) -> String {
+        match &self.command[..] {
             [line] => line.clone(),
             words => words.iter().map(|word| files::shell_word(word)).collect::<Vec<_>>().join(" "),
-        };
+        }
+    }
+
+    /// The real files and directories that are copied only because the commands name them.
+    fn implicit_copies(&self) -> BTreeSet<String> {
+        let command = self.line();
         let lines = self.setup.iter().chain([&command, &self.check]);
         let named = lines.flat_map(|line| words(line)).map(Path::new).filter(|path| path.is_file());
         let tops = named.filter_map(|path| match path.components().find(|it| *it != Component::CurDir)? {
@@ -103,14 +142,25 @@ impl Arguments {
             Component::Normal(top) if !Path::new(top).join("pyvenv.cfg").exists() => top.to_str(),
             _ => None,
         });
-        let copies: BTreeSet<&str> = tops.chain(self.copy.iter().map(String::as_str)).collect();
+        let is_explicit =
+            |top: &str| self.copy.iter().any(|it| Path::new(it).file_name() == Some(top.as_ref()));
+        tops.filter(|top| !is_explicit(top)).map(str::to_owned).collect()
+    }
+
+    /// The test, without the settings that depend on the run without a crash.
+    fn description(&self, implicit: &BTreeSet<String>) -> Result<ProgramTest, Failure> {
+        for path in &self.copy {
+            std::fs::metadata(path)
+                .map_err(|error| Failure::usage(format!("cannot copy {path}: {error}")))?;
+        }
+        let copies: BTreeSet<&String> = implicit.iter().chain(&self.copy).collect();
         let here = std::env::current_dir()
             .map_err(|error| Failure::usage(format!("the working directory: {error}")))?;
         let app = Hosts {
             name: Some("app".to_owned()),
             copy: copies.into_iter().map(PathBuf::from).collect(),
             setup: self.setup.clone().map(|line| Lines(vec![line])),
-            workload: Some(Lines(vec![command.clone()])),
+            workload: Some(Lines(vec![self.line()])),
             check: Some(Lines(vec![self.check.clone()])),
             ..Hosts::default()
         };
@@ -122,14 +172,20 @@ impl Arguments {
             ]),
             mounts: self.mount.clone(),
             disk_model: if self.disk_model == "posix" { DiskModel::Posix } else { DiskModel::Linux },
-            command_timeout: Some(Time(Duration::from_secs(3_600))),
+            command_timeout: Some(Time(self.command_timeout.unwrap_or(COMMAND_TIMEOUT))),
             ..ProgramTest::default()
         })
     }
 
     pub fn execute(self, out: &mut impl Write) -> Result<u8, Failure> {
-        let (description, directory) =
-            (self.description()?, self.out.clone().unwrap_or_else(paths::artifacts));
+        let (implicit, directory) =
+            (self.implicit_copies(), self.out.clone().unwrap_or_else(paths::artifacts));
+        let description = self.description(&implicit)?;
+        if !implicit.is_empty() {
+            let names = Vec::from_iter(implicit.iter().map(String::as_str)).join(", ");
+            let text = format!("copying the real files that the commands name to /data: {names}");
+            output::line(out, eraft_checker::text::message(&text))?;
+        }
         let text = |test: &ProgramTest| {
             test_file::write(test)
                 .map_err(|error| Failure::usage(format!("cannot write the test file: {error}")))
@@ -144,11 +200,11 @@ impl Arguments {
             files::write_text(&path, &text(&test)?)?;
             build(&path.to_string_lossy(), &test).map_err(|invalid| Failure::usage(invalid.message))
         };
-        let options = self.options(directory);
+        let mut options = self.options(directory);
         let undisturbed = test(0, 1)?;
         let mut case = undisturbed.case(self.execution);
         case.plan.crash = Some(Default::default());
-        let first = options.survey((&undisturbed, &case), 0, false)?;
+        let mut first = options.survey((&undisturbed, &case), 0, false)?;
         if first.violation.is_some() {
             artifacts::print_run(out, &case.plan, &first)?;
             let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
@@ -166,6 +222,11 @@ impl Arguments {
             return Err(Failure::usage(
                 "the command needs no disk space, so a full disk cannot hurt it; try --fault error",
             ));
+        }
+        let warning = leftover_warning(&first.crash.changed_copies, &implicit);
+        first.remarks.extend(warning.map(|text| (Remark::Warning, text)));
+        if self.command_timeout.is_none() {
+            options.check_limit_ms = CHECK_MS + CHECK_FACTOR * (first.crash.check_ms / 1_000 * 1_000);
         }
         let operations = first.crash.operations;
         let points = count(first.crash.points, "crash point");
@@ -188,6 +249,14 @@ impl Arguments {
             Fault::Error => FaultKind::DiskError,
         };
         let (limit, jobs) = (self.seconds.map(Duration::from_secs), super::jobs(self.jobs));
-        Options { kind, samples: self.rounds, keeps_going: self.keep_going, limit, jobs, directory }
+        Options {
+            kind,
+            samples: self.rounds,
+            keeps_going: self.keep_going,
+            check_limit_ms: 0,
+            limit,
+            jobs,
+            directory,
+        }
     }
 }

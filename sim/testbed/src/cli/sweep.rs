@@ -42,6 +42,8 @@ pub(super) struct Options {
     pub kind: FaultKind,
     pub samples: u32,
     pub keeps_going: bool,
+    /// See [`Crash::check_limit_ms`].
+    pub check_limit_ms: u64,
     pub limit: Option<Duration>,
     pub jobs: usize,
     pub directory: PathBuf,
@@ -61,9 +63,10 @@ impl Options {
     }
 }
 
-/// The numbers of crash points that have had all crashes of a pass, and of those at which that was every possible one.
+/// The numbers of crash points that have had some crashes of a pass, all of them, and every possible one.
 #[derive(Clone, Copy, Default)]
 struct Covered {
+    begun: u64,
     points: u64,
     complete: u64,
 }
@@ -149,39 +152,43 @@ impl<'a, W: Write> Sweep<'a, W> {
                 .iter_mut()
                 .for_each(|point| point.crashes.retain(|it| self.seen.insert((it.disk, it.progress))));
             let crashes: Vec<&Candidate> = listed.iter().flat_map(|point| &point.crashes).collect();
-            let mut done = self.try_all(&crashes, &is_late)?;
+            let (mut done, result) = self.try_all(&crashes, &is_late);
             next = survey.crash.next_point.filter(|_| done == crashes.len());
             for point in &listed {
+                covered.begun += u64::from(done > 0 || point.crashes.is_empty());
                 let Some(rest) = done.checked_sub(point.crashes.len()) else { break };
                 (done, covered.points) = (rest, covered.points + 1);
                 covered.complete += u64::from(point.is_complete);
             }
+            result?;
         }
         Ok(())
     }
 
-    /// Returns the number of crashes that it has got through.
+    /// Returns the number of crashes that it has got through, even after an error.
     fn try_all(
         &mut self,
         crashes: &[&Candidate],
         is_late: &(impl Fn() -> bool + Sync),
-    ) -> Result<usize, Failure> {
+    ) -> (usize, Result<(), Failure>) {
         let (test, base, settled, first) = (self.test, self.case, self.settled, self.tally.runs);
         let fault = Fault::new(self.options.kind, 0, DOWN_MS, base.plan.members.clone());
         // The timeline shows the file operations of the fault phase.
         let plan =
             Plan { faults: vec![fault], fault_phase_ms: self.last_ms + 2 * DOWN_MS, ..base.plan.clone() };
+        let check_limit_ms = self.options.check_limit_ms;
         let work = |position: u64| {
             let Candidate { disk, crash, .. } = crashes.get(position as usize)?;
             if lock(settled).contains(disk) {
                 return Some(Ok(None));
             }
-            let case = Case { seed: base.seed, plan: Plan { crash: Some(crash.clone()), ..plan.clone() } };
+            let crash = Some(Crash { check_limit_ms, ..crash.clone() });
+            let case = Case { seed: base.seed, plan: Plan { crash, ..plan.clone() } };
             let run = if (first + position) % REPEATED_ONE_IN == 1 { run_twice } else { Test::execute };
             Some(run(test, &case, &Attachment::None).map(|outcome| Some((*disk, case, outcome))))
         };
         let (mut result, mut done) = (Ok(()), 0);
-        campaign::run(self.options.jobs, 0, is_late, work, |run| {
+        let ended = campaign::run(self.options.jobs, 0, is_late, work, |run| {
             // The signal may also have reached the processes of the run, and made it fail.
             if interrupt::is_requested() {
                 return ControlFlow::Break(());
@@ -199,8 +206,8 @@ impl<'a, W: Write> Sweep<'a, W> {
             } else {
                 ControlFlow::Continue(())
             }
-        })?;
-        result.map(|()| done)
+        });
+        (done, ended.map_err(Failure::from).and(result))
     }
 
     fn record(&mut self, case: Case<Plan>, outcome: Outcome) -> Result<(), Failure> {
@@ -241,13 +248,15 @@ impl<'a, W: Write> Sweep<'a, W> {
         Ok((artifact, path))
     }
 
-    /// Shrinks, stores and prints the first failure of its kind.
+    /// Prints, shrinks and stores the first failure of its kind.
     fn exhibit(
         &mut self,
         failed: &mut Failed,
         mut case: Case<Plan>,
         mut outcome: Outcome,
     ) -> Result<(), Failure> {
+        Progress::clear();
+        failed.print(&self.tally.test, self.out)?;
         let (subject, watch) = (AsSubject(self.test), artifacts::watch_shrinking(SHRINK_SECONDS));
         let (fingerprint, mut advice) = (failed.violation.fingerprint.clone(), None);
         let shrink = || {
@@ -267,9 +276,15 @@ impl<'a, W: Write> Sweep<'a, W> {
         let ((artifact, path), story) =
             (self.store(failed.seed, &case, &outcome)?, story::of(&case.plan, &outcome));
         failed.commands = ["explain", "replay"].map(|command| paths::command(command, &path)).into();
-        failed.violation = outcome.violation.unwrap_or_else(|| failed.violation.clone());
         Progress::clear();
-        failed.print(&self.tally.test, self.out)?;
+        if let Some(shrunk) = outcome.violation.filter(|it| it.message != failed.violation.message) {
+            output::line(
+                self.out,
+                format!("  after shrinking: {}", eraft_checker::text::message(&shrunk.message)),
+            )?;
+            failed.violation = shrunk;
+        }
+        failed.commands.iter().try_for_each(|command| output::line(self.out, format!("  {command}")))?;
         output::line(self.out, "what happened:")?;
         story.iter().try_for_each(|line| {
             output::line(self.out, format!("  {}", eraft_checker::text::message(line)))
@@ -308,8 +323,8 @@ impl<'a, W: Write> Sweep<'a, W> {
         let parts = [
             (second.complete, "all".to_owned()),
             (second.points - second.complete, sampled),
-            (first.points.saturating_sub(second.points), "only the first few".to_owned()),
-            (points.saturating_sub(first.points), "none".to_owned()),
+            (first.begun.saturating_sub(second.points), "only the first few".to_owned()),
+            (points.saturating_sub(first.begun), "none".to_owned()),
         ];
         let parts: Vec<String> =
             parts.iter().filter(|it| it.0 > 0).map(|(at, what)| format!("{what} at {at}")).collect();
@@ -319,16 +334,18 @@ impl<'a, W: Write> Sweep<'a, W> {
     fn conclude(mut self, points: u64, passes: [Covered; 2]) -> Result<Tally, Failure> {
         Progress::clear();
         self.tally.checked = Some(self.coverage(points, passes));
-        if passes[0].points < points && !self.has_failed() {
-            let untried = count(points - passes[0].points, "crash point");
-            let cause = if interrupt::is_requested() {
-                "the test was interrupted"
-            } else {
-                "the time ran out (--seconds)"
+        let is_late = self.options.limit.is_some_and(|limit| self.progress.elapsed() >= limit);
+        if passes[1].points < points && !self.has_failed() {
+            let cause = match (interrupt::is_requested(), is_late) {
+                (true, _) => "the test was interrupted",
+                (false, true) => "the time ran out (--seconds)",
+                (false, false) => "the test ended",
+            };
+            let untried = match points.saturating_sub(passes[0].begun) {
+                0 => format!("the remaining states of {}", count(points - passes[1].points, "crash point")),
+                untried => count(untried, "crash point"),
             };
             self.tally.gaps.push(format!("{cause} before {untried} had been tried"));
-        } else if interrupt::is_requested() && passes[1].points < points {
-            self.tally.gaps.push("the test was interrupted".to_owned());
         }
         self.tally.seconds = self.progress.elapsed().as_secs_f64();
         self.tally.print(false, self.out)?;

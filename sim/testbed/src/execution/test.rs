@@ -251,7 +251,9 @@ impl Test {
         outcome.attachment.append(&mut lock(&trace.0));
         if let (Attachment::Timeline(again), Some(mut drawing)) = (attachment, observer.drawing) {
             let mut page = Page::default();
-            page.title = format!("{}, seed {}", self.config.name, case.seed);
+            // All runs of a crash test have one seed, and its reports call their numbers seeds.
+            let word = if case.plan.crash.is_some() { "execution" } else { "seed" };
+            page.title = format!("{}, {word} {}", self.config.name, case.seed);
             (page.violation, page.story, page.again) =
                 (outcome.violation.clone(), story::of(&case.plan, &outcome), again.clone());
             drawing.add_output(lines);

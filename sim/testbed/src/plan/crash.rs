@@ -16,6 +16,9 @@ pub(crate) struct Crash {
     /// The number of bytes that a full disk still accepts.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub space: u64,
+    /// The time that the check may take, or 0 for the test's `command_timeout`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub check_limit_ms: u64,
     /// Whether a full disk has space again after one error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,

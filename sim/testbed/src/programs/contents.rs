@@ -86,7 +86,7 @@ impl Contents {
 
     fn copy(&mut self, source: &Path, target: PathBuf, budget: &mut u64) -> io::Result<()> {
         let status = source.metadata()?;
-        let too_large = || io::Error::other("the copies exceed 256 MiB, so name large files under `mounts`");
+        let too_large = || io::Error::other("the copies exceed 256 MiB, so mount large files instead");
         *budget = budget.checked_sub(status.len().max(4_096)).ok_or_else(too_large)?;
         let bytes = status.is_file().then(|| std::fs::read(source)).transpose()?;
         self.copies.push(Copy { path: target.clone(), bytes, permissions: status.mode() & 0o7777 });

@@ -3,6 +3,7 @@
 //! Every run halts at every point, so all runs of a test share one execution until their faults.
 
 use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use eraft_testbed_os::kernel::{self, DiskEffect, DiskFault, Event, Host, Origin, STORE, SYNC_BEGINS};
@@ -15,6 +16,7 @@ use crate::hosts::Driver;
 use crate::lock::lock;
 use crate::plan::crash::Crash;
 use crate::plan::{Fault, FaultKind, MS};
+use crate::recording::observer::Observer;
 use crate::recording::outcome::Remark;
 
 /// A crash test has one host.
@@ -26,6 +28,11 @@ const STATUS_FILE: &str = "/run/crash/status";
 const OUTPUT_BYTES_MAX: usize = 256 << 20;
 /// The simulated time for which background processes may outlive the command.
 const BACKGROUND_SECONDS: u64 = 60;
+/// A server from the setup counts as idle once it has changed no file for this time.
+const IDLE: u64 = 10_000 * MS;
+/// A full disk has space again this long after its first error, or after this many errors.
+const FULL: u64 = 300_000 * MS;
+const FULL_ERRORS: u32 = 256;
 
 /// The causes of a crash point, besides the operations of [`Event::Changed`].
 pub(super) const OUTPUT: &str = "output";
@@ -54,6 +61,10 @@ impl Point {
         [SYNC_BEGINS, END, BACKGROUND_END].into_iter().any(|cause| self.has(cause))
     }
 
+    fn changes_files(&self) -> bool {
+        self.causes.iter().any(|cause| ![OUTPUT, END, BACKGROUND_END].contains(cause))
+    }
+
     fn describe(&self) -> &str {
         match &self.call {
             _ if self.has(END) => "the command has ended",
@@ -63,6 +74,13 @@ impl Point {
             _ => "a program has changed a mapped file",
         }
     }
+}
+
+/// The errors of a full disk so far, and the time at which it has space again.
+#[derive(Default)]
+struct Shortage {
+    errors: u32,
+    until: Option<u64>,
 }
 
 /// Collects the kernel's events while the command runs.
@@ -145,6 +163,7 @@ impl Driver<'_, Programs<'_>> {
         let mut surveyor = crash.survey.map(|survey| Surveyor::new(survey, origin));
         let (mut point, mut ended_at, mut stores) = (Point::default(), None, self.kernel.hash_stores(HOST));
         let mut is_down = None;
+        let (mut shortage, mut changed_at, copies) = (Shortage::default(), origin, self.copies(crash));
         for number in 0.. {
             match plan.faults.first().filter(|_| number == crash.point) {
                 Some(fault) if matches!(fault.kind, FaultKind::Crash | FaultKind::Kill) => {
@@ -154,19 +173,13 @@ impl Driver<'_, Programs<'_>> {
                 Some(fault) => self.fail_disk(fault, crash),
                 None => {}
             }
-            let limit = ended_at.map_or(u64::MAX / 2, |at| at + BACKGROUND_SECONDS * 1_000 * MS);
-            if ended_at.is_some() && !self.kernel.has_labelled(HOST, label) {
-                break;
-            }
-            if !self.run_until(limit)? {
+            let Some(limit) = self.limit(label, origin, ended_at) else { break };
+            if !self.run_to_point(limit, &mut shortage)? {
                 break;
             }
             point = self.watch(|watch| std::mem::take(&mut watch.next));
             if point.causes.is_empty() {
-                self.warn(format!(
-                    "a background process was still running {BACKGROUND_SECONDS} s after the command, and is not tested \
-                     beyond that; make the command wait for it"
-                ));
+                self.warn_of_background(label, changed_at);
                 break;
             }
             // This also turns the stores into writes.
@@ -174,8 +187,9 @@ impl Driver<'_, Programs<'_>> {
                 point.causes.extend((!point.has(STORE)).then_some(STORE));
             }
             ended_at = ended_at.or(point.has(END).then(kernel::now));
+            changed_at = if point.changes_files() { kernel::now() } else { changed_at };
             if point.has(ERROR) {
-                self.note_error(&point, crash);
+                self.note_error(&point, crash, &mut shortage);
             }
             let progress = self.watch(|watch| watch.progress());
             surveyor.iter_mut().for_each(|it| it.visit(&mut self.kernel, number + 1, &point, progress));
@@ -187,6 +201,7 @@ impl Driver<'_, Programs<'_>> {
         let notes = self.kernel.disk_notes(HOST);
         let has_failed_sync = notes.has_failed_sync;
         surveyor.map_or(Ok(()), |it| self.shared.observe(|observer| it.finish(notes, observer)))?;
+        self.report_changed(copies);
         match is_down {
             Some(fault) => self.crash_host(fault, crash, &point),
             // The pages and names of a failed sync stay readable until the page cache is lost.
@@ -197,6 +212,77 @@ impl Driver<'_, Programs<'_>> {
                 self.step(Step::End(place))
             }
             None => Ok(()),
+        }
+    }
+
+    /// The time until which the hosts run for the next crash point, unless nothing is left to wait for.
+    fn limit(&mut self, label: u32, origin: u64, ended_at: Option<u64>) -> Option<u64> {
+        let Some(ended_at) = ended_at else { return Some(u64::MAX / 2) };
+        let mut limit = ended_at + BACKGROUND_SECONDS * 1_000 * MS;
+        if !self.plan.faults.is_empty() && !self.kernel.has_labelled(HOST, label) {
+            // The fault phase ends with the last point of the survey, which has given the setup's servers the whole time.
+            limit = limit.min(ended_at.max(origin + self.plan.fault_phase_ms * MS) + IDLE);
+        }
+        self.kernel.has_running(HOST).then_some(limit.max(kernel::now()))
+    }
+
+    fn run_to_point(&mut self, limit: u64, shortage: &mut Shortage) -> Result<bool, String> {
+        if let Some(until) = shortage.until.filter(|until| *until < limit) {
+            if kernel::now() < until && !self.run_until(until)? {
+                return Ok(false);
+            } else if kernel::now() >= until {
+                shortage.until = None;
+                self.kernel.release(0);
+                self.shared.observe(|observer| observer.fault_ended(0));
+            }
+        }
+        self.run_until(limit)
+    }
+
+    fn warn_of_background(&mut self, label: u32, changed_at: u64) {
+        let what = if self.kernel.has_labelled(HOST, label) {
+            "a background process was still running"
+        } else if kernel::now() - changed_at < IDLE {
+            "a process that --setup has started was still changing files"
+        } else {
+            return;
+        };
+        self.warn(format!(
+            "{what} {BACKGROUND_SECONDS} s after the command, and is not tested beyond that; make the command wait for it"
+        ));
+    }
+
+    /// In a survey, the copies of real files that exist before the command, with the times of their last changes.
+    fn copies(&self, crash: &Crash) -> Vec<(PathBuf, u64)> {
+        let run = &self.supervisor.run;
+        // They are installed when the first command starts.
+        let is_installed = lock(&run.installed).contains(&HOST);
+        let copies =
+            run.table(HOST).filter(|_| crash.survey.is_some()).into_iter().flat_map(|it| &it.contents.copies);
+        let changed_at = |path| if is_installed { self.kernel.changed_at(HOST, path) } else { Some(0) };
+        copies
+            .filter(|it| it.bytes.is_some())
+            .filter_map(|it| Some((it.path.clone(), changed_at(&it.path)?)))
+            .collect()
+    }
+
+    fn report_changed(&self, copies: Vec<(PathBuf, u64)>) {
+        let changed = copies.iter().filter(|(path, at)| self.kernel.changed_at(HOST, path) != Some(*at));
+        let names = changed
+            .filter_map(|(path, _)| Some(path.strip_prefix("/data").ok()?.display().to_string()))
+            .collect();
+        self.shared.observe(|observer| observer.outcome.crash.changed_copies = names);
+    }
+
+    /// Records whether the check has read the command's progress, and warns if it has looked for it under a wrong name.
+    pub(super) fn judge_lookups(&self, observer: &mut Observer) {
+        observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(HOST);
+        let paths = self.kernel.probed_names(HOST).into_iter().map(|name| format!("{DIRECTORY}/{name}"));
+        for path in paths.filter(|path| path != OUTPUT_FILE && path != STATUS_FILE) {
+            let text = format!(
+                "the check looks for {path}, which never exists; the files are {OUTPUT_FILE} and {STATUS_FILE}"
+            );
+            observer.remark(Remark::Warning, text);
         }
     }
 
@@ -233,11 +319,15 @@ impl Driver<'_, Programs<'_>> {
         self.shared.observe(|observer| observer.fault_began(0, fault, &[node], &text));
     }
 
-    fn note_error(&mut self, point: &Point, crash: &Crash) {
+    fn note_error(&mut self, point: &Point, crash: &Crash, shortage: &mut Shortage) {
         self.note("call", &format!("gets a disk error when {}", point.describe()));
-        if crash.is_brief {
-            self.kernel.release(0);
-            self.shared.observe(|observer| observer.fault_ended(0));
+        if self.plan.faults.iter().any(|fault| fault.kind == FaultKind::DiskFull) {
+            shortage.errors += 1;
+            if crash.is_brief || shortage.errors == FULL_ERRORS {
+                shortage.until = Some(kernel::now());
+            } else if shortage.errors == 1 {
+                shortage.until = Some(kernel::now() + FULL);
+            }
         }
     }
 }

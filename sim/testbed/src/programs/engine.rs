@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use eraft_testbed_core::Case;
 use eraft_testbed_os::kernel::{self, Kernel};
@@ -11,7 +12,7 @@ use super::installation::Installation;
 use super::run::Run;
 use super::runner::Runner;
 use super::supervisor::Programs;
-use super::{crash_points, launch, statements};
+use super::{launch, statements};
 use crate::description::commands::Stage;
 use crate::description::workload::Workload;
 use crate::execution::request::{Attachment, Job, Request};
@@ -20,7 +21,7 @@ use crate::execution::test::seconds_max;
 use crate::execution::workers::SNAPSHOTS_VARIABLE;
 use crate::hosts::{Client, Driver, Main, Shared};
 use crate::lock::lock;
-use crate::plan::{MS, Plan};
+use crate::plan::{DURATION_MAX, MS, Plan};
 use crate::recording::clients::Clients;
 use crate::recording::observer::{Observer, WORLD};
 use crate::recording::outcome::Remark;
@@ -176,8 +177,17 @@ impl<'a> Driver<'a, Programs<'a>> {
         let (mut checks, plan) = (Vec::new(), self.plan);
         self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
         let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
-        self.run_commands(|runner, _| runner.enqueue(checks))?;
-        self.shared.observe(|observer| observer.outcome.disk_operations = operations);
+        let (limit_ms, began) = (plan.crash.as_ref().map_or(0, |it| it.check_limit_ms), kernel::now());
+        self.run_commands(|runner, _| {
+            if limit_ms > 0 {
+                runner.set_timeout(Duration::from_millis(limit_ms).min(DURATION_MAX));
+            }
+            runner.enqueue(checks)
+        })?;
+        self.shared.observe(|observer| {
+            observer.outcome.disk_operations = operations;
+            observer.outcome.crash.check_ms = (kernel::now() - began) / MS;
+        });
         Ok(())
     }
 
@@ -192,12 +202,13 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.remark(Remark::Persistent, text.to_owned());
         }
         run.check_restart_loops(observer);
-        observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(crash_points::HOST);
+        self.judge_lookups(observer);
         for host in 0..nodes {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
         }
         if let Some(violation) = &mut observer.outcome.violation {
-            let hint = kernel::unsimulated(|| run.installation.hint_at_missing_file(&violation.message));
+            let (message, is_crash_test) = (&violation.message, self.plan.crash.is_some());
+            let hint = kernel::unsimulated(|| run.installation.hint_at_missing_file(message, is_crash_test));
             violation.message.extend(hint);
         }
         if observer.has_failed() || observer.wants_output {

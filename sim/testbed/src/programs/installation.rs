@@ -26,6 +26,19 @@ const NAME_CHARS_MAX: usize = 80;
 
 /// The words with which programs say that a file is missing.
 const ABSENCES: [&str; 5] = ["no such file", "not found", "not exist", "cannot find", "could not find"];
+/// What Python, Node.js, Ruby and Perl print before the name of a missing module, and the extension that the name lacks.
+const MODULE_ERRORS: [(&str, &str); 4] = [
+    ("No module named ", ".py"),
+    ("Cannot find module ", ".js"),
+    ("cannot load such file -- ", ".rb"),
+    ("Can't locate ", ""),
+];
+
+/// The words of an error message. Paths in `/data` become relative.
+fn words_of(output: &str) -> impl Iterator<Item = &str> {
+    let words = output.split(|it| lookup::is_separator(it) || ":,[]".contains(it));
+    words.map(|word| word.trim_end_matches('.').trim_start_matches("/data/")).filter(|word| !word.is_empty())
+}
 
 fn name_of(line: &str) -> String {
     let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -54,7 +67,7 @@ pub(super) struct Installation {
     pub directories: BTreeSet<String>,
     /// The commands of all tables, in the order of the test's settings.
     pub commands: Vec<Launch>,
-    /// The real files from which the test was read.
+    /// The real files from which the test was read: its own, and then the copied ones.
     pub inputs: Vec<PathBuf>,
 }
 
@@ -118,22 +131,44 @@ impl Installation {
     }
 
     /// If a failure's message says that a file is missing, and the real machine has that file, says how the hosts can get it.
-    pub fn hint_at_missing_file(&self, message: &str) -> Option<String> {
+    pub fn hint_at_missing_file(&self, message: &str, is_crash_test: bool) -> Option<String> {
         let output = message.split_once(LAST_OUTPUT)?.1;
+        let module = self.missing_module(output).map(|real| (real, false));
+        let (real, needs_mount) = module.or_else(|| self.missing_file(output))?;
+        let place = match (is_crash_test, needs_mount) {
+            (true, true) => "with `--mount`",
+            (true, false) => "with `--copy`",
+            (false, true) => "under `mounts`",
+            (false, false) => "under `copy`",
+        };
+        Some(format!("; if it needs the real {}, name that or its directory {place}", real.display()))
+    }
+
+    /// Also returns whether the output names the file by an absolute path.
+    fn missing_file(&self, output: &str) -> Option<(PathBuf, bool)> {
         ABSENCES.iter().find(|text| output.to_lowercase().contains(*text))?;
-        let words = output.split(|it| lookup::is_separator(it) || ":,[]".contains(it));
-        words.map(|word| word.trim_end_matches('.')).find_map(|word| {
+        words_of(output).find_map(|word| {
             let (path, real) = (Path::new(word), self.directory.join(word));
             let is_provided = |table: &Table| {
                 table.contents.read(word).is_some()
                     || table.mounts.iter().chain(&self.mounts).any(|it| path.starts_with(it))
             };
             let is_missing = if path.is_absolute() { lookup::can_mount(path) } else { real.is_file() };
-            let key = if path.is_absolute() { "mounts" } else { "copy" };
-            (is_missing && !self.tables.iter().any(is_provided)).then(|| {
-                format!("; if it needs the real {}, name that or its directory under `{key}`", real.display())
-            })
+            (is_missing && !self.tables.iter().any(is_provided)).then_some((real, path.is_absolute()))
         })
+    }
+
+    /// Finds a module that an interpreter misses, in the test's directory or beside a copied file.
+    fn missing_module(&self, output: &str) -> Option<PathBuf> {
+        let (rest, extension) = MODULE_ERRORS
+            .iter()
+            .find_map(|(text, extension)| Some((output.split_once(text)?.1, extension)))?;
+        let name = words_of(rest).next()?.trim_start_matches("./");
+        let directories = self.inputs[1..].iter().filter_map(|it| it.parent()).chain([&*self.directory]);
+        directories
+            .flat_map(|it| [it.join(format!("{name}{extension}")), it.join(name)])
+            .find(|real| real.exists() && !self.inputs[1..].iter().any(|it| it.starts_with(real)))
+            .filter(|_| Path::new(name).is_relative())
     }
 
     fn provide(&mut self, launch: &Launch) {

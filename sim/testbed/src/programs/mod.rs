@@ -74,9 +74,10 @@ pub(crate) fn build(path: &str, test: &ProgramTest) -> Result<Test, Invalid> {
     Ok(test)
 }
 
-/// The words of a shell's command line, without regard to its quotes.
+/// The words of a shell's command line, without regard to its quotes. The value in `name=value` is a further word.
 pub(crate) fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|it| lookup::is_separator(it) || it == '<')
+    let words = line.split(|it| lookup::is_separator(it) || it == '<');
+    words.flat_map(|word| std::iter::once(word).chain(word.split_once('=').map(|(_, value)| value)))
 }
 
 fn with_clients<W: Workload>(

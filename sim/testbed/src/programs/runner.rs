@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eraft_testbed_os::kernel::{self, Host, Kernel};
 
@@ -84,6 +85,8 @@ pub(super) struct Runner<'a> {
     pending: Vec<(u64, u32, Host, usize)>,
     last_label: u32,
     faults_end: u64,
+    /// The time that a command may take, and the key or option that changes it.
+    timeout: (Duration, &'static str),
     /// Whether a fault has ended a workload command.
     is_interrupted: bool,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
@@ -96,6 +99,7 @@ impl<'a> Runner<'a> {
         Self {
             settings,
             shared: run.shared.clone(),
+            timeout: (run.installation.test.command_timeout(), "command_timeout"),
             run,
             is_preparation,
             queues: (0..=count).map(|_| Queue::default()).collect(),
@@ -207,6 +211,9 @@ impl<'a> Runner<'a> {
     pub fn begin_plan(&mut self, plan: &Plan, origin: u64) {
         let workloads = self.settings.workloads();
         self.faults_end = origin + plan.fault_phase_ms * MS;
+        if plan.crash.is_some() {
+            self.timeout.1 = "--command-timeout";
+        }
         for it in &plan.invocations {
             let host = self.shared.nodes.iter().position(|node| *node == it.node).unwrap_or_default();
             self.pending.push((
@@ -232,6 +239,10 @@ impl<'a> Runner<'a> {
         self.steps(Stage::Check).into_iter().chain(chosen).collect()
     }
 
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout.0 = timeout;
+    }
+
     pub fn postpone(&mut self, delay: u64) {
         self.faults_end += delay;
     }
@@ -242,7 +253,7 @@ impl<'a> Runner<'a> {
 
     /// Faults may delay a command for any time, so its limit counts from their end.
     fn deadline(&self, since: u64) -> u64 {
-        since.max(self.faults_end) + self.run.installation.test.command_timeout().as_nanos() as u64
+        since.max(self.faults_end) + self.timeout.0.as_nanos() as u64
     }
 
     /// The next time at which [`Self::advance`] has something to do without news from a host.
@@ -429,11 +440,8 @@ impl<'a> Runner<'a> {
     }
 
     fn limit(&self) -> String {
-        let limit = self.run.installation.test.command_timeout();
-        format!(
-            "within {limit:?}{} (`command_timeout`)",
-            if self.faults_end > 0 { " after the faults" } else { "" }
-        )
+        let (limit, key) = self.timeout;
+        format!("within {limit:?}{} (`{key}`)", if self.faults_end > 0 { " after the faults" } else { "" })
     }
 
     fn fail(&self, running: &Running, class: &str, text: &str) {

@@ -25,6 +25,10 @@ pub(crate) struct CrashReport {
     pub operations: u64,
     /// The point from which another survey must continue, if this one has listed as much as it may.
     pub next_point: Option<u64>,
+    /// The time that the check has taken.
+    pub check_ms: u64,
+    /// The copies of real files that the command has changed, relative to `/data`.
+    pub changed_copies: Vec<String>,
 }
 
 /// One crash point in the attachment of a survey.

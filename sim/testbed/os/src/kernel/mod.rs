@@ -265,6 +265,21 @@ impl Kernel {
         entry::with(|state| state.has_used_probe(host))
     }
 
+    /// The names that have been looked up in that directory, whether they exist or not.
+    pub fn probed_names(&self, host: Host) -> Vec<String> {
+        entry::with(|state| state.probed_names(host))
+    }
+
+    /// The `ctime` of the file at an absolute path without symbolic links. It is 0 until a file from [`add_file`] changes.
+    pub fn changed_at(&self, host: Host, path: &Path) -> Option<u64> {
+        entry::with(|state| state.changed_at(host, path))
+    }
+
+    /// Whether any program of a host is still running.
+    pub fn has_running(&self, host: Host) -> bool {
+        entry::with(|state| !state.running_programs(host).is_empty())
+    }
+
     /// Whether the [`Child`] with a label, or one of its descendants, is still running.
     pub fn has_labelled(&mut self, host: Host, label: u32) -> bool {
         entry::with(|state| !state.labelled(host, label).is_empty())

@@ -157,6 +157,8 @@ pub(super) struct Disk {
     pub planned_losses: Option<Vec<Loss>>,
     /// A directory, and whether a path has led to it.
     pub probe: Option<(Inode, bool)>,
+    /// The names that have been looked up in that directory.
+    pub probed_names: BTreeSet<Vec<u8>>,
     pub durable_names: BTreeMap<Name, Inode>,
     /// The transactions that are not durable yet, each with its number.
     pub journal: Vec<(u64, Transaction)>,

@@ -70,6 +70,9 @@ impl Disk {
     pub fn child(&mut self, name: &Name) -> Option<Inode> {
         let known = self.names.get(name).copied();
         self.probe.iter_mut().for_each(|(directory, is_used)| *is_used |= known == Some(*directory));
+        if self.probe.is_some_and(|(directory, _)| directory == name.0) {
+            self.probed_names.insert(name.1.clone());
+        }
         known.or_else(|| {
             let path = self.files[name.0].source.as_ref()?.join(OsStr::from_bytes(&name.1));
             self.import(name.clone(), path)
@@ -142,6 +145,16 @@ impl Files {
 
     pub fn has_used_probe(&self, host: Host) -> bool {
         self.disks[host].probe.is_some_and(|(_, is_used)| is_used)
+    }
+
+    pub fn probed_names(&self, host: Host) -> Vec<String> {
+        self.disks[host].probed_names.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
+    }
+
+    pub fn changed_at(&self, host: Host, path: &Path) -> Option<u64> {
+        let disk = &self.disks[host];
+        let child = |directory, name: &OsStr| disk.names.get(&(directory, name.as_bytes().to_vec())).copied();
+        Some(disk.files[path.iter().skip(1).try_fold(ROOT, child)?].times.changed)
     }
 
     pub(super) fn install(&mut self, host: Host, path: &Path, file: File) {

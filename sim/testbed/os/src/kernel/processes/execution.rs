@@ -64,6 +64,9 @@ impl Processes {
         }
         self.load(found, arguments, environment)?;
         self.name_thread(path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
+        let has_name = !words[0].starts_with(b"/dev/fd/") && !words[0].starts_with(b"/proc/");
+        let name = words[0].rsplit(|byte| *byte == b'/').next().filter(|_| has_name);
+        self.task().started_as = name.map(|name| String::from_utf8_lossy(name).into_owned());
         descriptors::close_on_exec(self);
         self.reset_signals();
         self.traced().lineage.is_launcher = false;

@@ -72,9 +72,13 @@ impl Processes {
         }
     }
 
+    pub fn running_programs(&self, host: Host) -> Vec<usize> {
+        self.programs_of(host, |it| self.tasks[it].status.is_none())
+    }
+
     /// The running programs of a host that descend from the [`Child`](crate::kernel::Child) with a label.
     pub fn labelled(&mut self, host: Host, label: u32) -> Vec<usize> {
-        let mut programs = self.programs_of(host, |it| self.tasks[it].status.is_none());
+        let mut programs = self.running_programs(host);
         programs.retain(|number| {
             let thread = self.process(*number).threads.first().copied();
             thread.is_some_and(|thread| self.traced_thread(thread).lineage.label == label)

@@ -65,6 +65,8 @@ struct Task {
     /// Whether it adopts the orphans among its descendants.
     is_subreaper: bool,
     auxiliary_vector: Vec<u8>,
+    /// The name under which its executable was started, which may be that of a symbolic link.
+    started_as: Option<String>,
     /// For each real descriptor of this process that it has mapped, its own real descriptor of that file.
     mapped: BTreeMap<usize, usize>,
 }
@@ -166,7 +168,7 @@ impl Processes {
         self.traced_thread(self.current())
     }
 
-    /// The last part of the path of a program's executable.
+    /// The last part of the path of a program's executable. Digests include it, through the messages of violations.
     fn program_name(&mut self, number: usize) -> String {
         let name = self.executable(number).rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         String::from_utf8_lossy(name).into_owned()
@@ -174,7 +176,8 @@ impl Processes {
 
     /// Describes the calling thread, whose last call is `text`.
     pub fn last_call(&mut self, text: String) -> LastCall {
-        let thread = format!("{}[{}]", self.program_name(self.caller()), self.own_thread().id);
+        let name = self.task().started_as.clone().unwrap_or_else(|| self.program_name(self.caller()));
+        let thread = format!("{name}[{}]", self.own_thread().id);
         LastCall { label: self.traced().lineage.label, thread, text }
     }
 
