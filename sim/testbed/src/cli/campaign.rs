@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
     // The seeds of a crash test already cover all of its cases.
     let guides = arguments.search == Strategy::Guided
         && (log.head.seed_at(LAG).is_some() || corpus.is_some())
-        && !is_crash_test(test);
+        && !test.config.kind.is_crash_test();
     let mut campaign = Campaign {
         arguments,
         test,
@@ -84,10 +84,6 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
         result?;
     }
     campaign.conclude()
-}
-
-fn is_crash_test(test: &Test) -> bool {
-    test.config.kind.programs().is_some_and(|it| it.crash_points.is_some())
 }
 
 impl<W: Write> Campaign<'_, W> {
@@ -111,7 +107,7 @@ impl<W: Write> Campaign<'_, W> {
         if self.guide.is_some() { Attachment::Coverage } else { Attachment::None }
     }
 
-    /// Does `work` for each position until `limit`, and passes the results in order to `each`, which returns whether to go on.
+    /// Does `work` for each position until `limit`, and passes the results in order to `each`, which returns whether to continue.
     fn in_parallel<T: Send>(
         &mut self,
         limit: Option<f64>,
@@ -210,8 +206,8 @@ impl<W: Write> Campaign<'_, W> {
         };
         let mut kept = Instant::now();
         let each = |this: &mut Self, (position, trial, outcome): (u64, Trial, Outcome)| {
-            let goes_on = this.record(&trial, &outcome)?;
-            if let Some(guide) = this.guide.as_mut().filter(|_| goes_on) {
+            let continues = this.record(&trial, &outcome)?;
+            if let Some(guide) = this.guide.as_mut().filter(|_| continues) {
                 let next = seed_at(position + LAG);
                 // The continuations of a failed run would only repeat its failure.
                 if outcome.violation.is_none() && (next.is_some() || this.corpus.is_some()) {
@@ -224,7 +220,7 @@ impl<W: Write> Campaign<'_, W> {
                 this.keep_plans();
                 kept = Instant::now();
             }
-            Ok(goes_on)
+            Ok(continues)
         };
         self.in_parallel(self.limit, work, each, || proposals.close())
     }
@@ -235,7 +231,7 @@ impl<W: Write> Campaign<'_, W> {
         }
     }
 
-    /// Counts a run. Returns whether the campaign goes on.
+    /// Counts a run. Returns whether the campaign continues.
     fn record(&mut self, trial: &Trial, outcome: &Outcome) -> Result<bool, Failure> {
         self.log.recent.add(trial.seed, &trial.case.plan, outcome);
         self.log.recent.guided.0 += u64::from(trial.origin == Origin::Guided);
@@ -381,7 +377,8 @@ impl<W: Write> Campaign<'_, W> {
         } else if has_seeds && self.log.head.end_seed.is_some() {
             output::line(self.out, "the time ran out before the last seed")?;
         }
-        let is_small = |it: &&Exhibit| has_stopped && (it.needs.is_some() || is_crash_test(self.test));
+        let is_small =
+            |it: &&Exhibit| has_stopped && (it.needs.is_some() || self.test.config.kind.is_crash_test());
         if let Some(exhibit) = self.log.total.exhibits.iter().find(is_small) {
             let how = if exhibit.needs.is_some() { ", after shrinking" } else { "" };
             output::line(self.out, format!("what happened{how}:"))?;

@@ -106,6 +106,10 @@ impl Kind {
         if let Self::Programs(settings) = self { Some(settings) } else { None }
     }
 
+    pub fn is_crash_test(&self) -> bool {
+        self.programs().is_some_and(|it| it.crash_points.is_some())
+    }
+
     fn supports(&self, fault: FaultKind) -> bool {
         use FaultKind::*;
         if fault == ProcessKill {

@@ -41,8 +41,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         start_up: None,
         refines_tcp: config.kind.disks().is_some(),
         tcp_backs_off: config.kind.disks().is_some() && Rng::new(seed, "backoff").percent(BACKOFF_PERCENT),
-        has_extreme_losses: config.kind.disks().is_some()
-            && programs.is_none_or(|it| it.crash_points.is_none()),
+        has_extreme_losses: config.kind.disks().is_some() && !config.kind.is_crash_test(),
         refines_disk: programs.is_some(),
         crash: None,
         members,

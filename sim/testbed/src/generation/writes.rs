@@ -12,7 +12,7 @@ const FILL_PERCENT: u64 = 60;
 /// A kill that waits for a large write may never happen, so it does not replace another one.
 pub(super) fn interrupt(config: &Config, plan: &mut Plan, seed: u64) {
     let (programs, mut rng) = (config.kind.programs(), Rng::new(seed, "writes"));
-    if config.kind.disks().is_none() || programs.is_some_and(|it| it.crash_points.is_some()) {
+    if config.kind.disks().is_none() || config.kind.is_crash_test() {
         return;
     }
     let (can_tear, nodes) = (programs.is_some() || config.halts_in_calls(), swarm::targets(config, plan));
