@@ -23,9 +23,9 @@ pub(crate) enum Excuse {
     Shutdown,
     /// The table of a main program has `restart = true`.
     Restart,
-    /// A program or a workload passes on that `process.kill` has ended its child, as a shell does.
+    /// A program or a workload reports that `process.kill` has killed its child, as a shell does.
     ChildKilled,
-    /// The command of a crash test fails after a disk error. The test's check judges that.
+    /// The command of a crash test fails after a disk error. The test's check decides the verdict.
     Checked,
     /// A `ready` command is repeated until it succeeds.
     NotReady,

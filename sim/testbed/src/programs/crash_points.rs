@@ -21,7 +21,7 @@ use crate::recording::outcome::Remark;
 
 /// A crash test has one host.
 pub(super) const HOST: Host = 0;
-/// The files from which the check learns what the command had printed, and its exit status if it had ended.
+/// The files from which the check learns what the command had printed, and its exit status if it had exited.
 const DIRECTORY: &str = "/run/crash";
 const OUTPUT_FILE: &str = "/run/crash/output";
 const STATUS_FILE: &str = "/run/crash/status";
@@ -67,8 +67,8 @@ impl Point {
 
     fn describe(&self) -> &str {
         match &self.call {
-            _ if self.has(END) => "the command has ended",
-            _ if self.has(BACKGROUND_END) => "a background process has ended",
+            _ if self.has(END) => "the command has exited",
+            _ if self.has(BACKGROUND_END) => "a background process has exited",
             _ if self.has(SYNC_BEGINS) => "a sync has begun",
             Some(call) if self.causes != [STORE] => call,
             _ => "a program has changed a mapped file",
@@ -275,7 +275,7 @@ impl Driver<'_, Programs<'_>> {
     }
 
     /// Records whether the check has read the command's progress, and warns if it has looked for it under a wrong name.
-    pub(super) fn judge_lookups(&self, observer: &mut Observer) {
+    pub(super) fn check_lookups(&self, observer: &mut Observer) {
         observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(HOST);
         let paths = self.kernel.probed_names(HOST).into_iter().map(|name| format!("{DIRECTORY}/{name}"));
         for path in paths.filter(|path| path != OUTPUT_FILE && path != STATUS_FILE) {

@@ -202,7 +202,7 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.remark(Remark::Persistent, text.to_owned());
         }
         run.check_restart_loops(observer);
-        self.judge_lookups(observer);
+        self.check_lookups(observer);
         for host in 0..nodes {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
         }

@@ -8,7 +8,7 @@ use crate::plan::crash::Crash;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CrashReport {
-    /// Completes "the crash came after", as in "the command has ended".
+    /// Completes "the crash came after", as in "the command has exited".
     pub moment: String,
     /// The files and directories of which a sync would each have prevented some of the losses.
     pub unsynced: Vec<String>,

@@ -24,7 +24,7 @@ pub(super) struct Timers {
     pub unacknowledged_since: Option<u64>,
     /// The time of the retransmission that will deliver the stalled segments, once their link is open again.
     pub retransmits_at: Option<u64>,
-    /// Since when the peer has had no room for the data that waits.
+    /// The time since which the peer's receive window has been zero while data waits to be sent.
     pub window_closed_since: Option<u64>,
     last_heard: u64,
     /// The number of keep-alive probes without an answer.
