@@ -18,7 +18,7 @@ use super::log::Log;
 use super::progress::Progress;
 use super::proposals::{LAG, Proposals};
 use super::report::{self, Exhibit};
-use super::tally::{Failed, Tally};
+use super::tally::{ARTIFACTS_MAX, Failed, Tally};
 use super::trial::{Origin, Trial, run_twice};
 use super::{paths, warn};
 use crate::execution::request::Attachment;
@@ -36,8 +36,6 @@ const PLANS_SHARE: f64 = 0.25;
 const KEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// The time for drawing timelines after an interrupt.
 const DRAWING_GRACE: Duration = Duration::from_secs(5);
-/// The maximum number of artifacts for the failures of one kind that no `fuzz` command can repeat.
-const ARTIFACTS_MAX: usize = 100;
 
 struct Campaign<'a, W> {
     arguments: &'a Arguments,
@@ -271,8 +269,7 @@ impl<W: Write> Campaign<'_, W> {
     fn report(&mut self, trial: &Trial, outcome: &Outcome) -> Result<(), Failure> {
         let Some(violation) = outcome.violation.clone() else { return Ok(()) };
         let (seed, test, total) = (trial.seed, &self.test.config.name, &self.log.total);
-        let known = total.failures.iter().filter(|it| it.violation.fingerprint == violation.fingerprint);
-        let known = known.take(ARTIFACTS_MAX).count();
+        let known = total.count_failures(&violation.fingerprint);
         let (verdict, core_seconds, corpus_id) = (outcome.verdict(), outcome.core_seconds, trial.corpus_id());
         let mut failed = Failed { seed, verdict, violation, commands: Vec::new(), core_seconds, corpus_id };
         let mut written = Ok(());

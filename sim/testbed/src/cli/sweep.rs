@@ -16,7 +16,7 @@ use eraft_testbed_os::interrupt;
 
 use super::progress::Progress;
 use super::report::{self, Exhibit};
-use super::tally::{Failed, Tally};
+use super::tally::{ARTIFACTS_MAX, Failed, Tally};
 use super::trial::run_twice;
 use super::{artifacts, paths};
 use crate::execution::request::Attachment;
@@ -35,8 +35,6 @@ const DOWN_MS: u64 = 10;
 const SHRINK_SECONDS: u64 = 20;
 /// One of this many crashes runs twice, to check that the execution repeats.
 const REPEATED_ONE_IN: u64 = 50;
-/// The maximum number of artifacts for the failures of one kind.
-const ARTIFACTS_MAX: usize = 100;
 
 pub(super) struct Options {
     pub kind: FaultKind,
@@ -222,9 +220,8 @@ impl<'a, W: Write> Sweep<'a, W> {
             return Ok(());
         };
         self.fails_intact |= case.plan.crash.as_ref().is_some_and(|crash| crash.losses.is_empty());
-        let known = self.tally.failures.iter().filter(|it| it.violation.fingerprint == violation.fingerprint);
-        let (known, verdict, core_seconds) =
-            (known.take(ARTIFACTS_MAX).count(), outcome.verdict(), outcome.core_seconds);
+        let known = self.tally.count_failures(&violation.fingerprint);
+        let (verdict, core_seconds) = (outcome.verdict(), outcome.core_seconds);
         let mut failed =
             Failed { seed: number, verdict, violation, commands: Vec::new(), core_seconds, corpus_id: None };
         if known == 0 {

@@ -22,6 +22,8 @@ use crate::recording::property::{Claim, PROPERTIES_MAX, Property, Status};
 
 /// Without `--details`, the summary names at most this many properties that were missed.
 const MISSED_LISTED_MAX: usize = 50;
+/// The maximum number of artifacts for the failures of one kind.
+pub(super) const ARTIFACTS_MAX: usize = 100;
 
 /// The results of some runs. A new counter is filled in [`Tally::add`] and added up in [`Tally::add_counts`]; the results log,
 /// `--resume` and `merge` need nothing else.
@@ -204,6 +206,11 @@ impl Tally {
     /// The number of seeds that have run.
     pub fn seeds(&self) -> u64 {
         self.runs.saturating_sub(self.failures.iter().filter(|it| it.corpus_id.is_some()).count() as u64)
+    }
+
+    /// The number of failures of one kind, up to [`ARTIFACTS_MAX`].
+    pub fn count_failures(&self, fingerprint: &str) -> usize {
+        self.failures.iter().filter(|it| it.violation.fingerprint == fingerprint).take(ARTIFACTS_MAX).count()
     }
 
     /// What each group of a kind of failure needs.
