@@ -449,21 +449,74 @@ fn pages_name_and_link_to_files_that_exist() {
     for directory in ["src", "sim", "checker", "torture", "tests", "benches", "examples"] {
         files_below(&root().join(directory), "rs", &mut files);
     }
-    let mut pages = ["README.md", "README_cn.md", "CONTRIBUTING.md"].map(|name| root().join(name)).to_vec();
-    for directory in ["docs", "results"] {
-        files_below(&root().join(directory), "md", &mut pages);
-    }
-    assert!(pages.len() > 30, "only {} pages were found", pages.len());
+    let mut pages = manual();
+    pages.extend(["README.md", "README_cn.md", "CONTRIBUTING.md"].map(|name| root().join(name)));
     for page in pages {
         let text = fs::read_to_string(&page).expect("a page");
         // The reader of a tutorial creates `tests/sim.rs`.
         for name in files_in(&text).into_iter().filter(|name| *name != "tests/sim.rs") {
             assert!(files.iter().any(|file| file.ends_with(name)), "{}: there is no {name}", page.display());
         }
-        let links = text.split("](").skip(1).filter_map(|link| link.split([')', '#']).next());
-        for link in links.filter(|link| !link.is_empty() && !link.contains("://")) {
-            assert!(page.with_file_name(link).exists(), "{}: {link} leads nowhere", page.display());
+        let links = text.split("](").skip(1).filter_map(|link| link.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            assert!(link_resolves(&page, link), "{}: {link} leads nowhere", page.display());
         }
+    }
+}
+
+fn manual() -> Vec<PathBuf> {
+    let mut pages = Vec::new();
+    for directory in ["docs", "results"] {
+        files_below(&root().join(directory), "md", &mut pages);
+    }
+    assert!(pages.len() > 30, "only {} pages were found", pages.len());
+    pages
+}
+
+/// Whether the file of a link on `page` exists, and has the link's heading. Anchors are formed as on GitHub.
+fn link_resolves(page: &Path, link: &str) -> bool {
+    let Some((file, anchor)) = link.split_once('#') else { return page.with_file_name(link).exists() };
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    let text = fs::read_to_string(target).unwrap_or_default().to_lowercase();
+    let mut headings =
+        text.lines().filter(|line| line.starts_with('#')).filter_map(|line| line.split_once(' '));
+    let is_dropped = |it: char| !it.is_alphanumeric() && !" -_".contains(it);
+    headings.any(|(_, heading)| heading.replace(is_dropped, "").replace(' ', "-") == anchor)
+}
+
+#[test]
+fn manual_pages_have_distinct_names_and_titles() {
+    let (mut names, mut titles) = (BTreeSet::new(), BTreeSet::new());
+    for page in manual() {
+        let name = page.file_name().expect("a name").to_ascii_lowercase();
+        assert!(names.insert(name), "{}: another page has this file name", page.display());
+        let title = fs::read_to_string(&page).expect("a page").lines().next().map(str::to_lowercase);
+        assert!(titles.insert(title), "{}: another page has this title", page.display());
+    }
+}
+
+/// Running nodes and installed alert rules of 0.1.2 and later name these places.
+#[test]
+fn manual_keeps_the_pages_and_headings_that_releases_name() {
+    for link in [
+        "check/HISTORIES.md",
+        "operate/AUTOSCALING.md",
+        "operate/DEPLOYMENT.md",
+        "operate/MONITORING.md#missing-targets",
+        "operate/MONITORING.md#readiness",
+        "operate/OPERATIONS.md",
+        "operate/RECOVERY.md",
+        "operate/SECURITY.md#renewal",
+        "operate/TROUBLESHOOTING.md#a-full-disk",
+        "operate/TROUBLESHOOTING.md#a-node-is-down",
+        "operate/TROUBLESHOOTING.md#a-node-is-partitioned",
+        "operate/TROUBLESHOOTING.md#a-shard-is-not-served",
+        "operate/TROUBLESHOOTING.md#no-majority",
+        "operate/TROUBLESHOOTING.md#replicas-that-differ",
+        "operate/TROUBLESHOOTING.md#where-to-look",
+        "reference/METRICS.md#what-to-look-at",
+    ] {
+        assert!(link_resolves(&root().join("docs/README.md"), link), "keep docs/{link}");
     }
 }
 

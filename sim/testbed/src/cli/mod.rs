@@ -10,6 +10,8 @@ mod groups;
 mod harness;
 mod inspect;
 mod log;
+#[cfg(all(test, feature = "programs"))]
+mod manual;
 mod merge;
 mod paths;
 #[cfg(feature = "programs")]

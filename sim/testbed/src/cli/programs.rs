@@ -81,7 +81,7 @@ pub fn main() -> ExitCode {
     run().unwrap_or_else(super::print_error)
 }
 
-fn parser() -> clap::Command {
+pub(super) fn parser() -> clap::Command {
     let all = Command::command();
     // `keep` saves a regression for `cargo test`, which does not run these tests.
     let commands = all.get_subcommands().filter(|command| command.get_name() != "keep").cloned();

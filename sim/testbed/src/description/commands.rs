@@ -1,7 +1,7 @@
 //! The commands that a test of programs runs beside its main programs.
 #![cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only test files have commands"))]
 
-/// When a command runs. `docs/testbed/APPLICATIONS.md` has the rules.
+/// When a command runs. `docs/testbed/TEST_FILE.md` has the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Prepare,

@@ -1,6 +1,6 @@
 //! The description of a test of programs. The reader of test files and the `crash` command both produce it.
 //!
-//! The names of the fields are the keys of a test file, which `docs/testbed/PROGRAMS.md` describes.
+//! The names of the fields are the keys of a test file, which `docs/testbed/TEST_FILE.md` describes.
 
 mod rules;
 mod settings;
