@@ -162,7 +162,7 @@ impl Save {
                 "omitted_keys": manifest.omitted_keys(), "seconds": elapsed.as_secs_f64(),
             }));
         }
-        let omitted = omitted(manifest.omitted_keys());
+        let omitted = omitted(manifest.omitted_keys(), manifest.may_omit_expiring_keys());
         output.line(&format!(
             "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s{omitted}",
             path.display(),
@@ -211,7 +211,7 @@ impl List {
                 "{} has {} keys{}",
                 backup.name(),
                 backup.manifest.keys(),
-                omitted(backup.manifest.omitted_keys())
+                omitted(backup.manifest.omitted_keys(), backup.manifest.may_omit_expiring_keys())
             ));
         }
         Ok(())
@@ -220,13 +220,15 @@ impl List {
 
 impl Verify {
     fn run(self, output: Output) -> Result<(), Failure> {
-        let Verified { files, keys, omitted_keys, errors, .. } = backup::verify(&self.path, &reporter())?;
+        let Verified { files, keys, omitted_keys, may_omit_expiring_keys, errors, .. } =
+            backup::verify(&self.path, &reporter())?;
         if output.is_json() {
             output.json(&json!({ "verified": files, "keys": keys, "omitted_keys": omitted_keys }))?;
         } else if files > 0 {
             let ok = if errors.is_empty() { "OK: " } else { "" };
             let keys = format!("{keys} keys in total in the latest backup of each chain");
-            output.line(&format!("{ok}{files} files are intact, with {keys}{}", omitted(omitted_keys)))?;
+            let omitted = omitted(omitted_keys, may_omit_expiring_keys);
+            output.line(&format!("{ok}{files} files are intact, with {keys}{omitted}"))?;
         }
         report_errors(errors)
     }
@@ -271,8 +273,9 @@ impl Restore {
         let interrupted = async {
             signals.next().await;
         };
-        let Restored { path, keys, bytes, total_keys, total_bytes, omitted_keys, .. } =
-            restore.run_until(interrupted).await.map_err(|error| self.with_resume_command(error))?;
+        let Restored {
+            path, keys, bytes, total_keys, total_bytes, omitted_keys, may_omit_expiring_keys, ..
+        } = restore.run_until(interrupted).await.map_err(|error| self.with_resume_command(error))?;
         if output.is_json() {
             return output.json(
                 &json!({ "file": path, "keys": total_keys, "bytes": total_bytes, "skipped": self.skip, "omitted_keys": omitted_keys }),
@@ -284,7 +287,7 @@ impl Restore {
             "restored {keys} keys, {}, from {}{skipped}{}",
             size(bytes),
             path.display(),
-            omitted(omitted_keys)
+            omitted(omitted_keys, may_omit_expiring_keys)
         ))
     }
 
@@ -311,12 +314,13 @@ fn report_errors(mut errors: Vec<Error>) -> Result<(), Failure> {
 }
 
 /// The end of a summary, for a backup that omits `keys`.
-fn omitted(keys: u64) -> String {
+fn omitted(keys: u64, may_be_expiring: bool) -> String {
     match keys {
         0 => String::new(),
-        _ => format!(
-            "; omitted {keys} keys with a lease (or with a time to live, if saved by a release before 0.1.4)"
+        _ if may_be_expiring => format!(
+            "; omitted {keys} keys with a lease or a time to live, because releases before 0.1.4 back up neither"
         ),
+        _ => format!("; omitted {keys} keys with a lease"),
     }
 }
 

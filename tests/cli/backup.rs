@@ -155,10 +155,11 @@ fn backup_and_export_keep_the_time_to_live_and_count_leased_keys() {
     let [restored, imported] = ["restored", "imported"].map(|name| Cluster::single(path(name).as_ref(), 1));
     let export = old.run(&["export"]);
     assert_eq!(import(&imported, export.text()).code, Some(0));
+    let save = old.run(&["backup", "save", &path("backups")]);
     let commands =
         ["list", "verify", "restore"].map(|command| restored.run(&["backup", command, &path("backups")]));
-    for said in commands.iter().chain([&export]) {
-        assert!(format!("{}{}", said.text(), said.err).contains("omitted 1 keys with a lease"), "{said:?}");
+    for said in commands.iter().chain([&save, &export]) {
+        assert!(format!("{}{}", said.text(), said.err).contains("omitted 1 keys with a lease\n"), "{said:?}");
     }
     let expected: Vec<u64> = [5, 0, 7].into_iter().chain([0, 30, 30].repeat(99)).collect();
     for copy in [restored, imported] {

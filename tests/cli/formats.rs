@@ -1,4 +1,4 @@
-//! Tests that the features that releases daa4fd08, 6d821b65 and 458bd485 added to data directories and backups still load.
+//! Tests that the features that releases 0.1.2, 0.1.3 and 0.1.4 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
@@ -20,6 +20,8 @@ fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
     let restore =
         restored.run(&["backup", "restore", home.path().join(format!("{name}-backups")).to_str().unwrap()]);
     assert_eq!(restore.code, Some(0), "{restore:?}");
+    // Only this release had expiring keys, but left them out of backups.
+    assert_eq!(restore.text().contains("time to live"), release == "6d821b65", "{restore:?}");
     (home, opened, restored)
 }
 

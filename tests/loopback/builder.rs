@@ -10,6 +10,7 @@ use eraft::env::Surroundings;
 use eraft::env::caller::Role;
 use eraft::machine::application::{Application, ApplicationMachine};
 use eraft::machine::view::{Batch, View, ViewError};
+use eraft::ops::backup::{self, SaveOptions};
 use eraft::ops::members::{self, ChangeOptions};
 use eraft::ops::{Connection, Reporter};
 use eraft::process::room::Reserve;
@@ -157,6 +158,18 @@ async fn builder_node_joins_over_tls_and_keeps_its_id_after_a_restart() {
     assert_eq!(client(&[second], operator).apply("b".into()).await, Outcome::Ok("ab".into()));
     joined.shutdown().await.unwrap();
     founder.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn backup_of_a_custom_state_machine_is_refused_with_that_reason() {
+    let (directory, [address]) = (tempdir().unwrap(), addresses());
+    let node = builder(directory.path()).member(1, [address]).start().await.unwrap();
+    let mut group = Connection::group(address.to_string().parse().unwrap(), surroundings());
+    group.timeout = PATIENCE;
+    let file = directory.path().join("journal.eraft");
+    let error = backup::save(&group, &file, &SaveOptions::default(), &Reporter::default()).await.unwrap_err();
+    assert!(error.message.contains("run a custom state machine") && !file.exists(), "{error}");
+    node.shutdown().await.unwrap();
 }
 
 /// With TLS, the client's stream is served by a task that outlives the node.

@@ -43,6 +43,8 @@ pub struct Verified {
     pub keys: u64,
     /// The number of keys that those backups [omit](super::Manifest::omitted_keys).
     pub omitted_keys: u64,
+    /// Whether those keys [may include](super::Manifest::may_omit_expiring_keys) some with a time to live.
+    pub may_omit_expiring_keys: bool,
     /// One error for each chain that cannot be restored.
     pub errors: Vec<Error>,
 }
@@ -58,6 +60,7 @@ pub fn verify(path: &Path, reporter: &Reporter) -> Result<Verified, Error> {
                 verified.files += chain.backups.len();
                 verified.keys += chain.newest().manifest.keys();
                 verified.omitted_keys += chain.newest().manifest.omitted_keys();
+                verified.may_omit_expiring_keys |= chain.newest().manifest.may_omit_expiring_keys();
             }
             Err(error) => verified.errors.push(error),
         }

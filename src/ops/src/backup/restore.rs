@@ -56,6 +56,8 @@ pub struct Restored {
     pub total_bytes: u64,
     /// See [`Manifest::omitted_keys`](super::Manifest::omitted_keys).
     pub omitted_keys: u64,
+    /// See [`Manifest::may_omit_expiring_keys`](super::Manifest::may_omit_expiring_keys).
+    pub may_omit_expiring_keys: bool,
 }
 
 /// A restore stopped before all keys were written.
@@ -181,6 +183,7 @@ impl Restore {
             total_keys,
             total_bytes,
             omitted_keys: manifest.omitted_keys(),
+            may_omit_expiring_keys: manifest.may_omit_expiring_keys(),
         })
     }
 }

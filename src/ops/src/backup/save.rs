@@ -32,11 +32,13 @@ use super::writer::Writer;
 use crate::config_json::config_as_json;
 use crate::error::{Error, ErrorKind, outcome};
 use crate::report::Meter;
-use crate::{Cluster, Connection, Reporter, Stage};
+use crate::{Cluster, Connection, Reporter, Stage, rpc};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_client::{Client, Which};
 use eraft_env::timers::Moment;
+use eraft_machine::txn::LOG_VERSION_QUEUES;
+use eraft_node::replica::Service;
 use eraft_proto::backup::{Opened, Pair, Range, ReadRequest};
 use eraft_proto::ctrler::{Registration, Registry};
 
@@ -265,6 +267,7 @@ impl Save<'_> {
                 cut: Cut::default(),
                 key_version_max: 0,
                 omitted_keys: 0,
+                omitted_by_old_nodes: false,
                 meter: self.reporter.start(Stage::Saving, 0),
             };
             if restarts > 0 {
@@ -430,6 +433,7 @@ impl Save<'_> {
             config: copy.config,
             key_version_max: copy.key_version_max,
             omitted_keys: copy.omitted_keys,
+            omitted_by_old_nodes: copy.omitted_by_old_nodes,
             parts: Vec::new(),
         };
         let (manifest, file_bytes) = copy.writer.finish(manifest)?;
@@ -467,7 +471,7 @@ impl Save<'_> {
         let known: Vec<Range> = known.iter().filter(is_wanted).cloned().collect();
         let request = ReadRequest { cluster_id, shards, known, waits, keeps_deadlines: true };
         let source = match Source::open(
-            nodes,
+            nodes.clone(),
             recorded,
             &request,
             self.connection.timeout,
@@ -482,10 +486,28 @@ impl Save<'_> {
             source => source?,
         };
         if group.is_none() && source.opened.shards.is_empty() {
-            let message = "backup: refused: these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers";
-            return Err(Error::new(ErrorKind::Refused, message).into());
+            return Err(self.explain_no_keys(&nodes).await.into());
         }
         Ok(Some(Snapshot { owner, known: request.known, source }))
+    }
+
+    /// Returns the error for nodes that were expected to form an unsharded store, but offer no keys.
+    async fn explain_no_keys(&self, nodes: &[SocketAddr]) -> Error {
+        let ask = |node: &SocketAddr| rpc::ask(*node, rpc::ANSWER_MAX, &self.connection.surroundings);
+        let status = join_all(nodes.iter().map(ask)).await.into_iter().find_map(Result::ok);
+        let cause = match status {
+            Some(status) if status.service == Service::Kv.to_string() => {
+                "these nodes run a custom state machine, and backups support only the key-value store; \
+                 save the state through the application's own queries"
+            }
+            Some(_) => {
+                "these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers"
+            }
+            None => {
+                "these nodes offer no keys, and do not report their status; check them with `eraft status`"
+            }
+        };
+        Error::new(ErrorKind::Refused, format!("backup: refused: {cause}"))
     }
 }
 
@@ -507,6 +529,7 @@ struct Copy<'a> {
     cut: Cut,
     key_version_max: u64,
     omitted_keys: u64,
+    omitted_by_old_nodes: bool,
     meter: Meter,
 }
 
@@ -593,6 +616,9 @@ impl Copy<'_> {
                 self.meter.advance(part.content.keys - before.keys + chunk.omitted);
                 if chunk.last {
                     self.omitted_keys += chunk.omitted;
+                    // The release that introduced this log version was the first to send expiring keys.
+                    let log_version = source.opened.identities.unwrap_or_default().log_version;
+                    self.omitted_by_old_nodes |= chunk.omitted > 0 && log_version < LOG_VERSION_QUEUES;
                     break;
                 }
             }

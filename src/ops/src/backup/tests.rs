@@ -71,6 +71,7 @@ fn manifest(number: u64, base: Option<&Chain>, shards: &[Keys]) -> Manifest {
         config: None,
         key_version_max: 0,
         omitted_keys: 0,
+        omitted_by_old_nodes: false,
         parts: Vec::new(),
     }
 }
