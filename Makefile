@@ -123,10 +123,10 @@ programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, 
 bench-programs: ## compare the speed of campaigns on five real servers with that of release 0.1.4
 	@scripts/bench-programs
 
-bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 458bd485: ARGS="--half held-out"
+bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 0.1.4: ARGS="--half held-out"
 	@scripts/bench-bugs $(ARGS)
 
-bench-crash: ## compare the CPU time of a crash test of Git with that of release 458bd485
+bench-crash: ## compare the CPU time of a crash test of Git with that of release 0.1.4
 	@scripts/bench-crash
 
 crash-states: ## check the disk model against forced shutdowns of ext4 and XFS images (needs root)

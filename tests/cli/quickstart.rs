@@ -1,5 +1,4 @@
-//! Runs the quick start of the README as it stands there, except for the ports, and checks that it works as the README
-//! says.
+//! Runs the store's quick start as it stands in the manual, except for the ports, and checks its output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,16 +8,16 @@ use serde_json::{Value, json};
 use crate::shell::{Shell, blocks};
 use crate::support::{eraft, free_ports, run, wait_until};
 
-/// The beginning of every address in the README.
+/// The beginning of every address in the page.
 const HOST: &str = "127.0.0.1:";
 /// The number of processes that the quick start leaves running: three controllers and two groups of three.
 const NODES: u16 = 9;
 /// The most time for the whole quick start. Its own benchmark takes five seconds of it.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns the block of the README that starts separate processes.
+/// Returns the block of the page that starts separate processes.
 fn block() -> String {
-    let mut found = blocks("README.md");
+    let mut found = blocks("docs/operate/QUICKSTART.md");
     found.retain(|block| block.contains("eraft serve ctrler"));
     assert_eq!(found.len(), 1, "one block starts separate processes: {found:?}");
     found.remove(0)
@@ -33,7 +32,7 @@ fn with_free_ports(script: &str) -> String {
     assert_eq!(ports.len(), usize::from(NODES), "each node has an address: {ports:?}");
     let first = free_ports(NODES);
     let pairs = ports.keys().zip(first..);
-    // No port of the README is in the range of the new ones, so no port is replaced twice.
+    // No port of the page is in the range of the new ones, so no port is replaced twice.
     pairs.fold(script.to_owned(), |script, (old, new)| {
         assert!(!(first..first + NODES).contains(&old.parse::<u16>().expect("a port")));
         script.replace(&format!("{HOST}{old}"), &format!("{HOST}{new}"))
@@ -41,7 +40,7 @@ fn with_free_ports(script: &str) -> String {
 }
 
 #[test]
-fn the_quick_start_of_the_readme_works_step_by_step() {
+fn quick_start_page_works_step_by_step() {
     let home = tempfile::tempdir().unwrap();
     let script = with_free_ports(&block());
     // The script writes down the controllers' addresses, and waits with its nodes.

@@ -1,5 +1,5 @@
 //! Tests that data directories and backups of all earlier formats open with all data, and that a cluster of the first
-//! release (commit f6b3fce) is upgraded node by node while it serves.
+//! release (0.1.0) is upgraded node by node while it serves.
 //!
 //! With `ERAFT_RELEASED=PATH`, a binary of that release, each node runs it until it is upgraded. Otherwise only the
 //! data comes from that release.

@@ -549,6 +549,7 @@ fn chinese_pages_have_the_code_blocks_of_the_english_ones() {
         "docs/operate/DEPLOYMENT",
         "docs/operate/MONITORING",
         "docs/operate/OPERATIONS",
+        "docs/operate/QUICKSTART",
         "docs/reference/SETTINGS",
     ];
     let english: BTreeSet<String> =

@@ -177,10 +177,7 @@ impl Table {
     /// The summary, the method and the surviving mutants as a page in Markdown.
     #[doc(hidden)]
     pub fn summary_page(&self) -> String {
-        let mut text = format!(
-            "# Mutants\n\nWritten by `cargo sim mutants --update` on {} at commit {}.\n\n",
-            self.date, self.commit
-        );
+        let mut text = format!("# Mutants\n\nWritten by `cargo sim mutants --update` on {}.\n\n", self.date);
         text += &self.summary();
         text += "\n\n";
         text += HOW;
