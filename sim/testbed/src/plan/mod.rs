@@ -53,11 +53,11 @@ pub(crate) struct Plan {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues_on_unknown: bool,
     /// Whether the digest covers the output, the written data and the exit statuses on the simulated kernel. Plans from
-    /// release 6d821b65 and earlier have a digest without them.
+    /// release 0.1.3 and earlier have a digest without them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub digests_effects: bool,
     /// Whether programs can state properties, a triggered fault stops them immediately, and Maelstrom's services can be weak.
-    /// Plans from release 6d821b65 and earlier run without these.
+    /// Plans from release 0.1.3 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tests_applications: bool,
     /// Whether messages quote a program's error rather than its stack, Maelstrom's clients count their messages from 1 and poll
@@ -93,17 +93,17 @@ pub(crate) struct Plan {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_up: Option<StartUp>,
     /// Whether TCP splits large writes, times out at a zero window, and obeys `SO_LINGER` and `SO_RCVLOWAT`. Plans from release
-    /// 458bd485 and earlier run without these.
+    /// 0.1.4 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_tcp: bool,
     /// Whether a TCP connection resumes only with its next retransmission after one of the plan's faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tcp_backs_off: bool,
-    /// Whether power losses often leave an extreme state, and zeros in large appends. Plans from release 458bd485 and earlier run
+    /// Whether power losses often leave an extreme state, and zeros in large appends. Plans from release 0.1.4 and earlier run
     /// without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_extreme_losses: bool,
-    /// Whether programs have a `tmpfs` at `/run`, and `O_TMPFILE`. Plans from release 458bd485 and earlier run without these.
+    /// Whether programs have a `tmpfs` at `/run`, and `O_TMPFILE`. Plans from release 0.1.4 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_disk: bool,
     /// Whether the threads of programs yield while they spin, and see time pass between two readings of a clock. Plans from release
