@@ -16,6 +16,8 @@ pub(super) mod sdk_library;
 #[cfg(feature = "programs")]
 mod source;
 pub(super) mod stack;
+#[cfg(feature = "programs")]
+pub(super) mod steps;
 pub(super) mod tracee;
 pub(super) mod usage;
 pub(super) mod vdso;
@@ -26,6 +28,7 @@ mod without_programs;
 #[cfg(not(feature = "programs"))]
 pub(super) use without_programs::*;
 
+pub(super) const BREAKPOINT: u8 = 0xcc;
 pub(super) const PAUSE: [u8; 2] = [0xf3, 0x90];
 
 /// An instruction that is made invalid, so that it stops a program.

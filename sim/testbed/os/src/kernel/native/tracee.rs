@@ -181,11 +181,11 @@ impl Tracee {
     }
 
     /// A request that takes no pointer into this process. It fails only if the thread has died, which the next wait reports.
-    pub fn request(&self, request: u32, address: usize, data: usize) {
+    pub fn request(&self, request: u32, address: usize, data: usize) -> bool {
         // SAFETY: The arguments are numbers, or addresses in the other process.
         unsafe {
-            raw::syscall(libc::SYS_ptrace, [request as usize, self.thread as usize, address, data, 0, 0])
-        };
+            raw::syscall(libc::SYS_ptrace, [request as usize, self.thread as usize, address, data, 0, 0]) == 0
+        }
     }
 
     /// A request that reads or writes a `T` through its last argument.
@@ -358,9 +358,9 @@ impl Tracee {
         self.exchange(libc::PTRACE_PEEKTEXT, address, [0; 8])
     }
 
-    /// Changes a mapping that need not be writable.
-    pub fn write_code(&self, address: usize, bytes: [u8; 8]) {
-        self.request(libc::PTRACE_POKETEXT, address, usize::from_ne_bytes(bytes));
+    /// Changes a mapping that need not be writable. Returns false if Linux refuses that.
+    pub fn write_code(&self, address: usize, bytes: [u8; 8]) -> bool {
+        self.request(libc::PTRACE_POKETEXT, address, usize::from_ne_bytes(bytes))
     }
 
     pub fn change_code(&self, address: usize, change: impl FnOnce(u8) -> u8) {

@@ -52,3 +52,11 @@ pub(crate) mod accesses {
         }
     }
 }
+
+pub(crate) mod steps {
+    use super::super::tracee::{Stopped, Tracee};
+
+    pub(crate) fn advance(_: &mut Tracee, _: u64) -> Result<u64, Stopped> {
+        Ok(0)
+    }
+}

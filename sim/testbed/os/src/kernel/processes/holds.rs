@@ -13,7 +13,7 @@ use super::{Ending, Next, Processes};
 use crate::kernel::interface::{ANY_POINT, Event, Host, Place};
 use crate::kernel::native::binary::Binary;
 use crate::kernel::native::tracee::{Stopped, Tracee};
-use crate::kernel::native::{stack, vdso};
+use crate::kernel::native::{stack, steps, vdso};
 use crate::kernel::waiting::Random;
 
 /// A run has no more random holds after this many stops and steps, which take a few seconds.
@@ -65,17 +65,6 @@ pub(super) enum Stepped {
     IsHeld,
     /// It has stopped for another reason.
     Stopped(Stopped),
-}
-
-/// Whether a single step leaves no trace, and does the same on every CPU. `pushf` and `syscall` would expose the trap flag.
-fn can_step(code: [u8; 3]) -> bool {
-    !matches!(
-        code,
-        [0x9c | 0xcc | 0xcd | 0xf1, ..]
-            | [0x0f, 0x01 | 0x05 | 0x31 | 0xa2, _]
-            | [0xf0 | 0xf2 | 0xf3, 0x90 | 0xa4..=0xaf, _]
-            | [0xf2 | 0xf3, 0x48 | 0x66, 0xa4..=0xaf]
-    )
 }
 
 impl Processes {
@@ -197,9 +186,9 @@ impl Processes {
             Choice::Spend => Stepped::Continues,
             Choice::Hold(steps, hold) => self.hold_after_steps(Place { steps, ..place }, hold),
             Choice::Pass => {
-                let stopped = self.step_thread();
+                let stopped = self.step_thread(1);
                 let (_, sites, tracee) = self.hold_parts();
-                if stopped == Ok(true) {
+                if stopped == Ok(1) {
                     sites.set(tracee, address, true);
                 }
                 stopped.map_or_else(Stepped::Stopped, |_| Stepped::Continues)
@@ -215,18 +204,11 @@ impl Processes {
         self.has_just_timed_out() && self.process(self.caller()).threads.iter().any(is_held)
     }
 
-    /// Executes one instruction. Returns false if the next one must not be stepped.
-    fn step_thread(&mut self) -> Result<bool, Stopped> {
+    /// Executes up to `most` instructions, and returns their number. Returns 0 if the next one must not be stepped.
+    fn step_thread(&mut self, most: u64) -> Result<u64, Stopped> {
         let (holds, sites, tracee) = self.hold_parts();
-        let address = tracee.registers.rip as usize;
-        sites.spend(tracee, address);
-        if !tracee.memory().read(address).is_ok_and(can_step) {
-            return Ok(false);
-        }
-        holds.stops += 1;
-        let stopped = tracee.step();
-        tracee.load_registers();
-        if stopped == Stopped::Signal(libc::SIGTRAP) { Ok(true) } else { Err(stopped) }
+        sites.spend(tracee, tracee.registers.rip as usize);
+        steps::advance(tracee, most).inspect(|count| holds.stops += count)
     }
 
     fn hold_after_steps(&mut self, place: Place, hold: u64) -> Stepped {
@@ -235,9 +217,9 @@ impl Processes {
         let is_in_vdso = |it: &mut Self| it.traced().tracee.registers.rip as usize >> 32 == vdso::BASE >> 32;
         let mut steps = 0;
         while steps < place.steps || is_in_vdso(self) {
-            match self.step_thread() {
-                Ok(true) => steps += 1,
-                Ok(false) => break,
+            match self.step_thread(place.steps.saturating_sub(steps).max(1)) {
+                Ok(0) => break,
+                Ok(count) => steps += count,
                 Err(stopped) => return Stepped::Stopped(stopped),
             }
         }

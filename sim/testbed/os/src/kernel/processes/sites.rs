@@ -8,9 +8,8 @@ use crate::kernel::interface::Place;
 use crate::kernel::native::binary::Binary;
 use crate::kernel::native::mirror;
 use crate::kernel::native::tracee::Tracee;
-use crate::kernel::native::vdso;
+use crate::kernel::native::{BREAKPOINT, vdso};
 
-const BREAKPOINT: u8 = 0xcc;
 const WORD: usize = size_of::<u64>();
 
 /// The files with code, by their device and inode. `None` stands for one that cannot be read.
