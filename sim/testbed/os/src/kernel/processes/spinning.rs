@@ -33,6 +33,8 @@ const TRAPS_PER_YIELD: u64 = 16;
 const YIELD_MIN: u64 = 1_000;
 /// The interval at which a thread looks whether a compiler has finished.
 const COMPILER_POLL: u64 = 50_000;
+/// The offset of the ID of the owning thread in a mutex of glibc.
+const MUTEX_OWNER: usize = 8;
 
 /// A thread's part of this module.
 #[derive(Default)]
@@ -53,7 +55,6 @@ pub(super) struct Spinner {
     traps: u64,
     /// Whether the last of them belongs to a loop that waits.
     is_waiting: bool,
-    awaits_compiler: bool,
 }
 
 /// What is known about a trapped instruction.
@@ -208,23 +209,33 @@ impl Processes {
         if is_compiler(self, self.current()) || !self.task().may_compile {
             return None;
         }
-        // For each busy compiler, the time to wait for it, unless it needs a mutex that the calling thread may have.
-        let wait = |thread: &usize| {
-            let traced = self.traced[*thread].as_ref().filter(|_| is_compiler(self, *thread))?;
-            match &traced.next {
-                Some(Next::Execute(call)) if call.attempts > 0 && self.thread(*thread).is_blocked => {
-                    let operation = call.arguments[1] as i32 & libc::FUTEX_CMD_MASK;
-                    (call.number == libc::SYS_futex && operation == libc::FUTEX_WAIT).then_some(None)
-                }
-                _ => Some(Some(COMPILER_POLL.max(traced.held_until.saturating_sub(self.now())))),
-            }
+        let (threads, memory) = (self.process(self.caller()).threads.clone(), self.traced().tracee.memory());
+        let next_call = |thread: usize| match &self.traced[thread].as_ref()?.next {
+            Some(Next::Execute(call)) => Some(call),
+            _ => None,
         };
-        let busy = self.process(self.caller()).threads.iter().filter_map(wait).max();
-        self.task().may_compile = busy.is_some();
-        // The owner of that mutex is probably waiting here already, and then continues first.
-        let spinner = &mut self.traced().spinner;
-        let duration = busy.and_then(|it| it.or((!spinner.awaits_compiler).then_some(COMPILER_POLL)));
-        spinner.awaits_compiler = duration.is_some();
-        duration
+        let is_blocked =
+            |it: usize| self.thread(it).is_blocked && next_call(it).is_some_and(|it| it.attempts > 0);
+        let futex = |thread: usize, operation: i32| {
+            let call = next_call(thread).filter(|it| it.number == libc::SYS_futex)?;
+            (call.arguments[1] as i32 & libc::FUTEX_CMD_MASK == operation).then_some(call.arguments[0])
+        };
+        // The thread that must run for a compiler to proceed: itself, the owner of a mutex, or one that is about to wake it.
+        let needed = |compiler: usize| {
+            let owner =
+                futex(compiler, libc::FUTEX_WAIT).and_then(|it| memory.read::<u32>(it + MUTEX_OWNER).ok());
+            threads.iter().copied().find(|it| match owner {
+                _ if is_blocked(*it) => false,
+                _ if !is_blocked(compiler) => *it == compiler,
+                Some(owner) => self.thread(*it).id == owner as usize,
+                None => *it != self.current() && futex(*it, libc::FUTEX_WAKE).is_some(),
+            })
+        };
+        let needed: Vec<usize> =
+            threads.iter().copied().filter(|it| is_compiler(self, *it)).filter_map(needed).collect();
+        let held_until = needed.iter().filter_map(|it| Some(self.traced[*it].as_ref()?.held_until)).max();
+        self.task().may_compile = !needed.is_empty();
+        let until = held_until.filter(|_| !needed.contains(&self.current()))?;
+        Some(COMPILER_POLL.max(until.saturating_sub(self.now())))
     }
 }
