@@ -53,7 +53,9 @@ fn run(args: &Args) -> u8 {
                 "eraft-check",
                 &mut script,
             );
-            return write_out("the script", |out| out.write_all(&script));
+            return write_out("the script", |out| {
+                out.write_all(eraft_checker::text::completion_script(&script).as_bytes())
+            });
         }
         None => {}
     }

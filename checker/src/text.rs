@@ -1,4 +1,4 @@
-//! Makes text from a history or a file name safe to print.
+//! Makes text from a history or a file name safe to print, and repairs the scripts for shell completion.
 //!
 //! Such text can contain terminal escape sequences, or a line break followed by a GitHub workflow command.
 
@@ -51,4 +51,10 @@ pub fn message(text: &str) -> String {
     let head = text.char_indices().nth(MESSAGE_CHARS_MAX / 8).map_or(0, |(at, _)| at);
     let tail = text.char_indices().nth_back(MESSAGE_CHARS_MAX / 3).map_or(head, |(at, _)| at);
     format!("{}[… {} bytes omitted …]{}", escaped(&text[..head]), tail - head, escaped(&text[tail..]))
+}
+
+/// Repairs the bash script of clap_complete 4.6 for a command such as `eraft-check`. It spells the hyphen in two ways, and
+/// therefore completes nothing after a subcommand.
+pub fn completion_script(generated: &[u8]) -> String {
+    String::from_utf8_lossy(generated).replace("eraft__subcmd__", "eraft__")
 }

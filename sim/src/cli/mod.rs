@@ -175,7 +175,7 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "eraft-sim", &mut script);
-            out.write_all(&script)?;
+            out.write_all(eraft_checker::text::completion_script(&script).as_bytes())?;
             0
         }
     };

@@ -76,6 +76,27 @@ impl Init {
     }
 }
 
+/// Print a shell completion script.
+#[derive(Debug, Parser)]
+#[command(name = "completion", alias = "completions")]
+#[command(after_help = "Examples:
+  eraft-testbed completion bash > ~/.local/share/bash-completion/completions/eraft-testbed
+  eraft-testbed completion zsh > ~/.zfunc/_eraft-testbed")]
+struct Completion {
+    /// The shell to generate the script for.
+    shell: clap_complete::Shell,
+}
+
+impl Completion {
+    fn execute(self) -> Result<ExitCode, Failure> {
+        // The generator panics if it cannot write.
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut parser(), "eraft-testbed", &mut script);
+        Stream(std::io::stdout()).write_all(eraft_checker::text::completion_script(&script).as_bytes())?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
 /// The main function of the command `eraft-testbed`.
 pub fn main() -> ExitCode {
     run().unwrap_or_else(super::print_error)
@@ -94,6 +115,7 @@ pub(super) fn parser() -> clap::Command {
         .after_help(all.get_after_help().cloned().unwrap_or_default())
         .subcommands([Init::command(), crash::Arguments::command(), Run::command()])
         .subcommands(commands)
+        .subcommand(Completion::command())
         .subcommand_required(true)
         .arg_required_else_help(true)
         .mut_subcommand("fuzz", |fuzz| fuzz.mut_arg("test", file))
@@ -112,6 +134,7 @@ fn run() -> Result<ExitCode, Failure> {
     match matches.subcommand() {
         Some(("init", matches)) => return parsed::<Init>(matches).execute(),
         Some(("run", matches)) => return parsed::<Run>(matches).execute(),
+        Some(("completion", matches)) => return parsed::<Completion>(matches).execute(),
         Some(("crash", matches)) => {
             return parsed::<crash::Arguments>(matches)
                 .execute(&mut Stream(std::io::stdout()))
