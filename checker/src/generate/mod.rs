@@ -110,12 +110,14 @@ trait Object {
 type HistoryOf<T> = History<<T as Object>::Op, <T as Object>::Ret>;
 
 /// Generates a key-value history, or a register history if `shape` has no keys.
+#[cfg_attr(not(feature = "cli"), inline)]
 pub fn generate(shape: &Shape, seed: u64) -> AnyHistory {
     store::generate(shape, seed)
 }
 
 /// Generates a history for any model. Models without keys ignore `keys`, and a bank uses it as the number of
 /// accounts. For numeric arguments such as amounts, `values` is the number of distinct numbers.
+#[cfg_attr(not(feature = "cli"), inline)]
 pub fn generate_model(kind: ModelKind, shape: &Shape, seed: u64) -> AnyHistory {
     match kind {
         ModelKind::Kv => generate(&Shape { keys: shape.keys.max(1), ..*shape }, seed),

@@ -10,6 +10,7 @@ use crate::read::AnyHistory;
 use crate::value::Value;
 
 /// See [`generate`](crate::generate::generate).
+#[cfg_attr(not(feature = "cli"), inline)]
 pub(super) fn generate(shape: &Shape, seed: u64) -> AnyHistory {
     let known_and_repeated = shape.values > 1 && shape.unknown_permille == 0;
     let store = Store::new(shape.keys);

@@ -3,8 +3,10 @@
 //! Invariant: input that cannot be understood is an error with a line and column. Nothing is skipped or repaired,
 //! because losing one line can turn a violation into a pass, or the reverse.
 //!
-//! The generic functions here only forward a reader or writer to non-generic code. The search engine is therefore
-//! compiled once in this crate, and not again in each dependent crate.
+//! The generic functions here only forward a reader or writer to non-generic code. With the feature `cli`, the readers
+//! and the search engine are therefore compiled once in this crate, and not again in each dependent crate. They are most of
+//! its machine code, which users such as the testbed never call. Without `cli`, every non-generic function on the way
+//! to them is `inline`, so that only a crate that calls it compiles it.
 
 mod edn;
 mod encoding;
@@ -113,6 +115,7 @@ impl AnyHistory {
     /// # Panics
     ///
     /// Panics for [`Kv`] and [`Register`], which have their own engine instances.
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn mixed(&self) -> (Mixed<'_>, MixedHistory<'_>) {
         fn of<'h, M: Part>(model: &M, history: &'h History<M::Op, M::Ret>) -> (Mixed<'h>, MixedHistory<'h>) {
             (model.clone().mixed(), borrowed::<M>(history))
@@ -134,6 +137,7 @@ impl AnyHistory {
     }
 
     /// Checks the history for linearizability.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn check(&self, options: &Options) -> Report {
         let mut report = each!(self, model, history => {
             let mut report = check(model, history, options);
@@ -149,17 +153,38 @@ impl AnyHistory {
         report
     }
 
+    /// Like [`check()`], but all models share one instance of the engine. Also returns the intervals if the report needs them.
+    ///
+    /// # Panics
+    ///
+    /// Panics for [`Kv`] and [`Register`].
+    #[doc(hidden)] // shared with eraft-testbed
+    #[cfg_attr(not(feature = "cli"), inline)]
+    pub fn check_mixed(
+        &self,
+        options: &Options,
+        needs_intervals: &dyn Fn(&Report) -> bool,
+    ) -> (Report, Vec<Interval>) {
+        let (model, history) = self.mixed();
+        let report = check(&model, &history, options);
+        let intervals = needs_intervals(&report).then(|| intervals(&model, &history, &report, options));
+        (report, intervals.unwrap_or_default())
+    }
+
     /// Renders the history and `report` as an HTML timeline; see [`picture()`].
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn picture(&self, report: &Report, title: &str, options: &Options) -> String {
         each!(self, model, history => picture(model, history, report, title, options))
     }
 
     /// Returns the operations as intervals, annotated with `report`; see [`Interval`].
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn intervals(&self, report: &Report, options: &Options) -> Vec<Interval> {
         each!(self, model, history => intervals(model, history, report, options))
     }
 
     /// Returns a minimal sub-history that is still a violation, or `None` if no violation is found.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn minimize(&self, options: &Options) -> Option<AnyHistory> {
         match self {
             AnyHistory::Kv(model, history) => {
@@ -195,6 +220,7 @@ impl AnyHistory {
         self.linearize(options).map_or(Ok(false), |orders| witness::write(&orders, out).map(|()| true))
     }
 
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn linearize(&self, options: &Options) -> Option<Vec<Vec<usize>>> {
         each!(self, model, history => linearize(model, history, options))
     }
@@ -205,6 +231,7 @@ impl AnyHistory {
         self.verify(&orders).map_err(|flaw| flaw.to_string())
     }
 
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn verify(&self, orders: &[Vec<usize>]) -> Result<(), Flaw> {
         each!(self, model, history => verify(model, history, orders))
     }
@@ -214,6 +241,7 @@ impl AnyHistory {
         self.write_to(out)
     }
 
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn write_to(&self, mut out: &mut dyn Write) -> io::Result<()> {
         let out = &mut out;
         match self {

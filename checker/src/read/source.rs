@@ -52,11 +52,13 @@ type Recognised = (AnyHistory, Option<Guess>);
 
 impl Source {
     /// Reads the history.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn read(&self, reader: &mut dyn BufRead) -> Result<AnyHistory, Malformed> {
         self.recognise(reader).map(|(history, _)| history)
     }
 
     /// Reads the history. Also returns the inferred model if neither the file nor [`Source::model`] specifies one.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn recognise(&self, reader: &mut dyn BufRead) -> Result<(AnyHistory, Option<Guess>), Malformed> {
         let mut lines = Lines::new(decoded(reader)?);
         self.read_as(self.format_of(&mut lines)?, &mut lines)
@@ -97,12 +99,14 @@ impl Source {
     }
 
     /// Reads EDN or JSON that starts at `line`.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub(super) fn read_text(&self, text: &str, line: usize) -> Result<Recognised, Malformed> {
         if json::recognises(text) { self.read_json(text, line) } else { jepsen_edn::read(text, line, self) }
     }
 
     /// Reads JSON objects in any layout. They are native events if there is a header, and Jepsen operations otherwise.
     /// If the caller specified a model, the header is optional, so both readers are tried.
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn read_json(&self, text: &str, line: usize) -> Result<Recognised, Malformed> {
         let objects = json::objects(text, line)?;
         let own = || self.read_jsonl(&mut Lines::given(objects.clone())).map(|history| (history, None));
@@ -181,6 +185,7 @@ impl Source {
 
     /// Checks a JSON Lines history while it is being written, in bounded memory; see [`Online`](crate::Online). Returns
     /// the first violation as soon as the available input has been consumed.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn follow(&self, reader: &mut dyn Read, options: OnlineOptions) -> Result<Report, Malformed> {
         let mut lines = Lines::followed(reader);
         let lines = &mut lines;

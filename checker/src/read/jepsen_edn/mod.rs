@@ -72,6 +72,7 @@ const OWN_FIELDS: [&str; 12] = [
 
 /// Reads a history from EDN text that starts at `line`. The model comes from `source`, or is inferred from the
 /// operations.
+#[cfg_attr(not(feature = "cli"), inline)]
 pub(crate) fn read(
     text: &str,
     line: usize,
@@ -87,6 +88,7 @@ pub(crate) fn read(
 }
 
 /// Reads a Jepsen history from JSON objects.
+#[cfg_attr(not(feature = "cli"), inline)]
 pub(crate) fn read_json(objects: &[Line], source: &Source) -> Result<(AnyHistory, Option<Guess>), Malformed> {
     let mut last_index = None;
     let entry = |object: &Line| {
@@ -104,6 +106,7 @@ pub(crate) fn read_json(objects: &[Line], source: &Source) -> Result<(AnyHistory
     history_of(entries?, source)
 }
 
+#[cfg_attr(not(feature = "cli"), inline)]
 fn history_of(entries: Vec<Entry>, source: &Source) -> Result<(AnyHistory, Option<Guess>), Malformed> {
     let tuples = Tuples::of(events(&entries));
     let guess = match source.model {

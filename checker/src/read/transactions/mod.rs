@@ -30,11 +30,13 @@ pub enum Recording {
 impl Source {
     /// Reads a history of single operations or of transactions. Jepsen's transactions count as single operations if each
     /// has exactly one.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn recognise_any(&self, reader: &mut dyn BufRead) -> Result<Recording, Malformed> {
         self.read_recording(reader, false)
     }
 
     /// Reads a history of transactions. Each single operation on a list or a register counts as one transaction.
+    #[cfg_attr(not(feature = "cli"), inline)]
     pub fn read_transactions(&self, reader: &mut dyn BufRead) -> Result<History, Malformed> {
         match self.read_recording(reader, true)? {
             Recording::Transactions(history) => Ok(*history),
@@ -42,6 +44,7 @@ impl Source {
         }
     }
 
+    #[cfg_attr(not(feature = "cli"), inline)]
     fn read_recording(
         &self,
         reader: &mut dyn BufRead,

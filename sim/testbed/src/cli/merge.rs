@@ -59,7 +59,9 @@ impl Part {
             Ok((head, _)) if head.shard.is_none() => return Ok(None),
             Ok(opened) => opened,
             Err(error) => {
-                let tally = files::read_text(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
+                let tally = files::read_text(&path)
+                    .ok()
+                    .and_then(|text| serde_json::from_slice(text.as_bytes()).ok());
                 let stored = tally.filter(|tally: &Tally| !tally.test.is_empty()).ok_or(error)?;
                 let mut tally = stored.successor();
                 tally.append(stored);

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use eraft_checker::transactions::{self, Consistency, MicroOp};
-use eraft_checker::{HistoryBuilder, Interval, Model, Options, Report, Role, Verdict};
+use eraft_checker::{AnyHistory, HistoryBuilder, Interval, Model, Options, Report, Role, Verdict};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -94,6 +94,10 @@ impl Checked {
     }
 }
 
+fn options() -> Options {
+    Options { steps_max: STEPS_MAX, confirm: false, ..Options::default() }
+}
+
 impl<W: Workload> History<W> {
     /// Checks linearizability with any of the [checker's models](crate::checker::models), or your own. `op` and `ret`
     /// convert requests and results to the model's types.
@@ -103,6 +107,37 @@ impl<W: Workload> History<W> {
         op: impl Fn(&W::Op) -> M::Op,
         ret: impl Fn(&W::Op, &W::Ret) -> M::Ret,
     ) -> Checked {
+        let (history, options) = (self.converted(op, ret), options());
+        let report = eraft_checker::check(model, &history, &options);
+        let intervals = match self.needs_intervals(&report) {
+            true => eraft_checker::intervals(model, &history, &report, &options),
+            false => Vec::new(),
+        };
+        Checked { findings: Findings::Linearizability(report), intervals }
+    }
+
+    /// Like [`Self::linearizable`], for the checker's less common models, which share one compilation of its engine.
+    pub(crate) fn linearizable_as<M, O, R>(
+        &self,
+        kind: fn(M, eraft_checker::History<O, R>) -> AnyHistory,
+        model: M,
+        op: impl Fn(&W::Op) -> O,
+        ret: impl Fn(&W::Op, &W::Ret) -> R,
+    ) -> Checked {
+        let history = kind(model, self.converted(op, ret));
+        let (report, intervals) = history.check_mixed(&options(), &|report| self.needs_intervals(report));
+        Checked { findings: Findings::Linearizability(report), intervals }
+    }
+
+    fn needs_intervals(&self, report: &Report) -> bool {
+        self.wants_intervals || report.verdict == Verdict::Violation
+    }
+
+    fn converted<O, R>(
+        &self,
+        op: impl Fn(&W::Op) -> O,
+        ret: impl Fn(&W::Op, &W::Ret) -> R,
+    ) -> eraft_checker::History<O, R> {
         let mut builder = HistoryBuilder::new();
         for (id, at, event) in &self.events {
             let added = match event {
@@ -112,14 +147,7 @@ impl<W: Workload> History<W> {
             };
             added.expect("each operation is its own process, which starts once and ends at most once");
         }
-        let history = builder.finish();
-        let options = Options { steps_max: STEPS_MAX, confirm: false, ..Options::default() };
-        let report = eraft_checker::check(model, &history, &options);
-        let intervals = match self.wants_intervals || report.verdict == Verdict::Violation {
-            true => eraft_checker::intervals(model, &history, &report, &options),
-            false => Vec::new(),
-        };
-        Checked { findings: Findings::Linearizability(report), intervals }
+        builder.finish()
     }
 
     /// Checks that the operations, as [transactions](crate::checker::transactions), satisfy `model`. `op` converts a request

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eraft_checker::Value;
 use eraft_checker::models::list;
 use eraft_checker::models::register::{self, Register};
 pub use eraft_checker::transactions::{Consistency, MicroOp};
+use eraft_checker::{AnyHistory, Value};
 use serde::{Deserialize, Serialize};
 
 pub use crate::description::transactions::{ListAppend, RwRegister, TransactionSettings, Transactions};
@@ -149,7 +149,7 @@ impl Workload for Lists {
         };
         let ret =
             |_: &ListOp, ret: &Self::Ret| ret.as_ref().map(|list| list.iter().copied().map(value).collect());
-        Some(history.linearizable(&list::ListAppend::new(), op, ret))
+        Some(history.linearizable_as(AnyHistory::List, list::ListAppend::new(), op, ret))
     }
 
     fn describe_request(op: &ListOp) -> String {

@@ -83,7 +83,8 @@ impl<W: Workload> Client<W> {
         let (both, mut tasks) = (Rc::new((self, send)), Vec::new());
         let mut spawn = |id| {
             let both = both.clone();
-            tasks.push(tokio::task::spawn_local(async move { both.0.perform(id, &both.1).await }));
+            let task: super::runtime::Task = Box::pin(async move { both.0.perform(id, &both.1).await });
+            tasks.push(tokio::task::spawn_local(task));
         };
         while let Some(receiver) = &mut scripted
             && let Some(id) = receiver.recv().await

@@ -27,6 +27,8 @@ pub(crate) use driver::Start;
 pub(crate) use driver::{Driver, Supervisor, describe_exit};
 pub(crate) use excuses::Excuse;
 pub use node::Node;
+#[cfg(feature = "programs")]
+pub(crate) use runtime::spawn_thread;
 pub(crate) use shared::{STATICS_HINT, Shared};
 
 /// The error of a server or a client. `?` converts any error into it, including an `anyhow::Error`.

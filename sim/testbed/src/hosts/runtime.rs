@@ -64,14 +64,26 @@ impl Turn {
     }
 }
 
+/// A future with its type erased. Otherwise tokio's code for tasks is compiled again for each workload.
+pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+/// Starts a detached thread. The box lets all callers share the standard library's code for it.
+pub(crate) fn spawn_thread(main: Box<dyn FnOnce() + Send>) {
+    std::thread::spawn(main);
+}
+
 /// Runs `main`, and the tasks that it spawns, until the host stops.
 pub(crate) fn run(has_io: bool, main: impl Future<Output = ()> + 'static) -> ! {
+    run_task(has_io, Box::pin(main))
+}
+
+fn run_task(has_io: bool, main: Task) -> ! {
     let mut builder = Builder::new_current_thread();
     let builder = if has_io { builder.enable_all() } else { builder.enable_time() };
     // A host never frees its memory.
     let runtime: &Runtime = Box::leak(Box::new(builder.build().expect("a runtime")));
     // A main function that waits for another thread may be waiting for the runtime, as in `Handle::block_on`.
-    let start_worker = move || drop(std::thread::spawn(move || runtime.block_on(pending::<()>())));
+    let start_worker = move || spawn_thread(Box::new(move || runtime.block_on(pending::<()>())));
     let mut start_worker: Option<&dyn Fn()> = Some(Box::leak(Box::new(start_worker)));
     let (_context, mut tasks, turn) = (runtime.enter(), LocalSet::new(), Arc::<Turn>::default());
     let waker = Waker::from(turn.clone());

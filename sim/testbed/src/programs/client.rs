@@ -11,8 +11,7 @@ use tokio::sync::oneshot;
 
 use super::models::Model;
 use super::run::Run;
-use crate::hosts::Shared;
-use crate::hosts::{Call, Client, Error, Rejected};
+use crate::hosts::{Call, Client, Error, Rejected, Shared, spawn_thread};
 use crate::lock::lock;
 use crate::plan::RequestId;
 
@@ -79,7 +78,7 @@ pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<()
     let (shared, waiting) = (client.shared.clone(), Waiting::<Reply>::new());
     let (child, input, lines) = launch.start_piped(&run)?;
     let (reader, replies) = (shared.clone(), waiting.clone());
-    std::thread::spawn(move || {
+    spawn_thread(Box::new(move || {
         for line in lines {
             let error = match serde_json::from_str::<Reply>(&line).map(|reply| replies.reply(reply.id, reply))
             {
@@ -98,7 +97,7 @@ pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<()
             .wait()
             .into_iter()
             .for_each(|status| violate(&reader, "exit", &launch.describe_exit(&run, status)));
-    });
+    }));
     // The program would exit at the end of its input, while other clients are still running.
     std::mem::forget(input.clone());
     let send = async move |call: Call<M>| {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eraft_checker::AnyHistory;
 use eraft_checker::models::{bank, counter, queue, set};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -107,7 +108,7 @@ impl Object for Set {
                 _ => set::WholeSetRet::Repeated(elements().collect()),
             }
         };
-        history.linearizable(&set::WholeSet, op, ret)
+        history.linearizable_as(AnyHistory::WholeSet, set::WholeSet, op, ret)
     }
 }
 
@@ -132,7 +133,7 @@ impl Object for Queue {
             Op::Enqueue { .. } => queue::QueueRet::Done,
             _ => queue::QueueRet::Element(result.as_u64().map(value)),
         };
-        history.linearizable(&queue::Queue::new(), op, ret)
+        history.linearizable_as(AnyHistory::Queue, queue::Queue::new(), op, ret)
     }
 }
 
@@ -155,7 +156,7 @@ impl Object for Counter {
                 counter::CounterOp::Read
             }
         };
-        history.linearizable(&counter::Counter, op, |_, result| result.as_i64())
+        history.linearizable_as(AnyHistory::Counter, counter::Counter, op, |_, result| result.as_i64())
     }
 }
 
@@ -188,6 +189,6 @@ impl Object for Bank {
             None => bank::BankRet::Moved(*result == true),
         };
         let accounts: BTreeMap<_, _> = (0..ACCOUNTS).map(|account| (account, OPENING_BALANCE)).collect();
-        history.linearizable(&bank::Bank::new(accounts), op, ret)
+        history.linearizable_as(AnyHistory::Bank, bank::Bank::new(accounts), op, ret)
     }
 }

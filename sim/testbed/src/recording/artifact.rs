@@ -69,13 +69,13 @@ impl Artifact {
             format: serde_json::Value,
         }
         let text = text.trim_start_matches('\u{feff}');
-        let Head { format } = serde_json::from_str(text).map_err(files::malformed_at)?;
+        let Head { format } = serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)?;
         if format != FORMAT {
             return Err(format!(
                 ": the format is {format}, not \"{FORMAT}\"; use the program that wrote the file"
             ));
         }
-        serde_json::from_str(text).map_err(files::malformed_at)
+        serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)
     }
 }
 

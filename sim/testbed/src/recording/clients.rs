@@ -75,6 +75,21 @@ pub(crate) fn calm_end(config: &Config, plan: &Plan) -> u64 {
     plan.fault_phase_ms * MS + config.calm_phase().as_nanos() as u64
 }
 
+/// Unlike `collect`, this compiles no sort, which generic code would get again for each workload.
+fn map_of<V>(entries: impl Iterator<Item = (RequestId, V)>) -> BTreeMap<RequestId, V> {
+    let mut map = BTreeMap::new();
+    map.extend(entries);
+    map
+}
+
+#[cfg(feature = "tokio")]
+fn schedule(starts: &[(u64, RequestId, u64)], client: u64) -> Vec<(RequestId, u64)> {
+    let own = starts.iter().filter(|(other, ..)| *other == client);
+    let mut operations: Vec<_> = own.map(|(_, id, start)| (*id, *start)).collect();
+    operations.sort_by_key(|(_, start)| *start);
+    operations
+}
+
 impl<W: Workload> Clients<W> {
     pub fn new(config: &Config, plan: &Plan) -> Self {
         let call = |planned: &Operation| {
@@ -83,7 +98,7 @@ impl<W: Workload> Clients<W> {
             (planned.id, Call::new(planned.clone(), op))
         };
         Self {
-            calls: plan.operations.iter().map(call).collect(),
+            calls: map_of(plan.operations.iter().map(call)),
             history: History {
                 events: Vec::new(),
                 wants_intervals: false,
@@ -141,10 +156,7 @@ impl<W: Workload> Clients<W> {
     /// The operations of a client in the order of their start times, which are nanoseconds since the start of the plan.
     #[cfg(feature = "tokio")]
     pub fn schedule(&self, client: u64) -> Vec<(RequestId, u64)> {
-        let own = self.starts.iter().filter(|(other, ..)| *other == client);
-        let mut operations: Vec<_> = own.map(|(_, id, start)| (*id, *start)).collect();
-        operations.sort_by_key(|(_, start)| *start);
-        operations
+        schedule(&self.starts, client)
     }
 
     /// The number of attempts that an operation has started.
@@ -243,7 +255,7 @@ impl<W: Workload> Clients<W> {
         }
         let Some(drawing) = &mut observer.drawing else { return };
         let intervals = checked.iter().flat_map(|checked| &checked.intervals);
-        let intervals: BTreeMap<_, _> = intervals.map(|interval| (interval.process, interval)).collect();
+        let intervals = map_of(intervals.map(|interval| (interval.process, interval)));
         for ((id, began, call), (_, text)) in begun().zip(&observer.outcome.calls) {
             let interval = intervals.get(&id);
             let placed = interval.filter(|interval| interval.role != Some(Role::Unplaceable));

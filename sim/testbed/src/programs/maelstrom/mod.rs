@@ -27,7 +27,7 @@ use crate::description::programs::WorkloadName;
 use crate::description::workload::Generate;
 use crate::description::workloads::{ListAppend, RwRegister, Transactions};
 use crate::execution::test::Test;
-use crate::hosts::{Error, Node, erased};
+use crate::hosts::{Error, Node, erased, spawn_thread};
 use crate::lock::lock;
 use crate::plan::{NodeId, Plan, host_name};
 
@@ -122,11 +122,11 @@ fn send(socket: &UdpSocket, to: &str, kind: &Value, line: &str) -> Result<(), Er
 /// Passes each message that arrives to `deliver`, on a new thread.
 fn listen(socket: &Arc<UdpSocket>, mut deliver: impl FnMut(&str) + Send + 'static) {
     let (socket, mut buffer) = (socket.clone(), vec![0; DATAGRAM_BYTES_MAX]);
-    std::thread::spawn(move || {
+    spawn_thread(Box::new(move || {
         while let Ok(length) = socket.recv(&mut buffer) {
             deliver(String::from_utf8_lossy(&buffer[..length]).rsplit('\n').next().unwrap_or_default());
         }
-    });
+    }));
 }
 
 /// Returns a sender whose lines reach `input` in order, each not before its time.
