@@ -11,7 +11,7 @@ PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
-.PHONY: bench-bugs bench-crash crash-states coverage mutations
+.PHONY: bench-bugs bench-crash crash-states coverage mutations dist dist-check
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -69,7 +69,7 @@ fuzz-short:
 	$(PRODUCTION) fuzz --seeds 0..4 --check-determinism 10
 	@scripts/same-digests kv=0..4 ctrler=0..2 shard_combined=0..2
 
-fuzz: ## run a campaign on every swarm scenario and on the production build, in about ten minutes
+fuzz: ## run campaigns on the swarm scenarios, except drills, and on the production build, in about ten minutes
 	$(SIM) fuzz scenarios/swarm/combined.toml --seeds 0..500 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/shard_combined.toml --seeds 0..90 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/kv.toml --seeds $(FUZZ_SEEDS) --check-determinism 20
@@ -172,8 +172,8 @@ docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib
 
 deny:
-	@if command -v cargo-deny >/dev/null; then cargo deny check bans licenses sources; \
-	else echo "cargo-deny is not installed: skipped (cargo install cargo-deny)"; fi
+	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; install it with: cargo install --locked cargo-deny" >&2; exit 3; }
+	cargo deny --locked check bans licenses sources
 
 bench: setup ## measure throughput, latency and simulator speed
 	@scripts/bench
@@ -207,7 +207,7 @@ bench-operations: setup ## measure the overhead of metrics, logs and health chec
 bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1 make bench-backup
 	@scripts/bench-backup
 
-bench-build: setup ## measure the cold build and test times beside their budgets, in about half an hour
+bench-build: setup ## measure cold installations, the demo and the tests beside release 0.1.4, in about an hour: STEPS=install
 	@scripts/bench-build
 
 bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and turmoil
@@ -224,6 +224,25 @@ release: setup ## build the release binary, without mutants: target/release/eraf
 
 deb: release ## build a Debian package in target/
 	@scripts/package-deb
+
+# Zig links against the symbols of an older glibc than this machine's. The pyproject.toml files have the settings of the wheels.
+DIST_TARGET := x86_64-unknown-linux-gnu
+DIST_TOOLS := maturin==1.17.3 cargo-zigbuild==0.24.1 ziglang==0.17.1
+dist: export PATH := $(CURDIR)/target/dist-tools/bin:$(PATH)
+dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist; needs Python with venv
+	python3 -m venv target/dist-tools && target/dist-tools/bin/pip install -q $(DIST_TOOLS)
+	rm -rf target/dist
+	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
+	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
+	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
+	  cargo zigbuild --release --locked --target $(DIST_TARGET).2.28 -p eraft
+	version=$$(cargo pkgid | sed 's/.*[#@]//') && for name in eraft eraft-check eraft-testbed; do \
+	  tar -czf target/dist/$$name-$$version-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE \
+	    -C target/$(DIST_TARGET)/release $$name || exit; done
+	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
+
+dist-check: ## install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba
+	@scripts/install-check dist
 
 deploy-check: ## validate the files in deploy/
 	@scripts/deploy-check

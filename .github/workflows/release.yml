@@ -1,0 +1,45 @@
+# A tag such as v0.1.5 builds and checks the packages, and attaches them to a draft release. A maintainer publishes the draft.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - name: Check that the tag names this version
+        run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid | sed 's/.*[#@]//')"
+      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny && PATH=$RUNNER_TEMP/deny/bin:$PATH make deny
+      - run: make dist
+      - run: make dist-check
+      - name: Try the Action with the new archive
+        run: |
+          tar -xzf target/dist/eraft-testbed-*.tar.gz -C "$RUNNER_TEMP"
+          echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
+          "$RUNNER_TEMP/eraft-testbed" init
+          sed -i 's/"sh add.sh"/"flock log sh add.sh"/' test.toml
+      - uses: ./.github/actions/campaign
+        with: { seconds: "30" }
+      - uses: actions/upload-artifact@v4
+        with: { name: dist, path: target/dist }
+
+  draft:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: { name: dist, path: dist }
+      - env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag --generate-notes dist/*
