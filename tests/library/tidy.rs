@@ -159,6 +159,7 @@ const CHECKER_LAYERS: Layers = &[
 const TESTBED_LAYERS: Layers = &[
     &["lock", "rng"],
     &["plan", "description", "generation"],
+    &["images"],
     &["recording"],
     &["execution", "hosts"],
     TESTBED_ENGINES,
@@ -169,7 +170,7 @@ const TESTBED_ENGINES: &[&str] = &["protocols", "services", "programs"];
 
 /// The layers of `sim/testbed/os/src/kernel/`: the foundations, the stack of subsystems, the system calls, and the ways in.
 const KERNEL_LAYERS: Layers = &[
-    &["interface", "layer", "abi", "native"],
+    &["interface", "container", "layer", "abi", "native"],
     &["waiting", "signals", "descriptors", "files", "network", "processes"],
     &["calls", "supervisor"],
     // The signal handlers of `trap` and `clocks` call `entry`, which the top module boots.

@@ -64,6 +64,9 @@ mod description;
 
 mod generation;
 
+#[cfg(feature = "programs")]
+mod images;
+
 mod recording;
 
 mod execution;

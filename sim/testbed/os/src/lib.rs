@@ -22,3 +22,5 @@ mod raw;
 mod shortage;
 pub mod stored;
 mod timeout;
+#[cfg(feature = "kernel")]
+pub mod tree;

@@ -16,7 +16,7 @@ use super::sweep::{Options, Sweep};
 use super::{artifacts, paths, tally};
 use crate::description::programs::{Hosts, ProgramTest};
 use crate::description::test_file;
-use crate::description::values::{Lines, Time};
+use crate::description::values::{Lines, Time, Words};
 use crate::plan::{DURATION_MAX, FaultKind};
 use crate::programs::{build, words};
 use crate::recording::artifact::Artifact;
@@ -70,6 +70,9 @@ pub(super) struct Arguments {
     /// A real file or directory that the commands see read-only, under its own absolute path.
     #[arg(long, value_name = "PATH")]
     mount: Vec<PathBuf>,
+    /// A container image in which the commands run, with its environment, user and working directory. Its entrypoint does not run.
+    #[arg(long, value_name = "IMAGE", conflicts_with = "mount")]
+    image: Option<String>,
     /// The number of random states at each crash point that has too many to try all, besides the extreme ones.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: u32,
@@ -156,12 +159,16 @@ impl Arguments {
         let copies: BTreeSet<&String> = implicit.iter().chain(&self.copy).collect();
         let here = std::env::current_dir()
             .map_err(|error| Failure::usage(format!("the working directory: {error}")))?;
+        let nothing = self.image.as_ref().map(|_| Words(Vec::new()));
         let app = Hosts {
             name: Some("app".to_owned()),
             copy: copies.into_iter().map(PathBuf::from).collect(),
             setup: self.setup.clone().map(|line| Lines(vec![line])),
             workload: Some(Lines(vec![self.line()])),
             check: Some(Lines(vec![self.check.clone()])),
+            image: self.image.clone(),
+            entrypoint: nothing.clone(),
+            healthcheck: nothing,
             ..Hosts::default()
         };
         Ok(ProgramTest {
@@ -183,7 +190,8 @@ impl Arguments {
         let description = self.description(&implicit)?;
         if !implicit.is_empty() {
             let names = Vec::from_iter(implicit.iter().map(String::as_str)).join(", ");
-            let text = format!("copying the real files that the commands name to /data: {names}");
+            let target = if self.image.is_some() { "the image's working directory" } else { "/data" };
+            let text = format!("copying the real files that the commands name to {target}: {names}");
             output::line(out, eraft_checker::text::message(&text))?;
         }
         let text = |test: &ProgramTest| {

@@ -50,4 +50,6 @@ pub(crate) struct Command {
     pub stage: Stage,
     /// The start of its command line, or the name of its file.
     pub name: String,
+    /// The template in an image to which it belongs. Each run uses one of those.
+    pub template: Option<String>,
 }

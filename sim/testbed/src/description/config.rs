@@ -9,6 +9,7 @@ use super::nodes::Nodes;
 use super::oracles::Checks;
 use super::workload::Generate;
 use crate::plan::{DURATION_MAX, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
+use crate::rng::Rng;
 
 /// The guarantees that a sans-IO protocol expects from its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,14 @@ pub(crate) struct ProgramSettings {
 }
 
 impl ProgramSettings {
+    /// Whether a command takes part in the runs with a seed for their settings.
+    pub fn is_selected(&self, command: &Command, seed: u64) -> bool {
+        let mut templates: Vec<&String> = self.commands.iter().flat_map(|it| &it.template).collect();
+        templates.sort_unstable();
+        templates.dedup();
+        command.template.as_ref().is_none_or(|own| own == Rng::new(seed, "template").pick(&templates))
+    }
+
     /// The commands that plans invoke, with their positions among all commands.
     pub fn workloads(&self) -> Vec<(usize, &Command)> {
         self.commands.iter().enumerate().filter(|(_, command)| command.stage.is_workload()).collect()

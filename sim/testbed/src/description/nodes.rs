@@ -39,6 +39,8 @@ pub(crate) struct Nodes {
     pub roles: Vec<(String, Vec<usize>)>,
     /// The roles that random faults do not hit.
     pub exempt: Vec<String>,
+    /// The roles that are services of a Compose file. A single host of such a role has no numbered name.
+    pub services: Vec<String>,
     pub has_sparse_ids: bool,
 }
 
@@ -90,13 +92,15 @@ impl Nodes {
             let is_host_name = name.starts_with(|it: char| it.is_ascii_lowercase())
                 && !name.ends_with('-')
                 && name.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-');
-            if !is_host_name || name.len() > 60 {
+            let is_service = self.services.contains(name);
+            if !is_service && (!is_host_name || name.len() > 60) {
                 return Err(format!(
                     "role `{name}`: use up to 60 lower-case letters, digits and hyphens, beginning with a letter \
                      and not ending with a hyphen"
                 ));
-            } else if ["n", "c"].contains(&name.trim_end_matches(|it: char| it.is_ascii_digit()))
-                || ["localhost", "setup"].contains(&name.as_str())
+            } else if !is_service
+                && (["n", "c"].contains(&name.trim_end_matches(|it: char| it.is_ascii_digit()))
+                    || ["localhost", "setup"].contains(&name.as_str()))
             {
                 return Err(format!(
                     "role `{name}`: `n` and `c` with any number, `localhost` and `setup` are reserved; choose another name"
@@ -105,7 +109,8 @@ impl Nodes {
                 return Err(format!("two roles are named `{name}`; rename one"));
             }
             let count = sizes.last().map_or(0, |size| *size.min(&NODES_MAX));
-            for host in (1..=count).flat_map(|number| role_names(name, count, number)) {
+            let hosts = (1..=count).flat_map(|number| role_names(name, count, number));
+            for host in hosts.take(if is_service && count == 1 { 1 } else { usize::MAX }) {
                 if let Some(other) = owners.insert(host.clone(), name) {
                     return Err(format!(
                         "the roles `{other}` and `{name}` both have a host `{host}`; rename one"

@@ -53,12 +53,16 @@ impl<'de> Deserialize<'de> for Words {
                 return Err(D::Error::custom("expected a command line as a string, or a list of its words"));
             }
         };
-        let words =
-            shlex::split(&line).ok_or_else(|| D::Error::custom("the command has an open quote; close it"))?;
+        Self::parse(&line).map_err(D::Error::custom)
+    }
+}
+
+impl Words {
+    /// Splits a command line that needs no shell.
+    pub fn parse(line: &str) -> Result<Self, String> {
+        let words = shlex::split(line).ok_or("the command has an open quote; close it")?;
         match words.iter().find(|word| SHELL_OPERATORS.contains(&word.as_str())) {
-            Some(operator) => Err(D::Error::custom(format!(
-                "`{operator}` needs a shell; write sh -c '…', or a list of words"
-            ))),
+            Some(operator) => Err(format!("`{operator}` needs a shell; write sh -c '…', or a list of words")),
             None => Ok(Self(words)),
         }
     }

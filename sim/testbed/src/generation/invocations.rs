@@ -12,8 +12,11 @@ const CRASH_MS: u64 = 10;
 /// Adds the invocations of the workload commands to a plan.
 pub(super) fn add(settings: &ProgramSettings, plan: &mut Plan, rng: &mut Rng) {
     let all: Vec<_> = settings.workloads().into_iter().map(|(_, command)| command).collect();
-    let with =
-        |stages: &[Stage]| (0..all.len()).filter(|it| stages.contains(&all[*it].stage)).collect::<Vec<_>>();
+    let selected =
+        Vec::from_iter((0..all.len()).filter(|it| settings.is_selected(all[*it], plan.settings_seed)));
+    let with = |stages: &[Stage]| {
+        Vec::from_iter(selected.iter().copied().filter(|it| stages.contains(&all[*it].stage)))
+    };
     let (drivers, mut starts) = (with(&[Stage::Parallel, Stage::Serial, Stage::Singleton]), Vec::new());
     let mut repeated = with(&[Stage::Parallel, Stage::Serial, Stage::Anytime]);
     if let Some(chosen) = drivers.get(rng.below(drivers.len() as u64) as usize)

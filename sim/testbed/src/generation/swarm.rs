@@ -46,6 +46,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         has_extreme_losses: config.kind.disks().is_some() && !config.kind.is_crash_test(),
         refines_disk: programs.is_some(),
         refines_threads: programs.is_some(),
+        refines_root: programs.is_some(),
         crash: None,
         members,
         spares,

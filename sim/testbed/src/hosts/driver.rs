@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use eraft_testbed_core::panics::Panic;
-use eraft_testbed_os::kernel::{self, Event, Halt, Host, Kernel, Options};
+use eraft_testbed_os::kernel::{self, Event, Halt, Host, HostSetup, Kernel, Options};
 use tokio::sync::mpsc;
 
 use super::node::Action;
@@ -153,11 +153,16 @@ impl<'a, S: Supervisor> Driver<'a, S> {
         });
     }
 
-    /// Adds the next node or client, whose programs see the real `mounts`.
-    pub fn add_host(&mut self, host: Host, mounts: &[std::path::PathBuf]) {
-        let (node, disks) = (self.shared.nodes.get(host), self.config.kind.disks().unwrap_or_default());
+    /// The usual setup of a node or client, whose programs see the real `mounts`.
+    pub fn setup(&self, host: Host, mounts: Vec<std::path::PathBuf>) -> HostSetup {
+        let node = self.shared.nodes.get(host);
         let names = node.map_or_else(|| vec![self.shared.lane(host)], |node| self.plan.host_names(*node));
-        self.kernel.add_host(names, mounts);
+        HostSetup { names, mounts, refines_root: self.plan.refines_root, ..HostSetup::default() }
+    }
+
+    /// Adds the next node or client.
+    pub fn add_host(&mut self, setup: HostSetup) {
+        let (host, disks) = (self.kernel.add_host(setup), self.config.kind.disks().unwrap_or_default());
         let sector_bytes = disks.sector_bytes.unwrap_or(kernel::SECTOR_BYTES);
         self.kernel.set_disk(host, disks.model, sector_bytes, disks.bytes.unwrap_or(kernel::DISK_BYTES));
         if self.plan.refines_disk {

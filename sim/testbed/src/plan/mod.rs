@@ -110,6 +110,10 @@ pub(crate) struct Plan {
     /// 0.1.4 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_threads: bool,
+    /// Whether programs start with the loader on their host's disk, see no other host's disk, and find the usual users and files.
+    /// Plans from release 0.1.4 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refines_root: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash: Option<crash::Crash>,
 }

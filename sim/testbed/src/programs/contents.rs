@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use eraft_testbed_os::kernel::{self, Host};
 use eraft_testbed_os::stored::Saved;
 
+use super::container::Container;
 use super::statements;
 use crate::description::programs::{Hosts, Invalid, PLACEHOLDERS, Place};
 use crate::execution::prepared;
@@ -18,7 +19,7 @@ use crate::hosts::Shared;
 /// The limit for the files that are copied to one host.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
 /// The directory in which Antithesis expects templates.
-const TEMPLATES: &str = "/opt/antithesis/test/v1";
+pub(super) const TEMPLATES: &str = "/opt/antithesis/test/v1";
 const STOP_FAULTS: &str = "/run/antithesis/stop-faults";
 /// The variables through which the Antithesis SDKs and templates find the testbed.
 pub(super) const SDK_ENVIRONMENT: [(&str, &str); 3] = [
@@ -36,6 +37,11 @@ pub(super) struct Copy {
 
 #[derive(Default)]
 pub(super) struct Contents {
+    pub container: Option<Container>,
+    /// The working directory of the programs, in which relative paths begin.
+    pub directory: PathBuf,
+    /// Whether its texts have no placeholders.
+    is_literal: bool,
     pub environment: Vec<(String, String)>,
     /// The files with placeholders.
     files: Vec<(PathBuf, String)>,
@@ -46,34 +52,44 @@ pub(super) struct Contents {
     pub inputs: Vec<PathBuf>,
 }
 
-/// Returns the function that replaces the placeholders with the values of a host.
-pub(super) fn filler(shared: &Shared, host: Host) -> impl Fn(&String) -> String + use<> {
-    let number = host
-        .checked_sub(shared.nodes.len())
-        .map_or_else(|| shared.plan.number(shared.node(host)), |it| it + 1);
-    let values = [shared.lane(host), number.to_string(), kernel::address(host).to_string()];
-    move |text| PLACEHOLDERS.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
-}
-
 impl Contents {
-    /// Reads the real files of the table at `place`. Relative paths begin in `directory`.
+    /// Returns the function that replaces the placeholders with the values of a host.
+    pub fn filler(&self, shared: &Shared, host: Host) -> impl Fn(&String) -> String + use<> {
+        let number = host
+            .checked_sub(shared.nodes.len())
+            .map_or_else(|| shared.plan.number(shared.node(host)), |it| it + 1);
+        let values = [shared.lane(host), number.to_string(), kernel::address(host).to_string()];
+        let placeholders = if self.is_literal { &[][..] } else { &PLACEHOLDERS };
+        move |text| {
+            placeholders.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
+        }
+    }
+
+    /// Reads the image and the real files of the table at `place`. Relative paths begin in `directory`.
     pub fn new(hosts: &Hosts, place: &Place, directory: &Path) -> Result<Self, Invalid> {
-        let environment = hosts.env.clone().into_iter().collect();
-        let files =
-            hosts.files.iter().map(|(path, text)| (Path::new("/data").join(path), text.clone())).collect();
-        let (mut contents, mut budget) = (Self { environment, files, ..Self::default() }, COPIED_BYTES_MAX);
+        let container = Container::new(hosts, place, directory)?;
+        let working = container.as_ref().map_or_else(|| "/data".into(), |it| it.directory.clone());
+        let mut contents = Self {
+            container,
+            directory: working.clone(),
+            is_literal: hosts.service.is_some(),
+            environment: hosts.env.clone().into_iter().collect(),
+            files: hosts.files.iter().map(|(path, text)| (working.join(path), text.clone())).collect(),
+            ..Self::default()
+        };
+        let (templates, mut budget) = (Path::new(TEMPLATES), COPIED_BYTES_MAX);
         let copies = hosts
             .copy
             .iter()
             .enumerate()
-            .map(|(number, name)| (name, "/data", place.then("copy").then(number)));
-        let template = hosts.template.iter().map(|name| (name, TEMPLATES, place.then("template")));
+            .map(|(number, name)| (name, &*working, place.then("copy").then(number)));
+        let template = hosts.template.iter().map(|name| (name, templates, place.then("template")));
         for (name, parent, place) in copies.chain(template) {
             let source = directory.join(name);
-            let target = source.file_name().map(|name| Path::new(parent).join(name));
+            let target = source.file_name().map(|name| parent.join(name));
             let target =
                 target.ok_or_else(|| place.invalid("end the path with the name of a file or directory"))?;
-            contents.template = (parent == TEMPLATES).then(|| target.clone());
+            contents.template = (parent == templates).then(|| target.clone());
             contents.copy(&source, target, &mut budget).map_err(|error| {
                 place.invalid(format!(
                     "cannot copy {}: {error}; paths are relative to this file",
@@ -99,9 +115,9 @@ impl Contents {
         names.iter().try_for_each(|name| self.copy(&source.join(name), target.join(name), budget))
     }
 
-    /// The bytes of the file that a host has under a path, which may be relative to `/data`.
+    /// The bytes of the file that a host has under a path, which may be relative to its working directory.
     pub fn read(&self, path: &str) -> Option<&[u8]> {
-        let path = Path::new("/data").join(path);
+        let path = self.directory.join(path);
         let file = self.files.iter().find(|(other, _)| *other == path).map(|(_, text)| text.as_bytes());
         file.or_else(|| self.copies.iter().find(|copy| copy.path == path)?.bytes.as_deref())
     }
@@ -112,8 +128,11 @@ impl Contents {
             kernel::add_sdk_library();
             kernel::follow_report_path(statements::FILE.as_ref());
         }
+        if self.container.as_ref().is_some_and(|it| it.lacks_directory()) {
+            kernel::add_file(&self.directory, None, 0o755);
+        }
         // The prepared files include what has become of the others.
-        let (tree, fill) = (prepared::of(host), filler(shared, host));
+        let (tree, fill) = (prepared::of(host), self.filler(shared, host));
         let is_needed = |path: &Path| tree.is_none() || !path.starts_with("/data");
         for copy in self.copies.iter().filter(|copy| is_needed(&copy.path)) {
             kernel::add_file(&copy.path, copy.bytes.as_deref(), copy.permissions);

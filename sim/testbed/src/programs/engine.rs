@@ -25,8 +25,12 @@ use crate::plan::{DURATION_MAX, MS, Plan};
 use crate::recording::clients::Clients;
 use crate::recording::observer::{Observer, WORLD};
 use crate::recording::outcome::Remark;
+use crate::recording::property::Claim;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
+
+const NOTHING_TO_CHECK: &str = "this test has nothing to check but exits and health checks; give a host a `workload` and a `check` \
+                                (in a Compose file, under the service's `x-eraft`), as docs/testbed/COMPOSE.md shows";
 
 /// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
 pub(super) fn run<W: Workload>(
@@ -86,11 +90,12 @@ fn boot<'a>(
     driver.kernel.limit_memory(installation.test.memory_limit());
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
     for host in 0..run.shared.hosts() {
-        driver.add_host(host, &run.mounts(host));
+        driver.add_host(run.complete(host, driver.setup(host, installation.mounts.clone())));
         if driver.plan.tests_applications {
             driver.kernel.add_report_file(host, statements::FILE.as_ref());
         }
     }
+    driver.kernel.share_volumes();
     driver.apply_faults().map(|()| driver)
 }
 
@@ -201,6 +206,13 @@ impl<'a> Driver<'a, Programs<'a>> {
             let text =
                 "no host has sent anything to another one; check the host names and ports in the commands";
             observer.remark(Remark::Persistent, text.to_owned());
+        }
+        let mut commands = self.config.kind.programs().into_iter().flat_map(|it| &it.commands);
+        let has_checks = commands.any(|it| !matches!(it.stage, Stage::Setup | Stage::Ready))
+            || self.shared.hosts() > nodes
+            || observer.outcome.properties.values().any(|it| it.claim != Claim::Command);
+        if !has_checks && (0..nodes).any(|host| run.container(host).is_some()) {
+            observer.remark(Remark::Persistent, NOTHING_TO_CHECK.to_owned());
         }
         run.check_restart_loops(observer);
         self.check_lookups(observer);

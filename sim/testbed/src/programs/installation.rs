@@ -7,20 +7,11 @@ use std::sync::Arc;
 use super::contents::Contents;
 use super::launch::Launch;
 use super::lines::LAST_OUTPUT;
-use super::lookup;
+use super::{lookup, templates};
 use crate::description::commands::{Command, Stage};
+use crate::description::programs::containers::Restart;
 use crate::description::programs::{Hosts, Invalid, Place, ProgramTest};
 
-/// The prefixes of the Antithesis test composer.
-const PREFIXES: [(&str, Stage); 7] = [
-    ("first_", Stage::OneFirst),
-    ("parallel_driver_", Stage::Parallel),
-    ("serial_driver_", Stage::Serial),
-    ("singleton_driver_", Stage::Singleton),
-    ("anytime_", Stage::Anytime),
-    ("eventually_", Stage::Eventually),
-    ("finally_", Stage::Finally),
-];
 /// A command's name has at most this many characters of its line.
 const NAME_CHARS_MAX: usize = 80;
 
@@ -99,26 +90,64 @@ impl Installation {
     ) -> Result<(), Invalid> {
         let contents = Arc::new(Contents::new(hosts, place, &self.directory)?);
         self.inputs.extend_from_slice(&contents.inputs);
-        let lines = hosts.commands().flat_map(|(stage, lines)| lines.0.iter().map(move |line| (stage, line)));
-        let mut commands: Vec<_> = lines
-            .map(|(stage, line)| {
-                (stage, name_of(line), Launch::of_line(line, contents.clone(), &self.directory))
-            })
-            .collect();
-        commands.extend(template_commands(&contents, &place.then("template"))?);
-        for (stage, name, launch) in commands {
+        let describe = |stage, line: &str| Command {
+            role: hosts.name().to_owned(),
+            stage,
+            name: name_of(line),
+            template: None,
+        };
+        let mut commands = Vec::new();
+        // A client's image may have a health check, but only hosts run commands.
+        let healthcheck =
+            contents.container.iter().filter(|_| hosts.name.is_some()).map(|it| &it.healthcheck);
+        for words in hosts.post_start.iter().map(|it| &it.0).chain(healthcheck).filter(|it| !it.is_empty()) {
+            let line = if let [_, flag, line] = &words[..]
+                && flag == "-c"
+            {
+                line.clone()
+            } else {
+                words.join(" ")
+            };
+            commands.push((
+                describe(Stage::Ready, &line),
+                Launch::in_image(words, Restart::Never, contents.clone()),
+            ));
+        }
+        for (stage, line) in
+            hosts.commands().flat_map(|(stage, lines)| lines.0.iter().map(move |line| (stage, line)))
+        {
+            let launch = Launch::of_line(line, contents.clone(), &self.directory);
+            commands
+                .push((describe(stage, line), launch.map_err(|why| place.then(stage.word()).invalid(why))?));
+        }
+        if hosts.name.is_some() && self.test.crash_points.is_none() || hosts.template.is_some() {
+            commands.extend(templates::commands(hosts, &contents, place)?);
+        }
+        let has_commands = commands.iter().any(|(it, _)| it.stage != Stage::Ready);
+        for (command, launch) in commands {
             self.provide(&launch);
             self.commands.push(launch);
-            described.push(Command { role: hosts.name().to_owned(), stage, name });
+            described.push(command);
         }
-        let main = hosts.command.as_ref().map(|words| {
+        let in_image = contents.container.as_ref().map(|it| match &it.main[..] {
+            [] if has_commands => None,
+            [] => Some(Err(place.invalid("the image names no program to run; add `command`"))),
+            words => Some(Ok(Launch::in_image(words, hosts.restart, contents.clone()))),
+        });
+        let on_machine = || {
+            hosts.command.as_ref().map(|words| {
             Launch::of_words(&words.0, hosts, contents.clone(), &self.directory).ok_or_else(|| {
                 let fix = "install it and add it to PATH, or give its path relative to this file; a script without \
                            the executable bit needs its interpreter, as in `python3 client.py`";
                 place.then("command").invalid(format!("cannot find the program `{}`; {fix}", words.0[0]))
             })
-        });
-        let main = main.transpose()?.inspect(|launch| self.provide(launch)).map(Arc::new);
+        })
+        };
+        let main = in_image
+            .unwrap_or_else(on_machine)
+            .transpose()?
+            .inspect(|launch| self.provide(launch))
+            .map(Arc::new);
         let mounts = lookup::mounts(&hosts.mounts, place, &self.directory)?;
         self.tables.push(Table {
             role: hosts.name.clone(),
@@ -132,7 +161,8 @@ impl Installation {
 
     /// If a failure's message says that a file is missing, and the real machine has that file, says how the hosts can get it.
     pub fn hint_at_missing_file(&self, message: &str, is_crash_test: bool) -> Option<String> {
-        let output = message.split_once(LAST_OUTPUT)?.1;
+        let has_images = self.tables.iter().any(|table| table.contents.container.is_some());
+        let output = message.split_once(LAST_OUTPUT).filter(|_| !has_images)?.1;
         let module = self.missing_module(output).map(|real| (real, false));
         let (real, needs_mount) = module.or_else(|| self.missing_file(output))?;
         let place = match (is_crash_test, needs_mount) {
@@ -175,31 +205,4 @@ impl Installation {
         self.mounts.extend_from_slice(&launch.needs.mounts);
         self.directories.extend(launch.needs.directories.iter().cloned());
     }
-}
-
-/// The stage, the name and the program of each command in the template at `place`, if there is one.
-fn template_commands(
-    contents: &Arc<Contents>,
-    place: &Place,
-) -> Result<Vec<(Stage, String, Launch)>, Invalid> {
-    let (Some(template), mut found) = (contents.template.as_deref(), Vec::new()) else {
-        return Ok(Vec::new());
-    };
-    for file in contents.copies.iter().filter(|it| it.bytes.is_some() && it.path.parent() == Some(template)) {
-        let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let Some((_, stage)) = PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)) else { continue };
-        if file.permissions & 0o100 == 0 {
-            return Err(
-                place.invalid(format!("the template's command {name} is not executable; run chmod +x on it"))
-            );
-        }
-        found.push((*stage, name, Launch::of_file(&file.path, contents.clone())));
-    }
-    if found.is_empty() {
-        let prefixes = PREFIXES.map(|(prefix, _)| prefix).join(", ");
-        return Err(place.invalid(format!(
-            "the template has no command; name a directory whose files begin with {prefixes}"
-        )));
-    }
-    Ok(found)
 }

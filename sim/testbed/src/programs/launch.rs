@@ -13,15 +13,20 @@ use std::time::Duration;
 use eraft_testbed_core::files::shell_word;
 use eraft_testbed_os::kernel::{self, Child, Host};
 
-use super::contents::{self, Contents, SDK_ENVIRONMENT};
+use super::contents::{Contents, SDK_ENVIRONMENT};
 use super::lookup;
 use super::run::Run;
+use super::users::User;
+use crate::description::programs::containers::Restart;
 use crate::description::programs::{Hosts, Signal};
+use crate::description::values::Words;
 use crate::hosts::{Error, Excuse, Node, processes};
 use crate::lock::lock;
 use crate::recording::output::is_sdk_banner;
 
-const ENVIRONMENT: [(&str, &str); 3] = [("HOME", "/data"), ("LANG", "C.UTF-8"), ("PYTHONUNBUFFERED", "1")];
+const ENVIRONMENT: [(&str, &str); 2] = [("HOME", "/data"), ("LANG", "C.UTF-8")];
+const UNBUFFERED: (&str, &str) = ("PYTHONUNBUFFERED", "1");
+const SHELL: &str = "/bin/sh";
 const WORKERS_VARIABLES: [&str; 4] =
     ["GOMAXPROCS", "OMP_NUM_THREADS", "RAYON_NUM_THREADS", "TOKIO_WORKER_THREADS"];
 const RESTART_DELAY: Duration = Duration::from_millis(200);
@@ -33,7 +38,7 @@ pub(super) struct Launch {
     directories: Vec<String>,
     pub needs: Needs,
     contents: Arc<Contents>,
-    restarts: bool,
+    restart: Restart,
 }
 
 /// What the hosts must have of the real machine to run a program.
@@ -44,20 +49,32 @@ pub(super) struct Needs {
     pub directories: BTreeSet<String>,
 }
 
-/// The first message to a new process: the path of an executable, its arguments from the first on, and its environment.
-type Execution = (PathBuf, Vec<String>, Vec<(String, String)>);
+/// The first message to a new process: the path of an executable, its arguments from the first on, and its environment. With an
+/// image, the path may be a name in the `PATH`, and the message also has the working directory and the user.
+type Execution = (PathBuf, Vec<String>, Vec<(String, String)>, Option<(PathBuf, User)>);
 
 /// The main function of a new process. It replies only if the program cannot be executed.
 pub(super) fn child_main() {
-    let Some(((path, arguments, environment), [errors, _actions])) = processes::spawned::<Execution>() else {
+    let Some(((path, arguments, environment, identity), [errors, _actions])) =
+        processes::spawned::<Execution>()
+    else {
         return;
     };
     let mut command = Command::new(path);
     command.arg0(&arguments[0]).args(&arguments[1..]).env_clear().envs(environment);
-    let _ = processes::send(&errors, &command.exec().to_string());
+    let entered = identity.map_or(Ok(()), |(directory, user)| {
+        std::env::set_current_dir(directory)
+            .and_then(|()| Child::become_user(user.id, user.group, &user.groups))
+    });
+    let _ = processes::send(&errors, &entered.map_or_else(|error| error, |()| command.exec()).to_string());
 }
 
 impl Launch {
+    /// A program of an image. The list of its words must not be empty.
+    pub fn in_image(words: &[String], restart: Restart, contents: Arc<Contents>) -> Self {
+        Self { restart, ..Self::with(words[0].clone().into(), words.to_vec(), &[], contents) }
+    }
+
     /// The main program of a table, unless it cannot be found. Relative paths begin in `directory`.
     pub fn of_words(
         arguments: &[String],
@@ -78,12 +95,21 @@ impl Launch {
             directories: helpers.iter().chain([&executable]).map(parent).collect(),
         };
         let (arguments, directories) = (arguments.to_vec(), vec![parent(&executable)]);
-        Some(Self { executable, arguments, directories, needs, contents, restarts: hosts.restart })
+        Some(Self { executable, arguments, directories, needs, contents, restart: hosts.restart })
     }
 
     /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program, and so
     /// may any word that begins with `../`.
-    pub fn of_line(line: &str, contents: Arc<Contents>, directory: &Path) -> Self {
+    pub fn of_line(line: &str, contents: Arc<Contents>, directory: &Path) -> Result<Self, String> {
+        if let Some(container) = &contents.container {
+            let words = match container.find(SHELL.as_ref()) {
+                Some(_) => [SHELL, "-ec", line].map(str::to_owned).to_vec(),
+                None => Words::parse(line).ok().map(|it| it.0).filter(|it| !it.is_empty() && !line.trim().contains('\n')).ok_or(
+                    "the image has no /bin/sh, so give one program with its arguments, or run this on another host",
+                )?,
+            };
+            return Ok(Self::in_image(&words, Restart::Never, contents));
+        }
         let mut programs = Vec::new();
         let resolve = |(number, piece): (usize, &str)| {
             let word = piece.trim_end_matches(lookup::is_separator);
@@ -103,13 +129,14 @@ impl Launch {
                 .flat_map(|script| lookup::named(&lookup::interpreter(script)))
                 .chain(lookup::named(&line)),
         );
-        Self::with("/bin/sh".into(), vec!["sh".to_owned(), "-ec".to_owned(), line], &programs, contents)
+        Ok(Self::with(SHELL.into(), vec!["sh".to_owned(), "-ec".to_owned(), line], &programs, contents))
     }
 
     /// An executable among the `contents`.
     pub fn of_file(path: &Path, contents: Arc<Contents>) -> Self {
         let name = path.to_string_lossy().into_owned();
-        let programs = lookup::named(&lookup::interpreter(contents.read(&name).unwrap_or_default()));
+        let script = contents.read(&name).filter(|_| contents.container.is_none());
+        let programs = lookup::named(&lookup::interpreter(script.unwrap_or_default()));
         Self::with(path.to_owned(), vec![name], &programs, contents)
     }
 
@@ -126,15 +153,22 @@ impl Launch {
         let directories: Vec<_> =
             lookup::directories().filter(is_needed).map(|it| it.display().to_string()).collect();
         let needs = Needs { mounts, directories: directories.iter().cloned().collect() };
-        Self { executable, arguments, directories, needs, contents, restarts: false }
+        Self { executable, arguments, directories, needs, contents, restart: Restart::Never }
     }
 
-    /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
-    pub fn start(&self, run: &Run, streams: [RawFd; 3], label: u32) -> Result<Child, Error> {
-        let host = kernel::current_host().ok_or("no host is running")?;
-        let fill = contents::filler(&run.shared, host);
-        if lock(&run.installed).insert(host) {
-            self.contents.install(&run.shared, host);
+    /// The variables that the table's own `env` may replace.
+    fn environment(&self, run: &Run, host: Host) -> Vec<(String, String)> {
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let count =
+            Some(run.shared.workers.load(Ordering::Relaxed)).filter(|it| *it > 0).map(|it| it.to_string());
+        let workers = count.iter().flat_map(|count| WORKERS_VARIABLES.map(|name| (name, count.as_str())));
+        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| run.shared.plan.tests_applications).map(owned);
+        let common = workers.chain([UNBUFFERED]).map(owned);
+        if let Some(container) = &self.contents.container {
+            let name =
+                run.hosts(host).and_then(|it| it.hostname.clone()).unwrap_or_else(|| run.shared.lane(host));
+            let own = container.environment.iter().cloned().chain([("HOSTNAME".to_owned(), name)]);
+            return common.chain(own).collect();
         }
         // The programs of all hosts are at the end of the `PATH`.
         let mut path = [self.directories.as_slice(), &[lookup::SYSTEM_PATH.to_owned()]].concat().join(":");
@@ -143,20 +177,28 @@ impl Launch {
                 path += &format!(":{directory}");
             }
         }
-        let count =
-            Some(run.shared.workers.load(Ordering::Relaxed)).filter(|it| *it > 0).map(|it| it.to_string());
-        let workers = count.iter().flat_map(|count| WORKERS_VARIABLES.map(|name| (name, count.as_str())));
-        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| run.shared.plan.tests_applications);
-        let defaults = ENVIRONMENT.into_iter().chain([("PATH", &*path)]).chain(sdk).chain(workers);
-        let defaults = defaults.map(|(a, b)| (a.into(), b.into()));
-        let environment =
-            defaults.chain(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b)))).collect();
+        common.chain(ENVIRONMENT.into_iter().chain([("PATH", &*path)]).map(owned)).chain(sdk).collect()
+    }
+
+    /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
+    pub fn start(&self, run: &Run, streams: [RawFd; 3], label: u32) -> Result<Child, Error> {
+        let host = kernel::current_host().ok_or("no host is running")?;
+        let fill = self.contents.filler(&run.shared, host);
+        if lock(&run.installed).insert(host) {
+            self.contents.install(&run.shared, host);
+        }
+        let mut environment = self.environment(run, host);
+        environment.extend(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b))));
+        // A service may name its own file for the SDKs, whose assertions would then be lost.
+        let sdk = SDK_ENVIRONMENT.iter().filter(|_| self.contents.container.is_some());
+        environment.extend(sdk.map(|(name, value)| (name.to_string(), value.to_string())));
         let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
         // Programs such as Python find their installation through this path, and the working directory is another one.
         if arguments[0].contains('/') {
             arguments[0] = self.executable.display().to_string();
         }
-        let start: Execution = (self.executable.clone(), arguments, environment);
+        let identity = self.contents.container.as_ref().map(|it| (it.directory.clone(), it.user.clone()));
+        let start: Execution = (self.executable.clone(), arguments, environment, identity);
         let (child, [errors, _]) = processes::spawn(&start, streams, label)?;
         match processes::receive::<String>(&errors) {
             Some(error) => Err(format!("cannot execute {}: {error}", self.executable.display()).into()),
@@ -203,20 +245,28 @@ impl Launch {
             let status = tokio::task::spawn_blocking(move || child.wait()).await??;
             signals.abort();
             let is_terminating = node.shared.is_terminating(node.identity.host);
-            let restarts = self.restarts || run.passes_on_kill(node.identity.host, status);
+            let has_policy =
+                self.restart == Restart::Always || (self.restart == Restart::OnFailure && !status.success());
+            let restarts = has_policy || run.passes_on_kill(node.identity.host, status);
             if !is_terminating && !restarts && !status.success() {
                 return Err(self.describe_exit(&run, status).into());
             }
             // A program that has succeeded may have left a daemon, or have been a step of the setup.
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
-            let excuse = if self.restarts { Excuse::Restart } else { Excuse::ChildKilled };
+            let excuse = if has_policy { Excuse::Restart } else { Excuse::ChildKilled };
             self.excuse(
                 &run,
                 node.identity.host,
                 status,
                 Some(if is_terminating { Excuse::Shutdown } else { excuse }),
             );
+            if status.success()
+                && run.hosts(node.identity.host).is_some_and(|it| run.installation.test.is_one_shot(it))
+            {
+                lock(&run.inbox).completed.insert(node.identity.host);
+                kernel::interrupt();
+            }
             if is_terminating || !restarts {
                 return Ok(());
             }

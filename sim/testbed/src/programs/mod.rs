@@ -1,6 +1,7 @@
 //! The engine for unmodified programs, which run as traced processes on the simulated kernel.
 
 mod client;
+mod container;
 mod contents;
 mod crash_points;
 mod engine;
@@ -14,9 +15,13 @@ mod objects;
 mod properties;
 mod run;
 mod runner;
+mod setup;
 mod statements;
 mod supervisor;
 mod survey;
+mod templates;
+mod users;
+mod volumes;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -69,6 +74,8 @@ pub(crate) fn build(path: &str, test: &ProgramTest) -> Result<Test, Invalid> {
     let copies = installation.tables.iter().flat_map(|table| &table.contents.copies);
     let digest =
         copies.flat_map(|copy| &copy.bytes).fold(0, |digest, bytes| xxh3_64_with_seed(bytes, digest));
+    let containers = installation.tables.iter().flat_map(|table| &table.contents.container);
+    let digest = containers.fold(digest, |digest, it| xxh3_64_with_seed(&it.digest.to_le_bytes(), digest));
     let mut test = finish(test.config(path, commands)?, installation);
     test.source_digest = Some(digest);
     Ok(test)

@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use eraft_testbed_os::kernel::{Event, Host};
 
+use super::container::Container;
 use super::crash_points::Watch;
 use super::installation::{Installation, Table};
 use super::lines::Lines;
 use super::maelstrom::Services;
 use super::runner::{FIRST_LABEL, Inbox};
 use super::statements;
+use crate::description::programs::Hosts;
 use crate::hosts::Shared;
 use crate::lock::lock;
 use crate::recording::observer::Observer;
@@ -68,9 +69,14 @@ impl Run {
         self.installation.tables.iter().find(|table| table.role.as_ref() == role)
     }
 
-    /// The real paths that a host sees.
-    pub fn mounts(&self, host: Host) -> Vec<PathBuf> {
-        [&self.installation.mounts[..], self.table(host).map_or(&[], |table| &table.mounts)].concat()
+    /// The description of that table.
+    pub fn hosts(&self, host: Host) -> Option<&Hosts> {
+        let role = &self.table(host)?.role;
+        self.installation.test.tables().map(|(_, hosts)| hosts).find(|it| it.name == *role)
+    }
+
+    pub fn container(&self, host: Host) -> Option<&Container> {
+        self.table(host)?.contents.container.as_ref()
     }
 
     /// Returns whether a program has asked for something that the driver must do.

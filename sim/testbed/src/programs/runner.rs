@@ -1,6 +1,6 @@
 //! Starts the commands of a test when they are due, and checks how they end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,13 @@ use super::lines::Tail;
 use super::run::Run;
 use crate::description::commands::{Command, Stage};
 use crate::description::config::ProgramSettings;
+use crate::description::programs::containers::Condition;
 use crate::execution::prepared::{self, Tree};
 use crate::hosts::{Excuse, Shared, Start, processes};
 use crate::lock::lock;
 use crate::plan::{INVOCATIONS_MAX, MS, Plan};
 use crate::recording::observer::WORLD;
+use crate::recording::outcome::Remark;
 use crate::recording::property::{Claim, Property};
 use crate::rng::Rng;
 
@@ -26,11 +28,6 @@ pub(super) const FIRST_LABEL: u32 = 16;
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
 const PREPARED_BYTES_MAX: usize = 1 << 30;
 
-/// Chooses one of a template's commands for the whole run.
-fn choose(steps: &[(Host, usize)], seed: u64, purpose: &str) -> Option<(Host, usize)> {
-    steps.get(Rng::new(seed, purpose).below(steps.len() as u64) as usize).copied()
-}
-
 /// What the hosts tell the driver.
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -40,6 +37,8 @@ pub(super) struct Inbox {
     /// Whether a program has stated one of the following since the driver was last interrupted.
     pub has_news: bool,
     pub is_setup_complete: bool,
+    /// The hosts whose main programs have exited with status 0, if others wait for that.
+    pub completed: BTreeSet<Host>,
     /// The time until which a program has asked for no faults.
     pub quiet_until: Option<u64>,
 }
@@ -47,6 +46,7 @@ pub(super) struct Inbox {
 enum Step {
     /// Waits until the hosts before this one are ready.
     AwaitHosts(Host),
+    Await(Host, Condition),
     AwaitSetupComplete,
     /// Starts the main function of the queue's host.
     Main(Start),
@@ -61,6 +61,8 @@ struct Queue {
     /// The time at which the first step was first attempted.
     since: Option<u64>,
     retry_at: u64,
+    /// The time between the start of the main program and its first health check, and the shortest one between two attempts.
+    interval: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -131,6 +133,12 @@ impl<'a> Runner<'a> {
         commands.flat_map(|(place, command)| hosts(&command.role).map(move |host| (host, place))).collect()
     }
 
+    /// Chooses one of the commands of the run's template.
+    fn choose(&self, mut steps: Vec<(Host, usize)>, seed: u64, purpose: &str) -> Option<(Host, usize)> {
+        steps.retain(|(_, command)| self.settings.is_selected(&self.settings.commands[*command], seed));
+        steps.get(Rng::new(seed, purpose).below(steps.len() as u64) as usize).copied()
+    }
+
     fn role(&self, host: Host) -> Option<&str> {
         self.shared.plan.roles.get(&self.shared.node(host)).map(String::as_str)
     }
@@ -150,12 +158,22 @@ impl<'a> Runner<'a> {
             (own(if is_first { Stage::Setup } else { Stage::AfterRestart }), own(Stage::Ready));
         if is_first && !before.is_empty() {
             let first = (0..host).find(|other| self.role(*other) == self.role(host)).unwrap_or(host);
-            before.insert(0, Step::AwaitHosts(first));
+            // The order of the tables could contradict `depends_on`.
+            before.insert(
+                0,
+                Step::AwaitHosts(if self.run.installation.test.has_dependencies() { 0 } else { first }),
+            );
         } else if !after.is_empty() {
             after.append(&mut before);
         }
-        let steps = before.into_iter().chain([Step::Main(main)]).chain(after).collect();
-        (self.queues[host], self.is_up[host]) = (Queue { steps, ..Queue::default() }, true);
+        let depends_on = self.run.hosts(host).filter(|_| is_first).map(|it| &it.depends_on);
+        let awaited = |other| Some(Step::Await(other, *depends_on?.get(self.role(other)?)?));
+        let awaited = (0..self.is_up.len()).filter_map(awaited);
+        let steps = awaited.chain(before).chain([Step::Main(main)]).chain(after).collect();
+        // An entrypoint may run a temporary server, which a check without delay would take for the real one.
+        let checked = self.run.container(host).filter(|it| is_first && !it.healthcheck.is_empty());
+        let interval = checked.map_or(0, |it| it.health_interval.as_nanos() as u64);
+        (self.queues[host], self.is_up[host]) = (Queue { steps, interval, ..Queue::default() }, true);
     }
 
     /// Forgets the commands of a host that has been stopped.
@@ -199,13 +217,14 @@ impl<'a> Runner<'a> {
 
     /// Queues the wait for a program's `setup_complete`, if the test has one.
     pub fn await_setup_complete(&mut self) {
-        let awaits = self.run.installation.test.await_setup_complete;
+        let has_templates = self.settings.commands.iter().any(|it| it.template.is_some());
+        let awaits = self.run.installation.test.await_setup_complete.unwrap_or(has_templates);
         self.queues[self.is_up.len()].steps.extend(awaits.then_some(Step::AwaitSetupComplete));
     }
 
     /// Queues what must happen when all hosts are ready.
     pub fn queue_first(&mut self, seed: u64) {
-        let chosen = choose(&self.steps(Stage::OneFirst), seed, "first");
+        let chosen = self.choose(self.steps(Stage::OneFirst), seed, "first");
         self.enqueue(self.steps(Stage::First).into_iter().chain(chosen));
     }
 
@@ -231,7 +250,7 @@ impl<'a> Runner<'a> {
     pub fn end_workloads(&mut self, kernel: &mut Kernel, plan: &Plan) -> Vec<(Host, usize)> {
         let (seed, commands) = (plan.settings_seed, &self.settings.commands);
         let finally = self.steps(Stage::Finally).into_iter().filter(|_| !self.is_interrupted);
-        let chosen = choose(&finally.chain(self.steps(Stage::Eventually)).collect::<Vec<_>>(), seed, "last");
+        let chosen = self.choose(finally.chain(self.steps(Stage::Eventually)).collect(), seed, "last");
         self.is_eventual = chosen.is_some_and(|(_, command)| commands[command].stage == Stage::Eventually);
         if self.is_eventual && !plan.awaits_drivers {
             self.pending.clear();
@@ -291,8 +310,12 @@ impl<'a> Runner<'a> {
         if self.shared.has_failed() {
             return Ok(());
         }
-        for queue in 0..self.queues.len() {
-            self.advance_queue(kernel, queue)?;
+        // A step of a later host may be what an earlier one waits for.
+        let left = |it: &Self| it.queues.iter().map(|queue| queue.steps.len()).sum::<usize>();
+        let mut before = usize::MAX;
+        while left(self) < before {
+            before = if self.run.installation.test.has_dependencies() { left(self) } else { 0 };
+            (0..self.queues.len()).try_for_each(|queue| self.advance_queue(kernel, queue))?;
         }
         let mut place = 0;
         while let Some((_, label, host, command)) = self.pending.get(place).copied().filter(|it| it.0 <= now)
@@ -333,20 +356,52 @@ impl<'a> Runner<'a> {
         self.is_up[host] && self.queues[host].steps.is_empty() && !self.shared.is_terminating(host)
     }
 
+    fn meets(&self, host: Host, condition: Condition) -> bool {
+        match condition {
+            Condition::Started => {
+                self.is_up[host] && !self.queues[host].steps.iter().any(|it| matches!(it, Step::Main(_)))
+            }
+            Condition::Healthy => self.is_ready(host),
+            Condition::Completed => lock(&self.run.inbox).completed.contains(&host),
+        }
+    }
+
+    /// Whether the first step of a queue has waited for too long, counting from the first call.
+    fn is_late(&mut self, queue: usize) -> bool {
+        let since = *self.queues[queue].since.get_or_insert(kernel::now());
+        kernel::now() >= self.deadline(since)
+    }
+
     fn advance_queue(&mut self, kernel: &mut Kernel, queue: usize) -> std::io::Result<()> {
         let now = kernel::now();
         while self.queues[queue].retry_at <= now && self.running.values().all(|it| it.queue != Some(queue)) {
             match self.queues[queue].steps.front() {
                 None => break,
                 Some(Step::AwaitHosts(first)) if !(0..*first).all(|host| self.is_ready(host)) => break,
-                Some(Step::AwaitSetupComplete) if !lock(&self.run.inbox).is_setup_complete => {
-                    let since = *self.queues[queue].since.get_or_insert(now);
-                    if now >= self.deadline(since) {
-                        let text = format!("no program has called `setup_complete` {}", self.limit());
-                        self.shared
-                            .observe(|observer| observer.violate(WORLD, "ready", "setup_complete", text));
+                Some(&Step::Await(other, condition)) if !self.meets(other, condition) => {
+                    // Everything else that delays the other host has a limit of its own.
+                    if self.is_ready(other) && self.is_late(queue) {
+                        let (host, other) = (self.shared.lane(queue), self.shared.lane(other));
+                        let text =
+                            format!("{host} waits for {other}, which has not completed {}", self.limit());
+                        self.shared.observe(|observer| observer.violate(WORLD, "ready", "depends_on", text));
                     }
                     break;
+                }
+                Some(Step::AwaitSetupComplete) if !lock(&self.run.inbox).is_setup_complete => {
+                    if !self.is_late(queue) {
+                        break;
+                    }
+                    let text = format!("no program has called `setup_complete` {}", self.limit());
+                    if self.run.installation.test.await_setup_complete.is_some() {
+                        self.shared
+                            .observe(|observer| observer.violate(WORLD, "ready", "setup_complete", text));
+                        break;
+                    }
+                    let text = text
+                        + "; set `await_setup_complete` to false if the templates need not wait for that";
+                    self.shared.observe(|observer| observer.remark(Remark::Warning, text));
+                    self.pop(queue);
                 }
                 Some(Step::Run(host, _)) if *host != queue && !self.is_ready(*host) => break,
                 Some(&Step::Run(host, command)) => {
@@ -361,6 +416,7 @@ impl<'a> Runner<'a> {
                 Some(_) => {
                     if let Some(Step::Main(main)) = self.pop(queue) {
                         kernel.spawn(queue, main)?;
+                        self.queues[queue].retry_at = now + self.queues[queue].interval;
                     }
                 }
             }
@@ -428,7 +484,8 @@ impl<'a> Runner<'a> {
                 running.queue.map(|queue| self.pop(queue));
             }
             Some(queue) if excuse.is_some() => {
-                let retry_at = now + ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
+                let delay = ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
+                let retry_at = now + delay.max(self.queues[queue].interval);
                 self.queues[queue].retry_at = retry_at;
                 if retry_at >= self.deadline(running.since) {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
@@ -464,7 +521,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Each command counts as a property of the campaign.
-    fn record(&self, Command { role, stage, name }: &Command, change: impl FnOnce(&mut Property)) {
+    fn record(&self, Command { role, stage, name, .. }: &Command, change: impl FnOnce(&mut Property)) {
         self.shared.observe(|observer| {
             let entry = observer.outcome.properties.entry(format!("{}: {name}", stage.word()));
             change(entry.or_insert_with(|| Property::new(Claim::Command, role.clone())));

@@ -32,8 +32,7 @@ impl<'a> Programs<'a> {
     pub fn new(job: Job<'a>, run: Arc<Run>) -> Self {
         let is_preparation = matches!(job.request.attachment, Attachment::Preparation { .. });
         let settings = job.config.kind.programs();
-        let settings =
-            settings.filter(|it| !it.commands.is_empty() || run.installation.test.await_setup_complete);
+        let settings = settings.filter(|it| !it.commands.is_empty() || run.installation.test.has_waits());
         let runner = settings.map(|settings| Runner::new(settings, run.clone(), is_preparation));
         Self { run, runner, awaits_commands: false }
     }
@@ -104,7 +103,7 @@ impl Driver<'_, Programs<'_>> {
     pub(super) fn run_inspection(&mut self, host: Host, line: &str) -> Result<(), Error> {
         let (run, is_up) = (self.supervisor.run.clone(), self.is_up(host));
         let table = run.table(host).ok_or("the test file no longer has this host")?;
-        let launch = Launch::of_line(line, table.contents.clone(), &run.installation.directory);
+        let launch = Launch::of_line(line, table.contents.clone(), &run.installation.directory)?;
         let kernel = &mut self.kernel;
         // The command's programs are mounted only now, so that they do not change the run.
         kernel.mount(host, &launch.needs.mounts);

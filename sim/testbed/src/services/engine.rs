@@ -81,7 +81,7 @@ fn boot<'a>(job: Job<'a>, service: &Service, observer: Observer) -> Result<Drive
     let mounts: Vec<PathBuf> = std::env::current_exe().into_iter().collect();
     let child_main = service.is_isolated.then_some(&child_main as &dyn Fn());
     let mut driver = Driver::boot(job, shared.clone(), mains, |_, _| false, child_main)?;
-    (0..shared.hosts()).for_each(|host| driver.add_host(host, &mounts));
+    (0..shared.hosts()).for_each(|host| driver.add_host(driver.setup(host, mounts.clone())));
     service.setup.as_ref().map_or(Ok(()), |setup| driver.set_up(setup, &mounts))?;
     driver.apply_faults().map(|()| driver)
 }
@@ -103,7 +103,11 @@ impl Driver<'_, Mains> {
     /// Runs the setup function on a host of its own, and then starts the time of the plan.
     fn set_up(&mut self, setup: &Main<()>, mounts: &[PathBuf]) -> Result<(), String> {
         let (host, setup, is_done) = (
-            self.kernel.add_host(vec!["setup".to_owned()], mounts),
+            self.kernel.add_host(kernel::HostSetup {
+                names: vec!["setup".to_owned()],
+                mounts: mounts.to_vec(),
+                ..Default::default()
+            }),
             setup.clone(),
             Arc::new(AtomicBool::new(false)),
         );

@@ -36,6 +36,17 @@ impl Child {
             .then(|| [3, 4].map(|it| unsafe { OwnedFd::from_raw_fd(it) }))
     }
 
+    /// In a new process that is user 0, takes another user's IDs.
+    pub fn become_user(user: u32, group: u32, groups: &[u32]) -> io::Result<()> {
+        // SAFETY: The pointer has the given length.
+        let is_done = unsafe {
+            libc::setgroups(groups.len(), groups.as_ptr()) == 0
+                && libc::setgid(group) == 0
+                && libc::setuid(user) == 0
+        };
+        if is_done { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
     /// Sends a signal, unless it would end the process, which may not have installed its handler yet.
     pub fn signal_if_handled(self, signal: i32) {
         entry::with(|state| state.signal_if_handled(self.number, signal));

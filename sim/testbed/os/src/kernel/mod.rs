@@ -37,6 +37,7 @@ mod abi;
 mod calls;
 mod child;
 mod clocks;
+mod container;
 mod descriptors;
 mod entry;
 mod files;
@@ -59,6 +60,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
 pub use child::Child;
+pub use container::{Container, HostSetup, Volume, VolumeSource};
 pub(crate) use entry::{abandon, forked_call, is_booted, system_call};
 pub use interface::*;
 pub(crate) use native::usage::total_cpu_time;
@@ -105,10 +107,14 @@ impl Kernel {
         native::usage::MEMORY_LIMIT.store(bytes, Relaxed);
     }
 
-    /// Adds a host whose names resolve to its address. The first one is its host name. Its programs see the real
-    /// `mounts` under the same absolute paths, read-only.
-    pub fn add_host(&mut self, names: Vec<String>, mounts: &[PathBuf]) -> Host {
-        entry::with(|state| state.add_host(names, mounts))
+    /// Adds a host.
+    pub fn add_host(&mut self, setup: HostSetup) -> Host {
+        entry::with(|state| state.add_host(setup))
+    }
+
+    /// Mounts the [shared](VolumeSource::Shared) volumes, once all hosts have been added.
+    pub fn share_volumes(&mut self) {
+        // SKELETON
     }
 
     /// Sets the guarantees and the size of a host's disk. `sector_bytes` is rounded up to a power of two, and is at most 4,096.

@@ -2,13 +2,16 @@
 //!
 //! The names of the fields are the keys of a test file, which `docs/testbed/TEST_FILE.md` describes.
 
+pub(crate) mod containers;
 mod rules;
 mod settings;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use containers::{Condition, Restart, Service, Volume};
 use eraft_testbed_os::stored::DiskModel;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +34,7 @@ pub(crate) struct ProgramTest {
     pub linearizable_services: Option<bool>,
     pub invocations: Option<u64>,
     pub command_timeout: Option<Time>,
-    pub await_setup_complete: bool,
+    pub await_setup_complete: Option<bool>,
     pub switches: Option<bool>,
     pub holds: Option<bool>,
     pub precise_timers: bool,
@@ -78,8 +81,27 @@ pub(crate) struct Hosts {
     /// The real paths that only these hosts see.
     pub mounts: Vec<PathBuf>,
     pub labels: BTreeMap<String, String>,
-    pub restart: bool,
+    pub restart: Restart,
     pub exempt: bool,
+    pub depends_on: BTreeMap<String, Condition>,
+    pub hostname: Option<String>,
+    pub aliases: Vec<String>,
+    pub address: Option<Ipv4Addr>,
+    pub image: Option<String>,
+    /// An empty list removes that of the image, as it does for `command` and `healthcheck`.
+    pub entrypoint: Option<Words>,
+    pub user: Option<String>,
+    pub working_dir: Option<PathBuf>,
+    pub volumes: Vec<Volume>,
+    pub tmpfs: Vec<PathBuf>,
+    pub read_only: bool,
+    pub init: bool,
+    pub healthcheck: Option<Words>,
+    pub health_interval: Option<Time>,
+    pub post_start: Vec<Words>,
+    pub stop_signal: Option<String>,
+    #[serde(skip)]
+    pub service: Option<Service>,
 }
 
 impl ProgramTest {

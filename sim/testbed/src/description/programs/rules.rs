@@ -2,10 +2,11 @@
 
 use std::path::Component;
 
+use super::containers::Restart;
 use super::{Hosts, Invalid, ModelName, PLACEHOLDERS, Place, ProgramTest, Protocol, WorkloadName};
 use crate::plan::NODES_MAX;
 
-fn require(holds: bool, place: Place, message: &str) -> Result<(), Invalid> {
+pub(super) fn require(holds: bool, place: Place, message: &str) -> Result<(), Invalid> {
     if holds { Ok(()) } else { Err(place.invalid(message)) }
 }
 
@@ -25,6 +26,10 @@ impl Hosts {
     fn check(&self, place: &Place) -> Result<(), Invalid> {
         let message = format!("use a count from 1 to {NODES_MAX}");
         require((1..=NODES_MAX).contains(&self.count()), place.then("count"), &message)?;
+        self.check_container(place)?;
+        let check_placeholders = |text: &str, place: &Place| {
+            if self.service.is_some() { Ok(()) } else { check_placeholders(text, place) }
+        };
         for (name, value) in &self.env {
             check_placeholders(value, &place.then("env").then(name))?;
         }
@@ -47,7 +52,7 @@ impl Hosts {
         }
         let (Some(words), place) = (&self.command, place.then("command")) else { return Ok(()) };
         words.0.iter().try_for_each(|word| check_placeholders(word, &place))?;
-        require(!words.0.is_empty(), place, "the command is empty; name a program")
+        require(!words.0.is_empty() || self.image.is_some(), place, "the command is empty; name a program")
     }
 }
 
@@ -64,7 +69,7 @@ impl ProgramTest {
             hosts.check(&place)?;
             let may_lack_program = is_host && !is_maelstrom && hosts.has_commands();
             require(
-                hosts.command.is_some() || may_lack_program,
+                hosts.command.is_some() || hosts.image.is_some() || may_lack_program,
                 place,
                 "this table has no program to run; add `command`",
             )?;
@@ -82,14 +87,21 @@ impl ProgramTest {
             Place::key("crash_points"),
             "a crash test needs a command to interrupt; add `workload` to a host",
         )?;
-        self.check_clients()
+        self.check_clients().and_then(|()| self.check_relations())
     }
 
     fn check_clients(&self) -> Result<(), Invalid> {
         let has_transactions = matches!(self.model, Some(ModelName::ListAppend | ModelName::RwRegister))
             || matches!(self.workload, Some(WorkloadName::TxnListAppend | WorkloadName::TxnRwRegister));
         let is_like_host = |it: &Hosts| {
-            it.name.is_some() || !it.labels.is_empty() || it.restart || it.exempt || it.has_commands()
+            let has_hooks =
+                it.healthcheck.is_some() || !it.post_start.is_empty() || !it.depends_on.is_empty();
+            it.name.is_some()
+                || !it.labels.is_empty()
+                || it.restart != Restart::Never
+                || it.exempt
+                || it.has_commands()
+                || has_hooks
         };
         let (key, message) = match (&self.clients, &self.model, &self.protocol) {
             _ if self.consistency.is_some() && !has_transactions => (
@@ -106,7 +118,7 @@ impl ProgramTest {
             (None, Some(_), _) => ("model", "no client sends this model's operations; add a [clients] table"),
             (Some(clients), ..) if is_like_host(clients) => (
                 "clients",
-                "only hosts have `name`, `labels`, `restart`, `exempt` and commands such as `check`; remove them here",
+                "only hosts have `name`, `labels`, `restart`, `exempt`, `depends_on` and commands such as `check`; remove them here",
             ),
             _ => return Ok(()),
         };

@@ -18,13 +18,16 @@ impl ProgramTest {
         let mut config = Config::new(name, Kind::Service(Disks::default()));
         for (place, hosts) in self.tables().take(self.hosts.len()) {
             set(&mut config, place, |Config { nodes, .. }| {
+                nodes.services.extend(hosts.service.is_some().then(|| hosts.name().to_owned()));
                 nodes.add_role(hosts.name(), hosts.count());
                 nodes.promote_first_role();
-                nodes.exempt.extend(hosts.exempt.then(|| hosts.name().to_owned()));
+                nodes
+                    .exempt
+                    .extend((hosts.exempt || self.is_one_shot(hosts)).then(|| hosts.name().to_owned()));
             })?;
         }
         // The clients wait for the script, so a test whose plan begins after some commands needs one.
-        config.has_script = !commands.is_empty() || self.await_setup_complete || self.warm_up.is_some();
+        config.has_script = !commands.is_empty() || self.has_waits() || self.warm_up.is_some();
         let has_switches = self.switches.unwrap_or(self.crash_points.is_none());
         let mut settings = ProgramSettings {
             disks: Disks {
@@ -62,6 +65,11 @@ impl ProgramTest {
         config.checks.consistency =
             consistency.map_err(|error| Place::key("consistency").invalid(format!("{error}")))?;
         Ok(config)
+    }
+
+    /// Whether the start-up waits for something other than commands and time.
+    pub fn has_waits(&self) -> bool {
+        self.await_setup_complete == Some(true) || self.has_dependencies()
     }
 
     fn select_faults(&self, config: &mut Config) -> Result<(), Invalid> {

@@ -14,6 +14,7 @@ mod memory;
 mod metadata;
 mod mounts;
 mod open;
+mod owners;
 mod pages;
 mod paths;
 mod remains;
@@ -36,6 +37,7 @@ pub(super) use paths::{MOUNTS, WRITE};
 pub(super) use transfer::{copy, splice, transfer_at};
 
 use super::abi::PAGE;
+use super::container::HostSetup;
 use super::descriptors::{Descriptors, EXECUTABLE};
 use super::interface::{Conditions, DiskFault, DiskModel, Host, TornWrite};
 use super::layer::rests_on;
@@ -50,17 +52,25 @@ struct Context {
     directory: Found,
     umask: u32,
     executable: Vec<u8>,
+    credentials: owners::Credentials,
 }
 
 impl Context {
     fn new(host: Host) -> Self {
-        Self { directory: (host, ROOT), umask: 0o022, executable: EXECUTABLE.to_vec() }
+        Self {
+            directory: (host, ROOT),
+            umask: 0o022,
+            executable: EXECUTABLE.to_vec(),
+            credentials: Default::default(),
+        }
     }
 }
 
 pub(crate) struct Files {
     descriptors: Descriptors,
     disks: Vec<Disk>,
+    /// What each host was created with.
+    pub setups: Vec<HostSetup>,
     faults: Vec<DiskFault>,
     /// The write that a fault has torn, until the driver takes it.
     torn: Option<TornWrite>,
@@ -82,6 +92,7 @@ impl Files {
         Self {
             descriptors,
             disks: Vec::new(),
+            setups: Vec::new(),
             faults: Vec::new(),
             torn: None,
             contexts: vec![Context::new(0)],

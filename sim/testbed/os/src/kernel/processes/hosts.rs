@@ -1,10 +1,11 @@
 //! Adds, starts and stops hosts.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::system::MEMORY_BYTES;
 use super::{Population, Processes, Task};
 use crate::kernel::abi::USER;
+use crate::kernel::container::HostSetup;
 use crate::kernel::descriptors;
 use crate::kernel::files::HOSTS_FILE;
 use crate::kernel::interface::Host;
@@ -41,11 +42,12 @@ const CONSTANT_FILES: [(&str, &str); 25] = [
 ];
 
 impl Processes {
-    pub fn add_host(&mut self, names: Vec<String>, mounts: &[PathBuf]) -> Host {
-        let host = self.network.add_host(names);
+    pub fn add_host(&mut self, setup: HostSetup) -> Host {
+        let (host, mounts) = (self.network.add_host(setup.names.clone()), setup.mounts.clone());
+        self.setups.push(setup);
         self.populations.push(Population::default());
         if self.has_programs() {
-            self.mount(host, mounts);
+            self.mount(host, &mounts);
             self.prepare_disk(host);
         }
         self.change_address(host);

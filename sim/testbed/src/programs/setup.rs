@@ -1,0 +1,50 @@
+//! Describes the hosts of a run to the kernel.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use eraft_testbed_os::kernel::{self, Host, HostSetup, Volume, VolumeSource};
+
+use super::run::Run;
+use super::volumes::{self, Use};
+
+impl Run {
+    /// Adds the names, the address and the files of a host's table to its usual setup.
+    pub fn complete(&self, host: Host, mut setup: HostSetup) -> HostSetup {
+        let Some((hosts, table)) = self.hosts(host).zip(self.table(host)) else { return setup };
+        if hosts.service.is_some() {
+            setup.names = vec![self.shared.lane(host), hosts.name().to_owned()];
+        }
+        setup.names.splice(..0, hosts.hostname.clone());
+        setup.names.extend_from_slice(&hosts.aliases);
+        let mut seen = BTreeSet::new();
+        setup.names.retain(|name| seen.insert(name.clone()));
+        setup.address = hosts.address;
+        setup.mounts.extend_from_slice(&table.mounts);
+        let Some(container) = self.container(host) else { return setup };
+        let test = &self.installation.test;
+        let uses = (0..self.shared.hosts()).flat_map(|host| {
+            let is_exempt =
+                self.hosts(host).is_none_or(|it| it.exempt || it.name.is_none() || test.is_one_shot(it));
+            self.container(host).into_iter().flat_map(|it| &it.mounts).map(move |mount| Use {
+                host,
+                mount,
+                is_exempt,
+            })
+        });
+        let mut volumes = volumes::of_host(&uses.collect::<Vec<_>>(), host);
+        let in_memory =
+            |path: &PathBuf| Volume { path: path.clone(), source: VolumeSource::Memory, is_read_only: false };
+        volumes.extend(hosts.tmpfs.iter().map(in_memory));
+        volumes.sort_by(|a, b| a.path.cmp(&b.path));
+        let container = kernel::Container {
+            root: container.image.tree.clone(),
+            is_read_only: hosts.read_only,
+            volumes,
+            owner: (container.user.id, container.user.group),
+            has_init: hosts.init,
+            stop_signal: container.stop_signal,
+        };
+        HostSetup { mounts: Vec::new(), refines_root: true, container: Some(container), ..setup }
+    }
+}
