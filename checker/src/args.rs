@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
-use clap::error::ContextValue;
+use clap::error::{ContextKind, ContextValue};
 use clap::{
     ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint, value_parser,
 };
@@ -244,7 +244,11 @@ pub enum Output {
 impl Args {
     /// Parses the process's arguments. Exits on invalid arguments or `--help`.
     pub fn of_process() -> Args {
-        let matches = Args::command_with_environment().try_get_matches().unwrap_or_else(|error| {
+        let matches = Args::command_with_environment().try_get_matches().unwrap_or_else(|mut error| {
+            if let Some(consistency) = consistency_given_as_model(&error) {
+                let tip = format!("--model names a data type; use '--consistency {consistency}'");
+                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+            }
             // Clap quotes a rejected argument verbatim.
             let is_unsafe =
                 |value: &ContextValue| matches!(value, ContextValue::String(text) if escaped(text) != *text);
@@ -311,6 +315,13 @@ impl Args {
         let usual = if std::io::stdout().is_terminal() { Output::Table } else { Output::Plain };
         self.output.unwrap_or(usual)
     }
+}
+
+/// The consistency model that a rejected value of `--model` names.
+fn consistency_given_as_model(error: &clap::Error) -> Option<Consistency> {
+    let flag = error.get(ContextKind::InvalidArg)?.to_string();
+    let value = error.get(ContextKind::InvalidValue)?.to_string();
+    value.parse().ok().filter(|_| flag.starts_with("--model "))
 }
 
 /// Lets every long flag of `command` and its subcommands come from `ERAFT_<FLAG>`.

@@ -117,6 +117,41 @@ fn undecided_verdict_suggests_raising_the_limit() {
 }
 
 #[test]
+fn model_option_points_to_the_consistency_option() {
+    let files = Files::new();
+    for (args, tip) in [
+        (["--model", "serializable"], Some("serializable'")),
+        (["--model", "READ COMMITTED"], Some("read-committed'")),
+        (["--model", "regster"], None),
+        (["--format", "serializable"], None),
+    ] {
+        let output = files.run(&[&args[..], &["legal"]].concat());
+        assert_eq!(output.status.code(), Some(2), "{args:?}");
+        let found = stderr(&output).lines().find_map(|line| Some(line.split_once("use '--consistency ")?.1));
+        assert_eq!(found, tip, "{}", stderr(&output));
+    }
+}
+
+/// Regression: a read that had observed an earlier append was said to have observed the initial state.
+#[test]
+fn explanation_names_the_write_that_a_state_lacks() {
+    let files = Files::new();
+    let history = r#"{"format":"eraft-history","version":1,"model":"kv"}
+{"process":1,"type":"invoke","f":"append","key":"a","value":"1"}
+{"process":1,"type":"ok"}
+{"process":1,"type":"invoke","f":"append","key":"a","value":"2"}
+{"process":1,"type":"ok"}
+{"process":1,"type":"invoke","f":"get","key":"a"}
+{"process":1,"type":"ok","value":"1"}
+"#;
+    std::fs::write(files.path("lost"), history).unwrap();
+    let output = files.run(&["lost"]);
+    let expected = "append \"a\" \"2\" -> ok (process 1, lines 4-5) returned before get \"a\" -> \"1\" (process 1, lines 6-7) \
+                    was invoked, yet the latter observed a state that does not reflect the former;";
+    assert!(stdout(&output).contains(expected), "{}", stdout(&output));
+}
+
+#[test]
 fn malformed_file_gets_an_error_and_no_verdict() {
     let output = Files::new().run(&["-o", "json", "broken", "legal"]);
     assert_eq!(stdout(&output).lines().count(), 1, "{}", stdout(&output));

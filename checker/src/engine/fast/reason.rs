@@ -64,6 +64,8 @@ impl Why {
     /// The contradiction as a sentence.
     pub(crate) fn sentence<M: Model>(&self, model: &M, part: Part<'_, '_, M>) -> String {
         let name = |number: u32| name(model, part.get(number as usize));
+        let of = |number: u32| part.get(number as usize);
+        let reads = |number: u32| matches!(model.reveal(&of(number).op, of(number).ret()), Reveal::Reads(_));
         let shown_in = |reads: &[u32], named: &[u32]| {
             let mut reads: Vec<u32> =
                 reads.iter().copied().filter(|read| *read != NONE && !named.contains(read)).collect();
@@ -94,9 +96,6 @@ impl Why {
                 format!("{} took effect twice, as observed by {}", name(append), name(read))
             }
             Why::Backwards { before, after, shown } => {
-                let of = |number: u32| part.get(number as usize);
-                let reads =
-                    |number: u32| matches!(model.reveal(&of(number).op, of(number).ret()), Reveal::Reads(_));
                 let (first, second) = (name(before), name(after));
                 let shown = shown_in(&[shown], &[before, after]);
                 match (reads(before), reads(after)) {
@@ -124,10 +123,13 @@ impl Why {
                     }
                 }
             }
+            // The first epoch includes the appends to the initial content, so its state need not be the initial one.
             Why::Around { one, other } if one.returned == NONE => format!(
-                "{} returned before {} was invoked, yet the latter still observed the initial state{}",
+                "{} returned before {} was invoked, yet the latter {} a state that does not reflect {}{}",
                 name(other.returned),
                 name(one.called),
+                if reads(one.called) { "observed" } else { "was applied to" },
+                if reads(other.returned) { "the write that the former observed" } else { "the former" },
                 shown_in(&[other.returned_shown, one.called_shown], &[other.returned, one.called]),
             ),
             Why::Around { one, other } => {
