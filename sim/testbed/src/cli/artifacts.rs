@@ -53,7 +53,7 @@ pub(super) struct Shrink {
     /// The file to write. The default is the artifact's name with the extension .min.json.
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Stop after this time, and keep the smallest plan so far.
+    /// Stop after this wall-clock time, and keep the smallest plan so far.
     #[arg(long, default_value_t = SECONDS_MAX)]
     seconds: u64,
     /// The number of parallel runs. The default is the number of CPUs.
@@ -156,7 +156,9 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     }
     print_run(out, &artifact.case.plan, &outcome)?;
     let events = &outcome.events;
-    let comparison = match artifact.events.recorded().difference(&events.recorded()) {
+    let difference = artifact.events.recorded().difference(&events.recorded());
+    let may_hide_bug = difference.is_some() && artifact.violation.is_some() && outcome.violation.is_none();
+    let comparison = match difference {
         _ if is_cut_short(artifact.violation.as_ref(), &artifact.events) => {
             let again = if outcome.is_cut_short() { "has exceeded one too" } else { "has not" };
             format!(
@@ -181,6 +183,13 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         }
     };
     output::line(out, comparison)?;
+    if may_hide_bug {
+        output::line(
+            out,
+            "note: this pass does not confirm a fix, because a different run can miss the bug; run `fuzz` again, or `crash` \
+             for a crash test",
+        )?;
+    }
     if test.config.kind.disks().is_some() && !artifact.case.plan.digests_effects {
         output::line(
             out,

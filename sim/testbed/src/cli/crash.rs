@@ -89,7 +89,7 @@ pub(super) struct Arguments {
     /// Continue after a failure, and count all of them.
     #[arg(long)]
     keep_going: bool,
-    /// Start no run after this time. If a state has not been tried by then, the test is undecided.
+    /// Start no run after this wall-clock time. If a state has not been tried by then, the test is undecided.
     #[arg(long)]
     seconds: Option<u64>,
     /// The number of parallel runs. The default is the number of CPUs.

@@ -45,7 +45,7 @@ pub(super) struct Arguments {
     /// The seeds, such as 0..1000 or 17. By default, fresh seeds run until the time limit.
     #[arg(long, value_name = "RANGE")]
     seeds: Option<Seeds>,
-    /// Start no run after this time. The default is 60, unless --seeds has an end.
+    /// Start no run after this wall-clock time. The default is 60, unless --seeds has an end.
     #[arg(long)]
     seconds: Option<u64>,
     /// The number of parallel runs. The default is the number of CPUs.
@@ -72,8 +72,8 @@ pub(super) struct Arguments {
     /// The maximum number of groups for each kind of failure. With 0, only the first failure gets an artifact.
     #[arg(long, value_name = "COUNT", default_value_t = 8, requires = "keep_going")]
     groups: usize,
-    /// The time for shrinking the failure that ends the campaign, for the report. The default is 20 for a test file or with
-    /// --corpus, and else 0.
+    /// The wall-clock time for shrinking the failure that ends the campaign, for the report. The default is 20 for a test file
+    /// or with --corpus, and else 0.
     #[arg(long, value_name = "SECONDS", conflicts_with = "keep_going")]
     shrink_seconds: Option<u64>,
     /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a

@@ -535,7 +535,7 @@ impl Tally {
                 results.iter().map(|(status, number)| format!("{number} {}", status.word())).collect();
             match &results[..] {
                 [] if are_commands || self.properties.is_empty() => {}
-                [] => facts.push((name, "no program has stated one".to_owned())),
+                [] => facts.push((name, "none (optional: programs can state their own)".to_owned())),
                 _ => facts.push((name, results.join(", "))),
             }
         }
