@@ -206,8 +206,10 @@ pub(super) fn from_directory(error: &NodeError, directory: &Path) -> Failure {
         NodeError::Listen { .. } => Failure::new(
             Code::Unavailable,
             format!(
-                "{error}; stop the process that uses the address, or change the address in --cluster on \
-                 all nodes; if it is not a local address of this machine, pass --listen"
+                "{error}; if another member has this address, give --cluster as ID=HOST:PORT,… with the IDs from \
+                 `eraft member list`, because a list without IDs is numbered from 1; otherwise stop the process that \
+                 uses the address, or change the address in --cluster on all nodes; if it is not a local address of \
+                 this machine, pass --listen"
             ),
         ),
         NodeError::Replica(ReplicaError::Storage(StorageError::InUse { .. })) => {

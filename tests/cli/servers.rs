@@ -103,7 +103,7 @@ fn an_address_in_use_is_exit_code_3() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let said = run(serve(1, &address, directory.path()).env("ERAFT_LOG_LEVEL", "off"));
-    said.failed(3, &[&address, "in use", "--cluster"]);
+    said.failed(3, &[&address, "in use", "--cluster", "ID=HOST:PORT"]);
 }
 
 #[test]

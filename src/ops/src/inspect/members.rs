@@ -145,7 +145,8 @@ fn silent(group: &RaftGroup<'_>) -> Vec<Finding> {
         let what = format!("{} is offline", group.of(&[node.id]));
         let why = format!("{why}; {}", node.describe_error());
         let remedy = format!(
-            "restart it at {}; if it lost its disk, run `{}` and start it with an empty data directory",
+            "restart it at {0}; if it lost its disk, run `{1}` and start it with an empty data directory; if its machine \
+             is lost, start a new node at HOST:PORT with --join and run `{1} HOST:PORT`",
             node.address,
             group.member(&["replace", &node.id.to_string()])
         );
@@ -303,7 +304,8 @@ fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
     }
     let finding = |(notice, ids): (&str, Vec<u64>)| {
         let (say, who) = (if ids.len() == 1 { "reports" } else { "report" }, group.of(&ids));
-        let remedy = "see docs/operate/OPERATIONS.md for bootstrap and membership, and docs/operate/TROUBLESHOOTING.md for disks and replicas";
+        let remedy = "see docs/operate/OPERATIONS.md#replacing-members for an outdated --cluster, the rest of that page for \
+                      bootstrap and membership, and docs/operate/TROUBLESHOOTING.md for disks and replicas";
         Finding::new(Warning, "notice", format!("{who} {say}: {notice}"), "", remedy)
     };
     by_text.into_iter().map(finding).collect()

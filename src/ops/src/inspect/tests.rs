@@ -124,6 +124,8 @@ fn a_node_that_is_down_comes_with_the_command_that_starts_it() {
     assert_eq!((finding.check, finding.severity), ("online", Severity::Warning));
     assert_eq!(finding.what, "n3 of group 101 is offline");
     assert!(finding.why.contains("loses its quorum if one more member fails"), "{finding:?}");
+    let replace = "`eraft member replace 3 --cluster 127.0.0.1:1011,127.0.0.1:1012,127.0.0.1:1013 HOST:PORT`";
+    assert!(finding.remedy.contains(replace), "{finding:?}");
     let command = finding.command.unwrap();
     let start = "eraft serve shard --gid 101 --ctrlers 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003 --id 3 --cluster \
                  127.0.0.1:1011,127.0.0.1:1012,127.0.0.1:1013 --db ";
@@ -266,6 +268,7 @@ fn machines_and_processes_are_looked_at() {
     let notice =
         only(&kv(|id, status| status.notice = if id == 1 { "look here".into() } else { String::new() }));
     assert_eq!(notice.what, "n1 reports: look here");
+    assert!(notice.remedy.contains("OPERATIONS.md#replacing-members"), "{notice:?}");
 }
 
 #[test]

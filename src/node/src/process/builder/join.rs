@@ -112,7 +112,7 @@ async fn awaited(status: &Status, listens_elsewhere: bool) -> Result<Joined, Str
         }),
         [] => Err(lost.unwrap_or_else(|| {
             "the group is not expecting a new member at an unused address of this machine; add one with: \
-             eraft member add HOST:PORT"
+             eraft member add HOST:PORT; or replace member N with: eraft member replace N HOST:PORT"
                 .to_owned()
         })),
         _ => {
@@ -132,7 +132,8 @@ async fn lost(status: &Status) -> Option<String> {
         if address.is_some_and(|address| TcpListener::bind(address).is_ok()) {
             return Some(format!(
                 "member n{0} at {1} is not running; if this node is that member with a new disk, run: eraft \
-                 member replace {0}; if this is an additional node, run: eraft member add HOST:PORT",
+                 member replace {0}; if it replaces that member at another address, run: eraft member replace {0} \
+                 HOST:PORT; if this is an additional node, run: eraft member add HOST:PORT",
                 member.id, member.address
             ));
         }
@@ -194,8 +195,10 @@ mod tests {
             |id, listener| MemberStatus { id, address: address(listener), ..MemberStatus::default() };
         let status = Status { members: vec![member(1, &other), member(3, &own)], ..Status::default() };
         let why = async || awaited(&status, false).await.err().expect("nobody is expected");
-        assert!(!why().await.contains("eraft member replace"));
+        assert!(why().await.contains("eraft member replace N HOST:PORT"));
+        assert!(!why().await.contains("eraft member replace 3"));
         drop(own);
-        assert!(why().await.contains("eraft member replace 3"));
+        assert!(why().await.contains("eraft member replace 3;"));
+        assert!(why().await.contains("eraft member replace 3 HOST:PORT"));
     }
 }
