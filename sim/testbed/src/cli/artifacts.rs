@@ -199,6 +199,12 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     for difference in artifact.environment.iter().flat_map(|it| it.differences(&outcome.files)) {
         output::line(out, format!("note: {}", eraft_checker::text::message(&difference)))?;
     }
+    if outcome.violation.is_some() && artifact.environment.is_some_and(|it| it.has_recorded_images()) {
+        output::line(
+            out,
+            "the replay has used the recorded images; to test rebuilt ones, add --current-images",
+        )?;
+    }
     Ok(outcome.verdict().exit_code())
 }
 

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 use eraft_testbed_core::{RunResult, output};
@@ -12,8 +12,19 @@ use eraft_testbed_core::{RunResult, output};
 use super::{Command, artifacts, crash, inspect, paths};
 use crate::execution::request::Attachment;
 use crate::execution::test::WORKER_VARIABLE;
+use crate::images;
 use crate::programs::load;
 use crate::recording::artifact::Artifact;
+
+#[derive(Debug, Args)]
+struct ImageOptions {
+    /// A directory of image archives and OCI layouts, or one of them, in which images are looked up. It can be repeated.
+    #[arg(long, global = true, value_name = "DIRECTORY", help_heading = "Images")]
+    images: Vec<PathBuf>,
+    /// Run an artifact on the images that have its names today, and not on the recorded ones, to confirm a fix.
+    #[arg(long, global = true, help_heading = "Images")]
+    current_images: bool,
+}
 
 /// Run one seed with the programs' output, and write its artifact even if it passes.
 #[derive(Debug, Parser)]
@@ -108,7 +119,7 @@ pub(super) fn parser() -> clap::Command {
     let commands = all.get_subcommands().filter(|command| command.get_name() != "keep").cloned();
     let file =
         |it: clap::Arg| it.required(true).value_name("FILE").help("The TOML file that describes the test");
-    clap::Command::new("eraft-testbed")
+    ImageOptions::augment_args(clap::Command::new("eraft-testbed"))
         .bin_name(paths::invocation())
         .version(env!("CARGO_PKG_VERSION"))
         .about("Tests unmodified programs on a simulated Linux kernel, with seeded faults and exact replay")
@@ -131,6 +142,8 @@ fn run() -> Result<ExitCode, Failure> {
         return super::serve(&load(&name)?);
     }
     let matches = parser().get_matches();
+    let options = parsed::<ImageOptions>(&matches);
+    images::configure(options.images, |error| super::warn(error));
     match matches.subcommand() {
         Some(("init", matches)) => return parsed::<Init>(matches).execute(),
         Some(("run", matches)) => return parsed::<Run>(matches).execute(),
@@ -149,12 +162,19 @@ fn run() -> Result<ExitCode, Failure> {
         | Command::Shrink(artifacts::Shrink { artifact, .. })
         | Command::Inspect(inspect::Arguments { artifact, .. })
         | Command::Explain(artifacts::Explain { artifact, .. }) => {
+            let Artifact { test, environment, .. } = Artifact::read(artifact)?;
+            images::pin(
+                environment.filter(|_| !options.current_images).map(|it| it.images).unwrap_or_default(),
+            );
             let hint = |failure: Failure| {
+                if std::path::Path::new(&test).is_file() {
+                    return failure;
+                }
                 let origin =
                     format!("{} names this file; run the command where `fuzz` ran", artifact.display());
                 Failure::usage(format!("{} ({origin})", failure.message))
             };
-            Some(load(&Artifact::read(artifact)?.test).map_err(hint)?)
+            Some(load(&test).map_err(hint)?)
         }
         Command::Merge(_) | Command::Keep(_) => None,
     };

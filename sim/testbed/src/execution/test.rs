@@ -197,6 +197,8 @@ impl Test {
     fn spawn_worker(&self, files: Option<&File>) -> io::Result<Worker> {
         let mut command = Command::new(std::env::current_exe()?);
         command.env(WORKER_VARIABLE, &self.config.name);
+        #[cfg(feature = "programs")]
+        crate::images::pass(&mut command);
         files.into_iter().for_each(|file| prepared::pass(file, &mut command));
         if !self.shows_output.load(Ordering::Relaxed) {
             // Ctrl-C must reach only the campaign, which still needs its workers for the report.

@@ -1,10 +1,48 @@
 //! Finds container images, and unpacks them into a cache.
+//!
+//! A process runs one test, and each reference means one image for as long as it lives. Its workers get the digests.
 
+mod archive;
+mod bind;
+mod cache;
+mod config;
+mod digest;
+mod engine;
+mod error;
+mod layers;
+mod limits;
+mod lookup;
+mod manifests;
+mod name;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::env;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
 
+use cache::Cache;
+pub(crate) use config::ImageConfig;
+use digest::Digest;
 use eraft_testbed_os::tree::Tree;
+pub(crate) use error::ImageError;
+use error::Reason;
+use lookup::Lookup;
+
+use crate::lock::lock;
+
+const CACHE_VARIABLE: &str = "ERAFT_TESTBED_CACHE";
+/// The default of `--images`, separated by colons.
+const PATHS_VARIABLE: &str = "ERAFT_TESTBED_IMAGES";
+/// The program to ask instead of [`ENGINES`], or `none`.
+const ENGINE_VARIABLE: &str = "ERAFT_TESTBED_ENGINE";
+const ENGINES: [&str; 2] = ["docker", "podman"];
+/// The variable that gives a worker the [`Digests`] of its command, as JSON.
+const DIGESTS_VARIABLE: &str = "ERAFT_TESTBED_DIGESTS";
+
+/// The digest of the image that each reference means.
+pub(crate) type Digests = BTreeMap<String, String>;
 
 pub(crate) struct Image {
     /// The digest of its configuration, as in `sha256:…`, which Docker calls its ID.
@@ -13,42 +51,79 @@ pub(crate) struct Image {
     pub config: ImageConfig,
 }
 
-/// How the programs of an image start. An empty value is not set.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ImageConfig {
-    pub entrypoint: Vec<String>,
-    pub command: Vec<String>,
-    pub environment: Vec<(String, String)>,
-    pub user: String,
-    pub directory: PathBuf,
-    pub volumes: Vec<PathBuf>,
-    /// A program and its arguments. The form `CMD-SHELL` begins with `/bin/sh -c`.
-    pub healthcheck: Vec<String>,
-    pub health_interval: Option<Duration>,
-    pub stop_signal: String,
+struct State {
+    paths: Vec<PathBuf>,
+    warn: fn(&ImageError),
+    recorded: Digests,
+    opened: BTreeMap<String, Arc<Image>>,
 }
 
-/// The reason why an image or a real path cannot be used, with the fix.
-#[derive(Debug)]
-pub(crate) struct ImageError; // SKELETON
+static STATE: Mutex<State> =
+    Mutex::new(State { paths: Vec::new(), warn: |_| (), recorded: BTreeMap::new(), opened: BTreeMap::new() });
 
-impl std::fmt::Display for ImageError {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("images cannot be read") // SKELETON
+/// Sets the values of `--images`, and the function that reports an unreadable archive among them.
+pub(crate) fn configure(mut paths: Vec<PathBuf>, warn: fn(&ImageError)) {
+    if paths.is_empty() {
+        let default = env::var_os(PATHS_VARIABLE).unwrap_or_default();
+        paths.extend(env::split_paths(&default).filter(|it| !it.as_os_str().is_empty()));
+    }
+    let mut state = lock(&STATE);
+    (state.paths, state.warn) = (paths, warn);
+}
+
+/// Makes references mean the images of a recorded run.
+pub(crate) fn pin(recorded: Digests) {
+    lock(&STATE).recorded = recorded;
+}
+
+/// The images that this process has opened.
+pub(crate) fn digests() -> Digests {
+    lock(&STATE).opened.iter().map(|(reference, image)| (reference.clone(), image.digest.clone())).collect()
+}
+
+/// Makes a worker use the images of this process.
+pub(crate) fn pass(worker: &mut Command) {
+    let digests = Some(digests()).filter(|it| !it.is_empty()).and_then(|it| serde_json::to_string(&it).ok());
+    worker.envs(digests.map(|text| (DIGESTS_VARIABLE, text)));
+}
+
+fn passed() -> Option<Digests> {
+    serde_json::from_str(&env::var(DIGESTS_VARIABLE).ok()?).ok()
+}
+
+fn engines() -> Vec<String> {
+    match env::var(ENGINE_VARIABLE).unwrap_or_default().as_str() {
+        "" => ENGINES.map(str::to_owned).to_vec(),
+        "none" => Vec::new(),
+        program => vec![program.to_owned()],
     }
 }
 
 /// Opens an image by its name, or by the path of its archive or layout relative to `directory`. `build` is the command that
 /// would build it, if a Compose file says how.
-pub(crate) fn open(
-    _reference: &str,
-    _directory: &Path,
-    _build: Option<&str>,
-) -> Result<Arc<Image>, ImageError> {
-    Err(ImageError) // SKELETON
+pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Result<Arc<Image>, ImageError> {
+    let mut state = lock(&STATE);
+    if let Some(image) = state.opened.get(reference) {
+        return Ok(image.clone());
+    }
+    let cache = Cache::new(&Cache::location())?;
+    let lookup = Lookup { cache, paths: state.paths.clone(), engines: engines(), warn: state.warn };
+    let image = match (passed(), state.recorded.get(reference)) {
+        (Some(digests), _) => {
+            let image =
+                digests.get(reference).and_then(|it| lookup.cache.load_unchecked(&Digest::parse(it)?));
+            image.ok_or_else(|| Reason::Removed(reference.to_owned()))?
+        }
+        (None, Some(digest)) => lookup.recorded(reference, directory, digest)?,
+        (None, None) => lookup.current(reference, directory, build)?,
+    };
+    Ok(state.opened.entry(reference.to_owned()).or_insert(Arc::new(image)).clone())
 }
 
 /// The tree of a real file or directory, for a bind mount, and a hash of it. A missing path gives an empty directory.
-pub(crate) fn tree_of(_path: &Path) -> Result<(Arc<Tree>, u64), ImageError> {
-    Err(ImageError) // SKELETON
+pub(crate) fn tree_of(path: &Path) -> Result<(Arc<Tree>, u64), ImageError> {
+    let tree = bind::read(path)?;
+    // Only the command compares hashes, when it resumes a campaign.
+    let hash = if passed().is_some() { 0 } else { bind::hash(&tree)? };
+    Ok((Arc::new(tree), hash))
 }

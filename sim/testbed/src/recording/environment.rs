@@ -1,5 +1,5 @@
-//! The inputs of a run that are not in its plan: the real files that its programs have used, and the CPU's features, by which
-//! programs choose their code.
+//! The inputs of a run that are not in its plan: its images, the real files that its programs have used, and the CPU's
+//! features, by which programs choose their code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,6 +15,9 @@ const LISTED_MAX: usize = 8;
 pub(crate) struct Environment {
     /// The XXH3 hash of each file.
     files: BTreeMap<String, String>,
+    /// The digest of each image, by the name that the test gives it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, String>,
     /// The flags in `/proc/cpuinfo`, separated by spaces.
     cpu_features: String,
 }
@@ -31,22 +34,57 @@ fn cpu_features() -> String {
     flags.unwrap_or_default().1.trim().to_owned()
 }
 
+fn images() -> BTreeMap<String, String> {
+    #[cfg(feature = "programs")]
+    return crate::images::digests();
+    #[cfg(not(feature = "programs"))]
+    BTreeMap::new()
+}
+
+/// In a test with images, the project's own files are named from the working directory, so that they match on another machine.
+fn portable(paths: &[String]) -> Vec<String> {
+    let here = std::env::current_dir().ok().filter(|_| !images().is_empty());
+    let relative =
+        |path: &String| Some(Path::new(path).strip_prefix(here.as_ref()?).ok()?.to_str()?.to_owned());
+    paths.iter().map(|path| relative(path).unwrap_or_else(|| path.clone())).collect()
+}
+
 impl Environment {
-    /// Returns `None` for a run that has used no real file.
+    /// Returns `None` for a run that has used no image and no real file.
     pub fn of(files: &[String]) -> Option<Self> {
         let files: BTreeMap<_, _> =
-            files.iter().filter_map(|path| Some((path.clone(), hash(path)?))).collect();
-        (!files.is_empty()).then(|| Self { files, cpu_features: cpu_features() })
+            portable(files).iter().filter_map(|path| Some((path.clone(), hash(path)?))).collect();
+        let images = images();
+        (!files.is_empty() || !images.is_empty()).then(|| Self {
+            files,
+            images,
+            cpu_features: cpu_features(),
+        })
+    }
+
+    /// Whether the test has images, and this process uses those of the recorded run.
+    pub fn has_recorded_images(&self) -> bool {
+        !self.images.is_empty() && self.images == images()
     }
 
     /// Describes the differences on this machine, where the same case has used the files `used`.
     pub fn differences(&self, used: &[String]) -> Vec<String> {
+        let used = portable(used);
         let is_changed =
             |(path, recorded): &(&String, &String)| hash(path).is_some_and(|found| found != **recorded);
         let changed: Vec<&String> = self.files.iter().filter(is_changed).map(|(path, _)| path).collect();
         let added = used.iter().filter(|path| !self.files.contains_key(*path)).collect();
         let missing = self.files.keys().filter(|path| !Path::new(path).is_file()).collect();
         let mut differences = Vec::new();
+        for (name, digest) in images() {
+            differences.extend(match self.images.get(&name) {
+                Some(recorded) if *recorded == digest => None,
+                Some(recorded) => {
+                    Some(format!("the image {name} is {digest}, but was {recorded} in the recorded run"))
+                }
+                None => Some(format!("the image {name} is used now, but was not in the recorded run")),
+            });
+        }
         for (paths, how) in [
             (changed, "has changed since the recorded run"),
             (added, "is used now, but was not in the recorded run"),

@@ -1,0 +1,121 @@
+//! Reads tar streams, which may be compressed.
+
+use std::cell::Cell;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+
+use flate2::bufread::MultiGzDecoder;
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+
+use super::error::invalid;
+use super::limits::METADATA_BYTES_MAX;
+
+pub(super) const BUFFER_BYTES: usize = 1 << 16;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Compression {
+    Gzip,
+    Zstd,
+    /// The program that can decompress it.
+    Unsupported(&'static str),
+}
+
+impl Compression {
+    /// Media types and file names are often wrong, so the first bytes decide, as in Docker.
+    pub fn of(head: &[u8]) -> Option<Self> {
+        match head {
+            [0x1f, 0x8b, ..] => Some(Self::Gzip),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Self::Zstd),
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Some(Self::Unsupported("xz")),
+            [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => Some(Self::Unsupported("bzip2")),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn decompressed<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut source = BufReader::with_capacity(BUFFER_BYTES, reader);
+    match Compression::of(source.fill_buf()?) {
+        None => Ok(Box::new(source)),
+        Some(Compression::Gzip) => {
+            Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(source))))
+        }
+        Some(Compression::Zstd) => Ok(Box::new(Zstd { source, frame: FrameDecoder::new() })),
+        Some(Compression::Unsupported(program)) => {
+            let text = format!("it is compressed with {program}; decompress it, or use gzip or zstd");
+            Err(io::Error::new(ErrorKind::Unsupported, text))
+        }
+    }
+}
+
+/// Decodes a series of frames. Podman's `zstd:chunked` has one for each file, and skippable ones at the end.
+struct Zstd<R> {
+    source: R,
+    frame: FrameDecoder,
+}
+
+impl<R: BufRead> Read for Zstd<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.frame.can_collect() == 0 {
+            let result = if !self.frame.is_finished() {
+                self.frame.decode_blocks(&mut self.source, BlockDecodingStrategy::UptoBlocks(1)).map(drop)
+            } else if self.source.fill_buf()?.is_empty() {
+                return Ok(0);
+            } else {
+                self.frame.reset(&mut self.source)
+            };
+            match result {
+                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+                    length,
+                    ..
+                })) => {
+                    io::copy(&mut self.source.by_ref().take(length.into()), &mut io::sink())?;
+                }
+                result => result.map_err(|error| invalid(format!("corrupt zstd stream: {error}")))?,
+            }
+        }
+        self.frame.read(buffer)
+    }
+}
+
+/// Fails when more than the allowance is read. The tar reader keeps long names in memory, however long they are.
+struct Metered<'a, R>(R, &'a Cell<u64>);
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        let rest = self.1.get().checked_sub(count as u64);
+        self.1.set(rest.ok_or_else(|| invalid("a tar header or the padding is too long"))?);
+        Ok(count)
+    }
+}
+
+/// Visits each entry of an uncompressed tar stream, and then reads the padding at its end.
+pub(super) fn for_each_entry(
+    reader: &mut dyn Read,
+    mut visit: impl FnMut(&mut tar::Entry<'_, &mut dyn Read>) -> io::Result<()>,
+) -> io::Result<()> {
+    let allowance = Cell::new(METADATA_BYTES_MAX);
+    let mut metered = Metered(reader, &allowance);
+    for entry in tar::Archive::new(&mut metered as &mut dyn Read).entries()? {
+        let mut entry = entry?;
+        allowance.set(entry.size().saturating_add(METADATA_BYTES_MAX));
+        visit(&mut entry)?;
+        io::copy(&mut entry, &mut io::sink())?;
+        allowance.set(METADATA_BYTES_MAX);
+    }
+    io::copy(&mut metered, &mut io::sink()).map(drop)
+}
+
+/// The names in the path of an entry. As in the root directory, `..` cannot lead further up.
+pub(super) fn components(path: &[u8]) -> Vec<&[u8]> {
+    let mut names = Vec::new();
+    for name in path.split(|byte| *byte == b'/') {
+        match name {
+            b"" | b"." => {}
+            b".." => drop(names.pop()),
+            name => names.push(name),
+        }
+    }
+    names
+}
