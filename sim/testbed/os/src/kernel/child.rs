@@ -18,7 +18,8 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts a process that runs the `child_main` of [`Kernel::boot`](super::Kernel::boot) in `/data`. It gets copies of three standard
+    /// Starts a process that runs the `child_main` of [`Kernel::boot`](super::Kernel::boot) in `/data`, or as root in
+    /// the `/` of an image. It gets copies of three standard
     /// streams, and of two descriptors that `execve` closes. A `label` other than 0 identifies the process and its descendants, and must
     /// be unique.
     pub fn spawn(streams: &[RawFd; 3], others: &[RawFd; 2], label: u32) -> io::Result<Self> {

@@ -200,10 +200,10 @@ impl Kernel {
         entry::with(|state| state.write_back_all(host));
     }
 
-    /// Sends `SIGTERM` to a running host.
+    /// Sends `SIGTERM`, or the [stop signal](Container::stop_signal) of its container, to a running host.
     pub fn terminate(&mut self, host: Host) -> io::Result<Termination> {
         if entry::with(|state| state.has_programs()) {
-            entry::with(|state| state.signal_started_programs(host, libc::SIGTERM));
+            entry::with(|state| state.terminate_programs(host));
             return Ok(Termination::Sent);
         }
         let reaction = entry::with(|state| {

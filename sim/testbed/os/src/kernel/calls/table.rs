@@ -4,9 +4,10 @@ use libc::*;
 
 use super::arguments::*;
 use super::{Declaration, Status, calls};
-use crate::kernel::abi::{Buffer, Call, Plain, Result, Stop, USER, absent, errno, unknown};
+use crate::kernel::abi::{Buffer, Call, Plain, Result, Stop, absent, errno, unknown};
 use crate::kernel::descriptors::{self, milliseconds};
 use crate::kernel::files::{self, transfer_at};
+use crate::kernel::processes::Ids::{Groups, Users};
 use crate::kernel::processes::{Cloning, Interruption, Processes};
 use crate::kernel::waiting::Futex;
 
@@ -255,7 +256,7 @@ calls! { |k, call|
     SYS_prctl(option: Setting, first: Address, second: Address): Simulated => k.prctl(call, option, first, second);
     SYS_getpid(): Simulated => Ok(k.own_id());
     SYS_gettid(): Simulated => Ok(k.own_thread().id);
-    SYS_getppid(): Simulated => k.getppid();
+    SYS_getppid(): Simulated => Ok(k.parent_id(k.caller()));
     SYS_getpgid(id: i32): Programs => k.getpgid(id);
     SYS_getpgrp(): Programs => k.getpgid(0);
     SYS_getsid(id: i32): Programs => k.getsid(id);
@@ -281,22 +282,23 @@ calls! { |k, call|
     SYS_sched_rr_get_interval(id: i32, interval: Address): Simulated => call.reply(interval, [0u64, 4_000_000]);
 
     // Users.
-    SYS_getuid(): Simulated => Ok(USER as usize);
-    SYS_geteuid(): Simulated => Ok(USER as usize);
-    SYS_getgid(): Simulated => Ok(USER as usize);
-    SYS_getegid(): Simulated => Ok(USER as usize);
-    SYS_getresuid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, [real, effective, saved]);
-    SYS_getresgid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, [real, effective, saved]);
-    SYS_getgroups(size: i32, list: Address): Simulated => Ok(0);
-    SYS_setuid(id: u32): Simulated => k.set_ids(&[id]);
-    SYS_setgid(id: u32): Simulated => k.set_ids(&[id]);
-    SYS_setreuid(real: u32, effective: u32): Simulated => k.set_ids(&[real, effective]);
-    SYS_setregid(real: u32, effective: u32): Simulated => k.set_ids(&[real, effective]);
-    SYS_setfsuid(id: u32): Simulated => Ok(USER as usize);
-    SYS_setfsgid(id: u32): Simulated => Ok(USER as usize);
-    SYS_setresuid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
-    SYS_setresgid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
-    SYS_setgroups(size: i32, list: Address): Simulated => errno(EPERM);
+    SYS_getuid(): Simulated => Ok(k.ids(Users)[0] as usize);
+    SYS_geteuid(): Simulated => Ok(k.ids(Users)[1] as usize);
+    SYS_getgid(): Simulated => Ok(k.ids(Groups)[0] as usize);
+    SYS_getegid(): Simulated => Ok(k.ids(Groups)[1] as usize);
+    SYS_getresuid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, Users, [real, effective, saved]);
+    SYS_getresgid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, Groups, [real, effective, saved]);
+    SYS_getgroups(size: i32, list: Address): Simulated => k.getgroups(call, size, list);
+    SYS_setuid(id: u32): Simulated => k.set_id(Users, id);
+    SYS_setgid(id: u32): Simulated => k.set_id(Groups, id);
+    SYS_setreuid(real: u32, effective: u32): Simulated => k.set_two_ids(Users, real, effective);
+    SYS_setregid(real: u32, effective: u32): Simulated => k.set_two_ids(Groups, real, effective);
+    SYS_setfsuid(id: u32): Simulated => Ok(k.ids(Users)[1] as usize);
+    SYS_setfsgid(id: u32): Simulated => Ok(k.ids(Groups)[1] as usize);
+    SYS_setresuid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(Users, [real, effective, saved]);
+    SYS_setresgid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(Groups, [real, effective, saved]);
+    SYS_setgroups(size: i32, list: Address): Simulated => k.setgroups(call, size, list);
+    SYS_chroot(path: Text): Simulated => k.chroot(call, path);
     SYS_capget(header: Address, data: Address): Simulated => k.capabilities(call, header, data, false);
     SYS_capset(header: Address, data: Address): Simulated => k.capabilities(call, header, data, true);
 
@@ -341,9 +343,9 @@ calls! { |k, call|
     SYS_uname(names: Address): Simulated => k.uname(call, names);
     SYS_sysinfo(information: Address): Simulated => k.sysinfo(call, information);
 
-    // Only root may do this.
+    // Not even root may do this in a container.
     SYS_mount(): Simulated => errno(EPERM); SYS_umount2(): Simulated => errno(EPERM);
-    SYS_pivot_root(): Simulated => errno(EPERM); SYS_chroot(): Simulated => errno(EPERM);
+    SYS_pivot_root(): Simulated => errno(EPERM);
     SYS_swapon(): Simulated => errno(EPERM); SYS_swapoff(): Simulated => errno(EPERM);
     SYS_reboot(): Simulated => errno(EPERM); SYS_sethostname(): Simulated => errno(EPERM);
     SYS_setdomainname(): Simulated => errno(EPERM); SYS_settimeofday(): Simulated => errno(EPERM);

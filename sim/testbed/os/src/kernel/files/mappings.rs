@@ -11,6 +11,7 @@ use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, w
 use crate::kernel::descriptors::{Device, RealFile};
 use crate::kernel::interface::{Event, Host, STORE};
 use crate::kernel::native::mirror::{self, Mirror};
+use crate::kernel::native::{sdk_library, vdso};
 
 /// A crash test compares mapped files up to this size at each system call, and larger ones only at its crash points.
 const WATCHED_BYTES_MAX: usize = 256 << 10;
@@ -106,6 +107,21 @@ impl Files {
             Storage::Embedded => mirror::CONSTANT.to_owned(),
             _ => inode.to_string(),
         }
+    }
+
+    /// The path under which the programs of a host know a file that has the path `real` in the real `/proc`.
+    pub fn mapped_path(&self, host: Host, real: &str) -> String {
+        let path = match real.strip_prefix("/memfd:") {
+            _ if !self.setups[host].refines_root => None,
+            Some(vdso::NAME) => Some("[vdso]".into()),
+            Some(mirror::CONSTANT) => Some(sdk_library::PATH.into()),
+            Some(name) => parse_mirror_name(name)
+                .map(|(inode, disk)| (disk.map_or(host, |it| it.0), inode))
+                .filter(|(disk, inode)| *inode < self.disks[*disk].files.len())
+                .map(|found| self.path_of(found)),
+            None => self.simulated_path(host, real.as_ref()),
+        };
+        path.map_or_else(|| real.to_owned(), |it| String::from_utf8_lossy(&it).into_owned())
     }
 
     /// The descriptor of a real file in this process that has the contents of a regular file.

@@ -148,6 +148,10 @@ impl Files {
         &mut self.contexts[process].executable
     }
 
+    pub fn permissions(&self, (host, inode): Found) -> u32 {
+        self.disks[host].files[inode].permissions
+    }
+
     pub fn umask(&mut self, mask: u32) -> usize {
         std::mem::replace(&mut self.context().umask, mask & 0o777) as usize
     }

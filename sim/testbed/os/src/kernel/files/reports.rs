@@ -20,7 +20,7 @@ impl Files {
     }
 
     pub fn install_sdk_library(&mut self, host: Host) {
-        let bytes = sdk_library::contents();
+        let bytes = sdk_library::contents(self.setups[host].refines_root);
         let file = File {
             contents: Contents::durable(&bytes, bytes.len()),
             seals: Some(F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE),

@@ -92,12 +92,14 @@ fn find_go(elf: &Elf) -> Option<Table<'_>> {
 }
 
 impl Binary {
-    pub fn open(process: i32, mapping: &Mapping) -> Option<Self> {
-        let (elf, name) = match mapping.path.starts_with("/memfd:") {
-            true => (copy_mirror(process, mapping.file.1)?, "a file in /data"),
-            false => (Elf::open(Path::new(&mapping.path))?, mapping.path.rsplit('/').next()?),
+    /// `path` is the one that the program knows.
+    pub fn open(process: i32, mapping: &Mapping, path: &str) -> Option<Self> {
+        let elf = match mapping.path.starts_with("/memfd:") {
+            true => copy_mirror(process, mapping.file.1)?,
+            false => Elf::open(Path::new(&mapping.path))?,
         };
-        // Files of the simulated disk share a name, so their sizes tell them apart.
+        let name = if path.starts_with("/memfd:") { "a file in /data" } else { path.rsplit('/').next()? };
+        // Files of the simulated disk may share a name, so their sizes tell them apart.
         let size = if mapping.path.starts_with("/memfd:") { elf.bytes().len() as u32 } else { 0 };
         let id = name.bytes().fold(size, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
         let elf = &*Box::leak(Box::new(elf));

@@ -7,6 +7,7 @@ pub(super) mod context;
 pub(super) mod cycle;
 #[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only stacks are described"))]
 pub(super) mod elf;
+pub(super) mod executable;
 mod golang;
 pub(super) mod image;
 #[cfg(feature = "programs")]

@@ -6,6 +6,7 @@
 
 use libc::{Elf64_Ehdr, Elf64_Phdr, Elf64_Sym};
 
+use super::executable::{segment, write_headers};
 use crate::kernel::abi::{PAGE, Plain};
 
 /// The path at which all SDKs look for the library.
@@ -17,7 +18,10 @@ pub(crate) const PR_REPORT: i32 = i32::from_be_bytes(*b"ERFT");
 const REPORT: usize = 0;
 const DRAW: usize = 32;
 const RETURN_ZERO: usize = 64;
-const CODE_BYTES: usize = 80;
+const DRAW_BYTE: usize = 80;
+const DRAW_BIT: usize = 96;
+const EXIT: usize = 112;
+const CODE_BYTES: usize = 128;
 
 /// Messages are never buffered, and coverage is ignored. Go's SDK and programs that are linked with the library do not start
 /// without those functions.
@@ -30,6 +34,22 @@ const SYMBOLS: [(&str, usize); 8] = [
     ("__sanitizer_cov_trace_pc_guard", RETURN_ZERO),
     ("__sanitizer_cov_trace_pc_guard_init", RETURN_ZERO),
     ("__sanitizer_cov_trace_pc_guard_internal", RETURN_ZERO),
+];
+
+/// The other functions of Antithesis's own library, with which the programs of an image may be linked. Logs are ignored.
+const FURTHER_SYMBOLS: [(&str, usize); 12] = [
+    ("fuzz_getchar", DRAW_BYTE),
+    ("fuzz_coin_flip", DRAW_BIT),
+    ("fuzz_exit", EXIT),
+    ("fuzz_getblob", RETURN_ZERO),
+    ("fuzz_set_source_name", RETURN_ZERO),
+    ("fuzz_info_message", RETURN_ZERO),
+    ("fuzz_info_data", RETURN_ZERO),
+    ("fuzz_error_message", RETURN_ZERO),
+    ("fuzz_error_data", RETURN_ZERO),
+    ("fuzz_png", RETURN_ZERO),
+    ("fuzz_bytes", RETURN_ZERO),
+    ("fuzz_kv32_pairs", RETURN_ZERO),
 ];
 
 /// The tags of the dynamic section.
@@ -53,16 +73,26 @@ unsafe extern "C" fn functions() {
 
         // `uint64_t fuzz_get_random(void)`
         ".org 2b + {draw}, 0xcc",
-        "push 0", "mov rdi, rsp", "mov esi, 8", "xor edx, edx", "mov eax, {getrandom}", "syscall", "pop rax", "ret",
+        "3:", "push 0", "mov rdi, rsp", "mov esi, 8", "xor edx, edx", "mov eax, {getrandom}", "syscall", "pop rax", "ret",
 
         ".org 2b + {return_zero}, 0xcc",
         "xor eax, eax", "ret",
+        ".org 2b + {draw_byte}, 0xcc",
+        "call 3b", "movzx eax, al", "ret",
+        ".org 2b + {draw_bit}, 0xcc",
+        "call 3b", "and eax, 1", "ret",
+        ".org 2b + {exit}, 0xcc",
+        "mov eax, {exit_group}", "syscall",
         ".org 2b + {length}, 0xcc",
         report = const PR_REPORT,
         prctl = const libc::SYS_prctl,
         getrandom = const libc::SYS_getrandom,
         draw = const DRAW,
         return_zero = const RETURN_ZERO,
+        draw_byte = const DRAW_BYTE,
+        draw_bit = const DRAW_BIT,
+        exit = const EXIT,
+        exit_group = const libc::SYS_exit_group,
         length = const CODE_BYTES,
     )
 }
@@ -74,14 +104,17 @@ fn append(file: &mut Vec<u8>, part: &[u8]) -> usize {
     file.len() - part.len()
 }
 
-/// The contents of the library. Addresses equal offsets, except in the dynamic section.
-pub(crate) fn contents() -> Vec<u8> {
+/// The contents of the library. Addresses equal offsets, except in the dynamic section. The plans of release 0.1.4 expect
+/// one that is not complete.
+pub(crate) fn contents(is_complete: bool) -> Vec<u8> {
+    let (length, further) =
+        if is_complete { (CODE_BYTES, &FURTHER_SYMBOLS[..]) } else { (DRAW_BYTE, &[][..]) };
     let mut file = vec![0; size_of::<Elf64_Ehdr>() + SEGMENTS * size_of::<Elf64_Phdr>()];
-    // SAFETY: The function has this length, and is never changed.
-    let code = append(&mut file, unsafe { std::slice::from_raw_parts(functions as *const u8, CODE_BYTES) });
+    // SAFETY: The function has at least this length, and is never changed.
+    let code = append(&mut file, unsafe { std::slice::from_raw_parts(functions as *const u8, length) });
 
     let (mut names, mut symbols) = (b"\0libvoidstar.so\0".to_vec(), Elf64_Sym::zero().bytes());
-    for (name, offset) in SYMBOLS {
+    for (name, offset) in SYMBOLS.iter().chain(further) {
         let (st_name, st_value) = (names.len() as u32, (code + offset) as u64);
         // The file has no sections, but the number 0 would make a symbol undefined.
         let symbol =
@@ -90,7 +123,7 @@ pub(crate) fn contents() -> Vec<u8> {
         names.extend(name.bytes().chain([0]));
     }
     // The hash table has one bucket, whose chain leads from the last symbol down to the null symbol.
-    let last = SYMBOLS.len() as u32;
+    let last = (SYMBOLS.len() + further.len()) as u32;
     let hashes: Vec<u8> = [1, last + 1, last, 0].into_iter().chain(0..last).flat_map(u32::bytes).collect();
     let entries = [
         [DT_SONAME, 1],
@@ -103,21 +136,6 @@ pub(crate) fn contents() -> Vec<u8> {
     ];
     let dynamic = append(&mut file, &entries.map(|entry| entry.map(|it| it as u64)).bytes());
 
-    let segment = |p_type, p_flags, offsets: std::ops::Range<usize>, shift: usize| {
-        let (p_offset, size) = (offsets.start as u64, offsets.len() as u64);
-        let (p_vaddr, p_align) =
-            (p_offset + shift as u64, if p_type == libc::PT_LOAD { PAGE as u64 } else { 8 });
-        Elf64_Phdr {
-            p_type,
-            p_flags,
-            p_offset,
-            p_vaddr,
-            p_paddr: p_vaddr,
-            p_filesz: size,
-            p_memsz: size,
-            p_align,
-        }
-    };
     // glibc writes to the dynamic section, so the file's page is mapped a second time.
     let writable = libc::PF_R | libc::PF_W;
     let segments: [_; SEGMENTS] = [
@@ -126,19 +144,6 @@ pub(crate) fn contents() -> Vec<u8> {
         segment(libc::PT_DYNAMIC, writable, dynamic..file.len(), PAGE),
         segment(libc::PT_GNU_STACK, writable, 0..0, 0),
     ];
-    let header = Elf64_Ehdr {
-        // 64 bits, little-endian, version 1.
-        e_ident: *b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0",
-        e_type: libc::ET_DYN,
-        e_machine: libc::EM_X86_64,
-        e_version: libc::EV_CURRENT,
-        e_phoff: size_of::<Elf64_Ehdr>() as u64,
-        e_ehsize: size_of::<Elf64_Ehdr>() as u16,
-        e_phentsize: size_of::<Elf64_Phdr>() as u16,
-        e_phnum: SEGMENTS as u16,
-        ..Elf64_Ehdr::zero()
-    };
-    let headers = [header.bytes(), segments.bytes()].concat();
-    file[..headers.len()].copy_from_slice(&headers);
+    write_headers(&mut file, libc::ET_DYN, 0, &segments);
     file
 }

@@ -32,8 +32,9 @@ pub(crate) fn walk(tracee: &Tracee, rule: impl Fn(usize) -> Option<Rule>) -> imp
     std::iter::successors(Some([it.rip, it.rsp, it.rbp]), caller).map(|pointers| pointers[0] as usize)
 }
 
-/// Lists the functions in the format of `std::backtrace`, beginning with the innermost.
-pub(crate) fn describe(tracee: &Tracee) -> String {
+/// Lists the functions in the format of `std::backtrace`, beginning with the innermost. `shown` turns a real path into the one
+/// that the program knows.
+pub(crate) fn describe(tracee: &Tracee, shown: impl Fn(&str) -> String) -> String {
     let (mappings, registers) =
         (mirror::mappings(Some(tracee.process)).unwrap_or_default(), &tracee.registers);
     let (mut files, mut pointers, mut text) =
@@ -49,7 +50,8 @@ pub(crate) fn describe(tracee: &Tracee) -> String {
         let open = || Elf::open(Path::new(path.starts_with('/').then_some(path)?));
         let file = files.entry(path).or_insert_with(open).as_ref();
         let place = file.and_then(|file| Some((file, file.address_of(offset as u64)?)));
-        let name = path.rsplit('/').next().unwrap_or_default();
+        let shown = shown(path);
+        let name = shown.rsplit('/').next().unwrap_or_default();
         let function = place.map(|(file, it)| file.function(it).unwrap_or_else(|| format!("{name}+{it:#x}")));
         text += &format!("{number:4}: {}\n", function.unwrap_or_else(|| format!("{code:#x}")));
         let rule = place.and_then(|(file, address)| file.rule(address)).unwrap_or(FRAME_POINTER);

@@ -10,6 +10,8 @@ use crate::kernel::abi::{MONOTONIC_CLOCKS, PAGE, Plain, SECOND, WALL_CLOCKS};
 
 /// The address in each program, which lies in the range that sanitizers leave to it. The image of the vDSO comes first.
 pub(crate) const BASE: usize = 0x7e90_0000_0000;
+/// The name of the memory's file.
+pub(crate) const NAME: &str = "vdso";
 /// The offsets of [`functions`], of their data, and of the path and the arguments for a real system call.
 const CODE: usize = 8 * PAGE;
 const DATA: usize = CODE + PAGE;
@@ -162,7 +164,7 @@ pub(crate) struct Vdso {
 impl Vdso {
     pub fn new() -> io::Result<Self> {
         let (real, image) = real_image().ok_or_else(|| io::Error::other("the kernel has no usable vDSO"))?;
-        let file = Mirror::new("vdso").ok_or_else(|| io::Error::other("the system forbids memfd_create"))?;
+        let file = Mirror::new(NAME).ok_or_else(|| io::Error::other("the system forbids memfd_create"))?;
         file.resize(LENGTH);
         file.write(0, image);
         // SAFETY: The function has this length, and is never changed.

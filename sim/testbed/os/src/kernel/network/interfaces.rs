@@ -6,12 +6,10 @@ use libc::*;
 
 use super::Network;
 use super::endpoint::encode;
-use super::routing::{BROADCAST, INTERFACE, loopback};
+use super::routing::{INTERFACE, broadcast, loopback, netmask};
 use crate::kernel::abi::{Call, Result, Stop, absent, errno};
 
 pub(super) const MTU: i32 = 1_500;
-/// The length of the prefix of both IPv4 networks.
-pub(super) const PREFIX: u8 = 8;
 
 pub(super) struct Device {
     pub name: &'static str,
@@ -20,7 +18,7 @@ pub(super) struct Device {
     pub mtu: i32,
     /// The type of the hardware, and its address.
     pub hardware: (u16, Vec<u8>),
-    pub v4: IpAddr,
+    pub v4: Ipv4Addr,
     /// The IPv6 address, with the length of its prefix.
     pub v6: (IpAddr, u8),
 }
@@ -30,7 +28,7 @@ impl Network {
     pub(super) fn devices(&self) -> [Device; 2] {
         let (host, up) = (self.host(), IFF_UP | IFF_RUNNING);
         let hardware = (ARPHRD_ETHER, [&[2, 0][..], &self.ipv4_address(host).octets()].concat());
-        let (v4, v6) = (self.address(host, false), (self.address(host, true), 64));
+        let (v4, v6) = (self.ipv4_address(host), (self.address(host, true), 64));
         [
             Device {
                 name: "lo",
@@ -38,7 +36,7 @@ impl Network {
                 flags: up | IFF_LOOPBACK,
                 mtu: 65_536,
                 hardware: (ARPHRD_LOOPBACK, vec![0; 6]),
-                v4: loopback(false),
+                v4: Ipv4Addr::LOCALHOST,
                 v6: (loopback(true), 128),
             },
             Device {
@@ -55,13 +53,13 @@ impl Network {
 
     /// Returns `None` if the request does not ask about interfaces.
     pub(super) fn interface_request(&self, call: &Call, request: Ioctl, address: usize) -> Option<Result> {
-        let socket = |ip: IpAddr| encode((ip, 0).into());
+        let socket = |ip: Ipv4Addr| encode((ip, 0).into());
         // The part of an `ifreq` that follows the name.
         let answer = |it: &Device| match request {
             SIOCGIFCONF | SIOCGIFADDR | SIOCGIFDSTADDR => Some(socket(it.v4)),
-            SIOCGIFNETMASK => Some(socket(Ipv4Addr::from(u32::MAX << (32 - PREFIX)).into())),
+            SIOCGIFNETMASK => Some(socket(netmask(it.v4))),
             SIOCGIFBRDADDR => {
-                Some(socket(if it.v4.is_loopback() { Ipv4Addr::UNSPECIFIED } else { BROADCAST }.into()))
+                Some(socket(if it.v4.is_loopback() { Ipv4Addr::UNSPECIFIED } else { broadcast(it.v4) }))
             }
             SIOCGIFHWADDR => Some([&it.hardware.0.to_ne_bytes()[..], &it.hardware.1].concat()),
             SIOCGIFFLAGS => Some(it.flags.to_ne_bytes().into()),

@@ -27,10 +27,20 @@ pub(super) enum Shape {
     Packets,
 }
 
+/// A process ID, a user and a group, as in a `ucred`.
+#[derive(Clone, Copy)]
+pub(super) struct Identity(pub [u32; 3]);
+
+impl Default for Identity {
+    fn default() -> Self {
+        Self([0, USER, USER])
+    }
+}
+
 struct Datagram {
     sender: Id,
-    /// The ID of the process that has sent it.
-    process: usize,
+    /// The process that has sent it.
+    process: Identity,
     data: Vec<u8>,
     rights: Vec<Id>,
 }
@@ -46,14 +56,14 @@ pub(super) enum Binding {
 pub(super) struct Local {
     pub shape: Shape,
     peer: Option<Id>,
-    /// The ID of the process that has created it, or that has called `listen` or `connect`.
-    process: usize,
+    /// The process that has created it, or that has called `listen` or `connect`.
+    process: Identity,
     /// The value of `sun_path`, including the final zero of a path.
     name: Vec<u8>,
     bytes: VecDeque<u8>,
     /// The number of bytes that have been read, and the process that has last added some.
     consumed: usize,
-    writer: usize,
+    writer: Identity,
     /// The descriptions that are passed with a range of the stream.
     attachments: VecDeque<(Range<usize>, Vec<Id>)>,
     datagrams: VecDeque<Datagram>,
@@ -75,7 +85,7 @@ fn refuses(all: &Descriptors, receiver: Id, sender: Id) -> bool {
 }
 
 impl Local {
-    pub fn new(kind: i32, process: usize) -> Self {
+    pub fn new(kind: i32, process: Identity) -> Self {
         Self {
             shape: match kind {
                 libc::SOCK_STREAM => Shape::Stream,
@@ -166,9 +176,18 @@ impl Network {
         self.install_pair(call, [first, second], address, flags)
     }
 
-    /// The process at the other end of a Unix socket, or 0.
-    pub(super) fn peer_process(&self, id: Id) -> usize {
-        local_of(self, id).and_then(|local| local_of(self, local.peer?)).map_or(0, |peer| peer.process)
+    /// A connection shows the effective IDs of the calling process, and a message shows the real ones.
+    pub(super) fn identity(&self, is_effective: bool) -> Identity {
+        let (credentials, place) = (self.credentials(self.caller()), usize::from(is_effective));
+        Identity([self.own_id() as u32, credentials.users[place], credentials.groups[place]])
+    }
+
+    /// The process at the other end of a Unix socket.
+    pub(super) fn peer_process(&self, id: Id) -> Identity {
+        local_of(self, id)
+            .and_then(|local| local_of(self, local.peer?))
+            .map(|peer| peer.process)
+            .unwrap_or_default()
     }
 
     /// The `sockaddr_un` of a socket, or of its peer.
@@ -214,7 +233,7 @@ impl Network {
     }
 
     pub(super) fn listen_local(&mut self, id: Id) -> Result {
-        let (process, local) = (self.own_id(), self.local(id));
+        let (process, local) = (self.identity(true), self.local(id));
         if local.name.is_empty() || local.peer.is_some() {
             return errno(libc::EINVAL);
         }
@@ -247,7 +266,7 @@ impl Network {
             self.socket(other).options.iter().copied().filter(|(key, _)| *key == CREDENTIALS).collect();
         (self.local(server).name, self.local(server).peer) = (self.local(other).name.clone(), Some(id));
         self.local(server).process = self.local(other).process;
-        (self.local(id).peer, self.local(id).process) = (Some(server), self.own_id());
+        (self.local(id).peer, self.local(id).process) = (Some(server), self.identity(true));
         self.local(other).backlog.get_or_insert_default().push_back(server);
         self.notify(other, EPOLLIN);
         Ok(0)
@@ -314,7 +333,7 @@ impl Network {
         if !data.is_empty() {
             call.progress += data.len();
             rights.iter().for_each(|id| self.add_reference(*id));
-            let (process, receiver) = (self.own_id(), self.local(peer));
+            let (process, receiver) = (self.identity(false), self.local(peer));
             let start = receiver.consumed + receiver.bytes.len();
             receiver.attachments.extend((!rights.is_empty()).then_some((start..start + data.len(), rights)));
             receiver.bytes.extend(data);
@@ -366,7 +385,7 @@ impl Network {
         rights.iter().for_each(|id| self.add_reference(*id));
         let datagram = Datagram {
             sender: id,
-            process: self.own_id(),
+            process: self.identity(false),
             data: call.memory.gather(buffers, 0, length),
             rights,
         };
@@ -427,9 +446,9 @@ impl Network {
     }
 
     /// Adds the credentials of the process that has sent a message, if the socket asks for them, and its descriptors.
-    fn add_local_control(&mut self, id: Id, process: usize, envelope: &mut Envelope, flags: i32) {
+    fn add_local_control(&mut self, id: Id, process: Identity, envelope: &mut Envelope, flags: i32) {
         if self.socket(id).option(CREDENTIALS) != 0 {
-            let credentials = [process as u32, USER, USER].map(u32::to_ne_bytes).concat();
+            let credentials = process.0.map(u32::to_ne_bytes).concat();
             envelope.add_control(libc::SOL_SOCKET, libc::SCM_CREDENTIALS, &credentials);
         }
         self.unpack_rights(envelope, flags);

@@ -1,7 +1,7 @@
 //! The address and the control messages that accompany data.
 
 use super::{Network, options};
-use crate::kernel::abi::{Buffer, Call, Fd, Result, USER, errno, when};
+use crate::kernel::abi::{Buffer, Call, Fd, Result, errno, when};
 use crate::kernel::descriptors::{self, Id};
 
 /// What accompanies the data of a message: a `sockaddr`, control messages, and the flags of a received one.
@@ -58,7 +58,8 @@ impl Envelope {
 impl Network {
     /// Checks the control messages for a Unix socket, and returns the descriptions that they pass.
     pub(super) fn rights_in(&self, control: &[u8]) -> Result<Vec<Id>> {
-        let own = [self.own_id() as u32, USER, USER].map(u32::to_ne_bytes).concat();
+        let own =
+            [false, true].map(|is_effective| self.identity(is_effective).0.map(u32::to_ne_bytes).concat());
         let (mut rights, mut checked) = (Vec::new(), 0);
         for (key, data, end) in control_messages(control) {
             let numbers = data.as_chunks().0.iter().map(|bytes| i32::from_ne_bytes(*bytes));
@@ -66,8 +67,8 @@ impl Network {
                 (libc::SOL_SOCKET, libc::SCM_RIGHTS) => {
                     rights.extend(numbers.map(|fd| self.lookup(Fd(fd))).collect::<Result<Vec<_>>>()?);
                 }
-                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data == own => {}
-                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data.len() == own.len() => {
+                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if own.iter().any(|it| it == data) => {}
+                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data.len() == own[0].len() => {
                     return errno(libc::EPERM);
                 }
                 (libc::SOL_SOCKET, _) => return errno(libc::EINVAL),

@@ -84,9 +84,26 @@ impl Network {
         &mut self.interfaces[self.files.host()]
     }
 
+    fn unused_address(&mut self) -> Ipv4Addr {
+        loop {
+            self.addresses += 1;
+            let address = Ipv4Addr::from(0x0a00_0000 + self.addresses);
+            if self.setups.iter().all(|it| it.address != Some(address)) {
+                return address;
+            }
+        }
+    }
+
+    /// Gives a host its fixed address, or else one that no host has had.
     pub fn assign_address(&mut self, host: Host) {
-        self.addresses += 1;
-        self.interfaces[host].address = Ipv4Addr::from(0x0a00_0000 + self.addresses);
+        let address = self.setups[host].address.unwrap_or_else(|| self.unused_address());
+        self.interfaces[host].address = address;
+        // A host that was added earlier may have been given the fixed address of this one.
+        let has_it =
+            |it: &Host| self.setups[*it].address.is_none() && self.interfaces[*it].address == address;
+        if let Some(other) = self.hosts().filter(|it| *it != host).find(has_it) {
+            self.assign_address(other);
+        }
     }
 
     pub fn ipv4_address(&self, host: Host) -> Ipv4Addr {

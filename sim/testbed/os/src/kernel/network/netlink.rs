@@ -7,9 +7,9 @@ use libc::*;
 
 use super::Network;
 use super::endpoint::Transport;
-use super::interfaces::{Device, PREFIX};
+use super::interfaces::Device;
 use super::message::Envelope;
-use super::routing::BROADCAST;
+use super::routing::{broadcast, netmask};
 use crate::kernel::abi::{Buffer, Call, Plain, Result, Stop, capacity, errno, unknown, when};
 use crate::kernel::descriptors::Id;
 
@@ -60,7 +60,7 @@ fn describe(device: &Device, kind: u16) -> Vec<Vec<u8>> {
     let (name, index, is_loopback) =
         (&[device.name.as_bytes(), &[0]].concat(), &device.index.to_ne_bytes(), device.v4.is_loopback());
     let (v4, v6, scope) = (
-        &octets(device.v4),
+        &octets(device.v4.into()),
         &octets(device.v6.0),
         if is_loopback { RT_SCOPE_HOST } else { RT_SCOPE_UNIVERSE },
     );
@@ -68,7 +68,8 @@ fn describe(device: &Device, kind: u16) -> Vec<Vec<u8>> {
     let route = |prefix, scope| {
         [AF_INET as u8, prefix, 0, 0, RT_TABLE_MAIN, RTPROT_KERNEL, scope, RTN_UNICAST, 0, 0, 0, 0]
     };
-    let broadcast = if is_loopback { [0; 4] } else { BROADCAST.octets() };
+    let broadcast = if is_loopback { [0; 4] } else { broadcast(device.v4).octets() };
+    let (prefix, network) = (netmask(device.v4).to_bits().count_ones() as u8, device.v4 & netmask(device.v4));
     match kind {
         RTM_GETLINK => vec![body(
             &[
@@ -87,7 +88,7 @@ fn describe(device: &Device, kind: u16) -> Vec<Vec<u8>> {
         )],
         RTM_GETADDR => vec![
             body(
-                &[&address(AF_INET, PREFIX), index],
+                &[&address(AF_INET, prefix), index],
                 &[(IFA_ADDRESS, &v4[..]), (IFA_LOCAL, v4), (IFA_LABEL, name), (IFA_BROADCAST, &broadcast)]
                     [..4 - usize::from(is_loopback)],
             ),
@@ -96,8 +97,8 @@ fn describe(device: &Device, kind: u16) -> Vec<Vec<u8>> {
         RTM_GETROUTE if !is_loopback => vec![
             body(&[&route(0, RT_SCOPE_UNIVERSE)], &[(RTA_OIF, index), (RTA_PREFSRC, v4)]),
             body(
-                &[&route(PREFIX, RT_SCOPE_LINK)],
-                &[(RTA_DST, &[v4[0], 0, 0, 0]), (RTA_OIF, index), (RTA_PREFSRC, v4)],
+                &[&route(prefix, RT_SCOPE_LINK)],
+                &[(RTA_DST, &network.octets()), (RTA_OIF, index), (RTA_PREFSRC, v4)],
             ),
         ],
         _ => Vec::new(),

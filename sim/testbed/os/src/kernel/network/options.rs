@@ -7,9 +7,7 @@ use super::endpoint::Socket;
 use super::interfaces::MTU;
 use super::routing::INTERFACE;
 use super::tcp::SEGMENT_BYTES;
-use crate::kernel::abi::{
-    Call, Fd, Plain, Result, SECOND, Stop, USER, absent, errno, names, timeval, unknown,
-};
+use crate::kernel::abi::{Call, Fd, Plain, Result, SECOND, Stop, absent, errno, names, timeval, unknown};
 use crate::kernel::interface::Options;
 
 /// The level and the name of an option.
@@ -257,7 +255,7 @@ impl Network {
     ) -> Result {
         let id = self.lookup_socket(descriptor)?;
         let is_listening = self.is_listening(id);
-        let (process, socket) = (self.peer_process(id) as i32, self.socket(id));
+        let (process, socket) = (self.peer_process(id), self.socket(id));
         let numbers = match key {
             _ if !socket.has_level(key.0) => {
                 return errno(if socket.family == AF_INET6 { ENOPROTOOPT } else { EOPNOTSUPP });
@@ -274,7 +272,7 @@ impl Network {
             (SOL_SOCKET, SO_DOMAIN) => vec![socket.family],
             (SOL_SOCKET, SO_PROTOCOL) => vec![socket.protocol],
             (SOL_SOCKET, SO_ACCEPTCONN) => vec![i32::from(is_listening)],
-            (SOL_SOCKET, SO_PEERCRED) if socket.family == AF_UNIX => vec![process, USER as i32, USER as i32],
+            (SOL_SOCKET, SO_PEERCRED) if socket.family == AF_UNIX => process.0.map(|it| it as i32).into(),
             (SOL_SOCKET, SO_PEERCRED) => vec![0, -1, -1],
             key => match (describe(key, false).map_or_else(|| missing(key), Ok)?.0, socket.option(key)) {
                 (Values::Linger, seconds) => vec![i32::from(seconds >= 0), seconds.max(0) as i32],

@@ -1,6 +1,6 @@
 //! Addresses, ports, and the transport of packets between hosts.
 //!
-//! All hosts are on one link. The host with the address `10.0.0.7` also has `fd00::a00:7`.
+//! All hosts are on one link, whatever their addresses. The host with the address `10.0.0.7` also has `fd00::a00:7`.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,7 +20,6 @@ const LOOPBACK_LATENCY: u64 = 10_000;
 const EPHEMERAL_PORTS: std::ops::Range<u16> = 32_768..61_000;
 /// The index of the interface that leads to the other hosts. That of the loopback interface is 1.
 pub(super) const INTERFACE: i32 = 2;
-pub(crate) const BROADCAST: Ipv4Addr = Ipv4Addr::new(10, 255, 255, 255);
 
 pub(super) enum Payload {
     Segment(Segment),
@@ -35,8 +34,13 @@ pub(super) struct Packet {
     pub payload: Payload,
 }
 
-pub(super) fn is_broadcast(ip: IpAddr) -> bool {
-    ip == BROADCAST || ip == Ipv4Addr::BROADCAST
+/// The mask of the network that an interface reports. Other fixed addresses than those of 10/8 get Docker's default.
+pub(super) fn netmask(address: Ipv4Addr) -> Ipv4Addr {
+    Ipv4Addr::new(255, if matches!(address.octets()[0], 10 | 127) { 0 } else { 255 }, 0, 0)
+}
+
+pub(super) fn broadcast(address: Ipv4Addr) -> Ipv4Addr {
+    address | !netmask(address)
 }
 
 pub(crate) fn loopback(is_v6: bool) -> IpAddr {
@@ -51,6 +55,10 @@ impl Network {
         } else {
             address.into()
         }
+    }
+
+    pub(super) fn is_broadcast(&self, ip: IpAddr) -> bool {
+        ip == Ipv4Addr::BROADCAST || self.interfaces.iter().any(|it| ip == broadcast(it.address))
     }
 
     /// The host that `from` reaches at an address.
@@ -95,7 +103,7 @@ impl Network {
         if self.route(host, address.ip()) != Some(host)
             && !is_free
             && !address.ip().is_multicast()
-            && !is_broadcast(address.ip())
+            && !self.is_broadcast(address.ip())
         {
             return errno(libc::EADDRNOTAVAIL);
         }

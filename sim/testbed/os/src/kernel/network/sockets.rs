@@ -69,7 +69,7 @@ impl Network {
                 (Transport::Udp(Default::default()), IPPROTO_UDP)
             }
             (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | libc::SOCK_SEQPACKET, 0 | AF_UNIX) => {
-                (Transport::Local(Local::new(kind, self.own_id())), 0)
+                (Transport::Local(Local::new(kind, self.identity(true))), 0)
             }
             (AF_NETLINK, libc::SOCK_RAW | SOCK_DGRAM, libc::NETLINK_ROUTE) => {
                 (Transport::Route(Route::new(self.own_id())), 0)

@@ -9,7 +9,7 @@ use super::Network;
 use super::endpoint::{Endpoint, Socket, Transport, UNSPECIFIED};
 use super::message::{Envelope, control_messages};
 use super::options::RECEIVE_BUFFER;
-use super::routing::{INTERFACE, Packet, Payload, is_broadcast};
+use super::routing::{INTERFACE, Packet, Payload};
 use crate::kernel::abi::{
     Buffer, Call, Plain, Result, Stop, capacity, errno, names, timespec, timeval, unknown, when,
 };
@@ -73,7 +73,8 @@ impl Network {
 
     fn datagram_endpoints(&mut self, id: Id, name: &[u8]) -> Result<(SocketAddr, SocketAddr)> {
         let (source, remote) = self.endpoints(id, name)?;
-        let is_permitted = !is_broadcast(remote.ip()) || self.socket(id).has(SOL_SOCKET, libc::SO_BROADCAST);
+        let is_permitted =
+            !self.is_broadcast(remote.ip()) || self.socket(id).has(SOL_SOCKET, libc::SO_BROADCAST);
         if is_permitted { Ok((source, remote)) } else { errno(libc::EACCES) }
     }
 
@@ -176,7 +177,7 @@ impl Network {
     fn receivers(&self, id: Id, ip: IpAddr) -> Vec<Host> {
         let (from, socket) = (self.host_of(id), self.socket_of(id));
         let (loops, leaves) = match ip {
-            _ if is_broadcast(ip) => (true, true),
+            _ if self.is_broadcast(ip) => (true, true),
             _ if !ip.is_multicast() => return self.route(from, ip).into_iter().collect(),
             IpAddr::V4(_) => (
                 socket.has(IPPROTO_IP, libc::IP_MULTICAST_LOOP),
@@ -192,7 +193,7 @@ impl Network {
             own.any(|id| matches!(self.transport(id), Some(Transport::Udp(udp)) if udp.groups.contains(&ip)))
         };
         // Every interface is a member of the group of all hosts.
-        let is_for_all = is_broadcast(ip)
+        let is_for_all = self.is_broadcast(ip)
             || ip == IpAddr::from([224, 0, 0, 1])
             || ip == IpAddr::from([0xff02, 0, 0, 0, 0, 0, 0, 1]);
         let hosts = self.hosts().filter(|host| if *host == from { loops } else { leaves });
@@ -221,7 +222,7 @@ impl Network {
         let accepts =
             |socket: &Socket| socket.covers(destination.ip()) && socket.remote.is_none_or(|it| it == source);
         let mut receivers: Vec<Id> = bound.filter(|(_, socket)| accepts(socket)).map(|(id, _)| id).collect();
-        let is_unicast = !destination.ip().is_multicast() && !is_broadcast(destination.ip());
+        let is_unicast = !destination.ip().is_multicast() && !self.is_broadcast(destination.ip());
         if is_unicast {
             receivers = self.choose_receiver(receivers, source).into_iter().collect();
         }

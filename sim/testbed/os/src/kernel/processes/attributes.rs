@@ -1,27 +1,23 @@
-//! The attributes of a process: its limits, priority and user, and the options of `prctl`.
+//! The attributes of a process: its limits and priority, and the options of `prctl`.
 
 use std::collections::BTreeMap;
 
 use libc::*;
 
 use super::Processes;
-use crate::kernel::abi::{Call, Result, Stop, USER, absent, check_ids, errno, names, unknown};
+use crate::kernel::abi::{Call, Result, Stop, absent, errno, names, unknown};
 use crate::kernel::native::sdk_library::PR_REPORT;
 use crate::kernel::signals::SIGNALS;
 
 const PR_GET_AUXV: i32 = 0x4155_5856;
 /// The options of `prctl` that only store a number: the one that sets it, the one that returns it, and its default.
-const STORED: [(i32, i32, usize); 6] = [
+const STORED: [(i32, i32, usize); 5] = [
     (PR_SET_DUMPABLE, PR_GET_DUMPABLE, 1),
-    (PR_SET_KEEPCAPS, PR_GET_KEEPCAPS, 0),
     (PR_SET_NO_NEW_PRIVS, PR_GET_NO_NEW_PRIVS, 0),
     (PR_SET_THP_DISABLE, PR_GET_THP_DISABLE, 0),
     (PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, 50_000),
     (PR_MCE_KILL, PR_MCE_KILL_GET, PR_MCE_KILL_DEFAULT as usize),
 ];
-/// The highest capability of Linux 6.1.
-const CAPABILITY_MAX: usize = 40;
-const CAPABILITY_VERSIONS: [u32; 3] = [0x1998_0330, 0x2007_1026, 0x2008_0522];
 const ADDR_NO_RANDOMIZE: usize = libc::ADDR_NO_RANDOMIZE as usize;
 
 /// What a restart resets, and what a child process inherits. None of it affects the scheduler.
@@ -30,6 +26,12 @@ pub(super) struct Attributes {
     pub niceness: i32,
     policy: i32,
     stored: BTreeMap<i32, usize>,
+}
+
+impl Attributes {
+    pub fn forbids_new_privileges(&self) -> bool {
+        self.stored.get(&PR_SET_NO_NEW_PRIVS).is_some_and(|value| *value != 0)
+    }
 }
 
 impl Processes {
@@ -44,16 +46,19 @@ impl Processes {
         }
     }
 
-    /// The attributes of the process that has a thread, or those of the caller for 0.
-    fn attributes(&mut self, thread: i32) -> Result<&mut Attributes> {
-        let number = match thread {
-            ..0 => return errno(EINVAL),
-            _ if self.program().is_none() => self.caller(),
+    /// The process that has a thread, or the caller for 0.
+    pub(super) fn with_thread_id(&self, thread: i32) -> Result {
+        match thread {
+            ..0 => errno(EINVAL),
+            _ if self.program().is_none() => Ok(self.caller()),
             _ => self
                 .with_id(thread)
-                .or_else(|_| self.thread_with_id(thread).map(|it| self.thread(it).process))?,
-        };
-        Ok(&mut self.tasks[number].attributes)
+                .or_else(|_| self.thread_with_id(thread).map(|it| self.thread(it).process)),
+        }
+    }
+
+    fn attributes(&mut self, thread: i32) -> Result<&mut Attributes> {
+        self.with_thread_id(thread).map(|number| &mut self.tasks[number].attributes)
     }
 
     pub fn getpriority(&mut self, which: u32, who: i32) -> Result {
@@ -101,34 +106,6 @@ impl Processes {
         }
     }
 
-    /// The calls that set user or group IDs. There is only one user.
-    pub fn set_ids(&self, ids: &[u32]) -> Result {
-        check_ids(ids)
-    }
-
-    pub fn get_ids(&self, call: &Call, addresses: [usize; 3]) -> Result {
-        addresses.into_iter().for_each(|address| call.memory.write(address, USER));
-        Ok(0)
-    }
-
-    /// `capget` and `capset`. The user has no capabilities.
-    pub fn capabilities(&self, call: &Call, header: usize, data: usize, sets: bool) -> Result {
-        let version = call.memory.read::<u32>(header)?;
-        let Some(length) =
-            CAPABILITY_VERSIONS.iter().position(|it| *it == version).map(|place| 12 << place.min(1))
-        else {
-            call.memory.write(header, CAPABILITY_VERSIONS[2]);
-            return if data == 0 && !sets { Ok(0) } else { errno(EINVAL) };
-        };
-        match sets {
-            true if data == 0 => return errno(EFAULT),
-            true if call.memory.bytes(data, length).iter().any(|byte| *byte != 0) => return errno(EPERM),
-            false if data != 0 => call.memory.write_bytes(data, &vec![0; length]),
-            _ => {}
-        }
-        Ok(0)
-    }
-
     /// Addresses are never randomized.
     pub fn personality(&self, wanted: u32) -> Result {
         if wanted == u32::MAX || wanted as usize & !ADDR_NO_RANDOMIZE == 0 {
@@ -144,6 +121,8 @@ impl Processes {
             let value = self.task().attributes.stored.entry(setter).or_insert(default);
             let old = std::mem::replace(value, if option == setter { first } else { *value });
             return Ok(if option == setter { 0 } else { old });
+        } else if let Some(result) = self.control_capabilities(option, first, second) {
+            return result;
         }
         match option {
             PR_GET_NAME => call.memory.write_bytes(first, &self.own_thread().name),
@@ -162,16 +141,8 @@ impl Processes {
             PR_GET_CHILD_SUBREAPER => call.memory.write(first, i32::from(self.task().is_subreaper)),
             PR_GET_TID_ADDRESS => call.memory.write(first, self.own_thread().clears as u64),
             PR_GET_TSC => call.memory.write(first, PR_TSC_ENABLE),
-            PR_CAPBSET_READ => return if first <= CAPABILITY_MAX { Ok(1) } else { errno(EINVAL) },
-            PR_CAP_AMBIENT if second > CAPABILITY_MAX => return errno(EINVAL),
-            PR_CAP_AMBIENT if first == PR_CAP_AMBIENT_RAISE as usize => return errno(EPERM),
-            PR_CAPBSET_DROP | PR_SET_SECUREBITS | PR_SET_MM => return errno(EPERM),
-            PR_CAP_AMBIENT
-            | PR_GET_SECUREBITS
-            | PR_SET_PTRACER
-            | PR_SET_VMA
-            | PR_TASK_PERF_EVENTS_DISABLE
-            | PR_TASK_PERF_EVENTS_ENABLE => {}
+            PR_SET_MM => return errno(EPERM),
+            PR_SET_PTRACER | PR_SET_VMA | PR_TASK_PERF_EVENTS_DISABLE | PR_TASK_PERF_EVENTS_ENABLE => {}
             PR_SET_TSC => return unknown(EINVAL, name()),
             // The others depend on the CPU, on the kernel's configuration, or on a later version.
             _ => return absent(EINVAL, name()),

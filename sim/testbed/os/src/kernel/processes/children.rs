@@ -5,6 +5,7 @@ use libc::*;
 use super::Processes;
 use crate::kernel::abi::{Call, Plain, Result, Stop, errno};
 use crate::kernel::signals::Signal;
+use crate::kernel::waiting::INIT;
 
 /// The options that both `wait4` and `waitid` have.
 const OPTIONS: i32 = WNOHANG | WSTOPPED | WCONTINUED | __WALL | __WCLONE | __WNOTHREAD;
@@ -19,7 +20,7 @@ impl Processes {
         self.populations[self.network.process(number).host].programs.retain(|other| *other != number);
     }
 
-    /// Returns the ID and the status of a child that `options` selects, or `None` if the call does not wait for one.
+    /// Returns the number and the status of a child that `options` selects, or `None` if the call does not wait for one.
     fn wait_for_child(
         &mut self,
         call: &Call,
@@ -51,7 +52,7 @@ impl Processes {
                     self.tasks[child].status.inspect(|_| self.reap(child));
                 }
                 call.memory.write(usage, rusage::zero());
-                Ok(Some((self.process(child).id, status)))
+                Ok(Some((child, status)))
             }
         }
     }
@@ -61,7 +62,9 @@ impl Processes {
             return errno(EINVAL);
         }
         let found = self.wait_for_child(call, wanted, options | WEXITED, usage)?;
-        Ok(found.inspect(|found| call.memory.write(status, found.1)).map_or(0, |(id, _)| id))
+        Ok(found
+            .inspect(|found| call.memory.write(status, found.1))
+            .map_or(0, |(child, _)| self.process(child).id))
     }
 
     pub fn waitid(
@@ -86,7 +89,7 @@ impl Processes {
         let found = self.wait_for_child(call, wanted, options, usage)?;
         call.reply(
             information,
-            found.map_or([0; 32], |(id, status)| Signal::of_child(id, status).information()),
+            found.map_or([0; 32], |(child, status)| self.child_signal(child, status).information()),
         )
     }
 
@@ -98,8 +101,14 @@ impl Processes {
         self.programs_of(self.host(), |it| self.process(it).id == id as usize).pop().ok_or(Stop::Errno(ESRCH))
     }
 
-    pub fn getppid(&self) -> Result {
-        Ok(self.parent(self.caller()).map_or(1, |parent| self.process(parent).id))
+    pub fn parent_id(&self, number: usize) -> usize {
+        let without = if self.process(number).id == INIT { 0 } else { INIT };
+        self.parent(number).map_or(without, |parent| self.process(parent).id)
+    }
+
+    /// The signal for the parent of a program that has a new status for `wait4`.
+    pub(super) fn child_signal(&self, number: usize, status: i32) -> Signal {
+        Signal::of_child(self.sender(number), status)
     }
 
     pub fn getpgid(&self, id: i32) -> Result {

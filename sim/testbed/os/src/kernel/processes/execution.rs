@@ -1,19 +1,27 @@
-//! `execve`. Linux loads the executable, and the simulated kernel then replaces what would differ between runs.
+//! `execve`: scripts, the state that a new executable loses, and the loading of executables by Linux itself.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::Processes;
 use crate::ambient;
-use crate::kernel::abi::{Call, Fd, Result, Stop, Text, USER, errno, unknown};
+use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, Text, USER, errno, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::files::Found;
 use crate::kernel::native::{mirror, vdso};
 
-const WORD: usize = size_of::<u64>();
+pub(super) const WORD: usize = size_of::<u64>();
 /// Linux reads this much of a script's first line, and follows this many interpreters.
 const HEAD_BYTES: usize = 256;
 const INTERPRETERS_MAX: usize = 4;
+
+/// The words on the stack of a new executable.
+pub(super) struct Start {
+    /// The number of arguments, the arguments and the environment. Both lists end with zero.
+    pub lists: Vec<u64>,
+    /// The auxiliary vector, which follows them.
+    pub vector: Vec<[u64; 2]>,
+}
 
 /// The interpreter that the head of a script names, and its argument if there is one.
 fn interpreter(head: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -62,7 +70,13 @@ impl Processes {
             let rest: Vec<u64> = given.take_while(|address| *address != 0).skip(1).collect();
             arguments = self.template().vdso.arguments(&words, &rest).ok_or(Stop::Errno(libc::E2BIG))?;
         }
-        self.load(found, arguments, environment)?;
+        if self.setups[self.host()].refines_root {
+            self.load(found, &path, arguments, environment)?;
+        } else {
+            self.load_natively(found, arguments, environment)?;
+        }
+        let number = self.caller();
+        *self.executable(number) = self.path_of(found);
         self.name_thread(path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
         let has_name = !words[0].starts_with(b"/dev/fd/") && !words[0].starts_with(b"/proc/");
         let name = words[0].rsplit(|byte| *byte == b'/').next().filter(|_| has_name);
@@ -100,27 +114,12 @@ impl Processes {
         }
     }
 
-    /// Makes Linux replace the calling program with an executable.
-    fn load(&mut self, found: Found, arguments: usize, environment: usize) -> Result<()> {
-        let (current, number) = (self.current(), self.caller());
-        let (source, descriptor) = (self.source_path(found), self.real_descriptor(found)?);
+    /// Gives the calling program a new address space through `execute`, which makes a real `execve` and returns its result.
+    pub(super) fn replace_memory(&mut self, execute: impl FnOnce(&mut Self) -> Result<isize>) -> Result<()> {
         self.end_other_threads();
-        let memory = self.traced().tracee.memory();
+        let (current, memory) = (self.current(), self.traced().tracee.memory());
         self.release_robust_list(current, &memory);
-        let result = match &source {
-            Some(source) => {
-                let path = self.template().vdso.path(source.as_os_str().as_bytes());
-                self.traced().tracee.execute(libc::SYS_execve, [path, arguments, environment, 0, 0, 0])
-            }
-            None => match self.execute_mirror(descriptor, arguments, environment) {
-                // Any mapping keeps the mirror open for writing, even one that only a snapshot still has.
-                result if result == -libc::ETXTBSY as isize => {
-                    let copy = self.unshared_copy(found)?;
-                    self.execute_mirror(copy.descriptor(), arguments, environment)
-                }
-                result => result,
-            },
-        };
+        let result = execute(self)?;
         if result < 0 {
             return errno(-result as i32);
         }
@@ -129,10 +128,32 @@ impl Processes {
         if tracee.execute_at_start(libc::SYS_mmap, vdso::MAPPING) != vdso::BASE as isize {
             return unknown(libc::ENOMEM, "an executable at the address of the vDSO");
         }
-        let process = tracee.process;
-        self.task().traps.clear();
-        // Linux has mapped the executable and the dynamic loader.
-        for mapping in mirror::mappings(Some(process)).unwrap_or_default() {
+        self.own_thread().clears = 0;
+        let task = self.task();
+        task.traps.clear();
+        task.mapped.clear();
+        (task.sites, task.shares_memory) = (Default::default(), false);
+        Ok(())
+    }
+
+    /// Makes Linux load an executable and the real machine's interpreter, as the plans of release 0.1.4 and earlier expect.
+    fn load_natively(&mut self, found: Found, arguments: usize, environment: usize) -> Result<()> {
+        let (source, descriptor) = (self.source_path(found), self.real_descriptor(found)?);
+        self.replace_memory(|it| match &source {
+            Some(source) => {
+                let path = it.template().vdso.path(source.as_os_str().as_bytes());
+                Ok(it.traced().tracee.execute(libc::SYS_execve, [path, arguments, environment, 0, 0, 0]))
+            }
+            None => match it.execute_mirror(descriptor, arguments, environment) {
+                // Any mapping keeps the mirror open for writing, even one that only a snapshot still has.
+                result if result == -libc::ETXTBSY as isize => {
+                    let copy = it.unshared_copy(found)?;
+                    Ok(it.execute_mirror(copy.descriptor(), arguments, environment))
+                }
+                result => Ok(result),
+            },
+        })?;
+        for mapping in mirror::mappings(Some(self.traced().tracee.process)).unwrap_or_default() {
             if mapping.permissions == "r-xp" && mapping.path.starts_with('/') {
                 let range = mapping.offset..mapping.offset + mapping.addresses.len();
                 if mapping.path.starts_with("/memfd:") {
@@ -142,16 +163,16 @@ impl Processes {
                 }
             }
         }
-        (self.task().auxiliary_vector, self.own_thread().clears) = (self.rewrite_auxiliary_vector()?, 0);
-        self.task().mapped.clear();
-        self.task().sites = Default::default();
-        self.task().shares_memory = false;
-        *self.executable(number) = self.path_of(found);
-        Ok(())
+        self.rewrite_auxiliary_vector()
     }
 
     /// Executes a file of this process. Its path would end up on the new stack, with the real ID of this process.
-    fn execute_mirror(&mut self, descriptor: usize, arguments: usize, environment: usize) -> isize {
+    pub(super) fn execute_mirror(
+        &mut self,
+        descriptor: usize,
+        arguments: usize,
+        environment: usize,
+    ) -> isize {
         let (theirs, empty) =
             (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
         let (tracee, flags) = (&mut self.traced().tracee, libc::AT_EMPTY_PATH as usize);
@@ -162,32 +183,42 @@ impl Processes {
         result
     }
 
-    /// Replaces the vDSO, the random bytes and the user on the stack of a new executable. Returns the whole vector.
-    fn rewrite_auxiliary_vector(&mut self) -> Result<Vec<u8>> {
+    pub(super) fn read_start(&mut self) -> Result<Start> {
         let (memory, stack) = (self.traced().tracee.memory(), self.traced().tracee.registers.rsp as usize);
-        // The vector follows the number of arguments, the arguments and the environment. Both lists end with zero.
-        let mut start = stack + (memory.read::<u64>(stack)? as usize + 2) * WORD;
-        while memory.read::<u64>(start)? != 0 {
-            start += WORD;
+        // Each read ends with a page, because the stack may end there too.
+        let starts = std::iter::successors(Some(stack), |it| Some((it + 1).next_multiple_of(PAGE)));
+        let pages = starts.map(|it| memory.bytes(it, PAGE - it % PAGE)).take_while(|it| !it.is_empty());
+        let mut words = pages
+            .flat_map(|it| it.as_chunks().0.iter().map(|it| u64::from_ne_bytes(*it)).collect::<Vec<_>>());
+        let mut next = || words.next().ok_or(Stop::Errno(libc::EFAULT));
+        let (mut lists, mut vector) = (vec![next()?], Vec::<[u64; 2]>::new());
+        while lists.len() < lists[0] as usize + 3 || lists.last() != Some(&0) {
+            lists.push(next()?);
         }
-        let (start, mut vector) = (start + WORD, Vec::new());
-        loop {
-            let [kind, mut value]: [u64; 2] = memory.read(start + vector.len())?;
-            match kind {
-                libc::AT_SYSINFO_EHDR => value = vdso::BASE as u64,
-                libc::AT_UID | libc::AT_EUID | libc::AT_GID | libc::AT_EGID => value = USER.into(),
+        while !matches!(vector.last(), Some([libc::AT_NULL, _])) {
+            vector.push([next()?, next()?]);
+        }
+        Ok(Start { lists, vector })
+    }
+
+    /// Replaces the vDSO, the random bytes and the user on the stack of a new executable.
+    fn rewrite_auxiliary_vector(&mut self) -> Result<()> {
+        let Start { lists, mut vector } = self.read_start()?;
+        let (memory, stack) = (self.traced().tracee.memory(), self.traced().tracee.registers.rsp as usize);
+        for [kind, value] in &mut vector {
+            match *kind {
+                libc::AT_SYSINFO_EHDR => *value = vdso::BASE as u64,
+                libc::AT_UID | libc::AT_EUID | libc::AT_GID | libc::AT_EGID => *value = USER.into(),
                 libc::AT_RANDOM => {
                     let mut bytes = [0; 16];
                     ambient::fill(&mut bytes);
-                    memory.write_bytes(value as usize, &bytes);
+                    memory.write_bytes(*value as usize, &bytes);
                 }
                 _ => {}
             }
-            vector.extend([kind, value].map(u64::to_ne_bytes).concat());
-            if kind == libc::AT_NULL {
-                memory.write_bytes(start, &vector);
-                return Ok(vector);
-            }
         }
+        self.task().auxiliary_vector = vector.into_iter().flatten().flat_map(u64::to_ne_bytes).collect();
+        memory.write_bytes(stack + lists.len() * WORD, &self.task().auxiliary_vector);
+        Ok(())
     }
 }

@@ -76,6 +76,15 @@ impl Processes {
         (&mut self.holds, &mut self.tasks[caller].sites, &mut traced.tracee)
     }
 
+    /// Updates the list of the code that a thread's process has mapped.
+    fn scan_sites(&mut self, thread: usize) {
+        let number = self.thread(thread).process;
+        let host = self.process(number).host;
+        if let Some(traced) = &self.traced[thread] {
+            self.tasks[number].sites.scan(&traced.tracee, &mut self.holds.binaries, (&self.network, host));
+        }
+    }
+
     pub(super) fn seed_holds(&mut self) {
         self.holds.random = self.random().at(u64::MAX);
     }
@@ -103,7 +112,7 @@ impl Processes {
         let (has_threads, task) = (self.network.process(caller).threads.len() > 1, &mut self.tasks[caller]);
         let (sites, traced) = (&mut task.sites, self.traced[current].as_deref_mut()?);
         if sites.is_stale && (has_threads || sites.may_share) {
-            sites.scan(&traced.tracee, &mut self.holds.binaries);
+            sites.scan(&traced.tracee, &mut self.holds.binaries, (&self.network, self.network.host()));
         }
         let (random, tracee, loops) = (&mut self.holds.random, &traced.tracee, &mut traced.loops);
         ((has_threads || sites.has_shared_memory) && !task.shares_memory).then_some(Sampler {
@@ -130,10 +139,10 @@ impl Processes {
             if place.address == 0 {
                 return self.hold_after_steps(place, hold);
             }
-            let (holds, sites, tracee) = self.hold_parts();
-            if sites.is_stale || sites.objects.is_empty() {
-                sites.scan(tracee, &mut holds.binaries);
+            if self.task().sites.is_stale || self.task().sites.objects.is_empty() {
+                self.scan_sites(self.current());
             }
+            let (_, sites, tracee) = self.hold_parts();
             sites.resolve(&place).and_then(|address| sites.set(tracee, address, true));
         }
         match self.sampler().and_then(|mut sampler| sampler.prepare(call)) {
@@ -282,9 +291,9 @@ impl Processes {
         for program in self.labelled(host, label) {
             let name = self.tasks[program].started_as.clone().unwrap_or_else(|| self.program_name(program));
             for thread in self.process(program).threads.clone() {
-                let (id, sites) = (self.thread(thread).id, &mut self.tasks[program].sites);
+                self.scan_sites(thread);
+                let (id, sites) = (self.thread(thread).id, &self.tasks[program].sites);
                 let Some(traced) = &self.traced[thread] else { continue };
-                sites.scan(&traced.tracee, &mut self.holds.binaries);
                 texts.push(format!("{name}[{id}] in {}", describe(&stack_of(&traced.tracee, sites))));
             }
         }

@@ -3,9 +3,11 @@
 use libc::*;
 
 use super::Processes;
+use super::credentials::{CAP_KILL, Ids};
 use crate::kernel::abi::{Call, Result, Stop, errno, unknown};
 use crate::kernel::interface::Host;
 use crate::kernel::signals::{SIGNALS, Signal};
+use crate::kernel::waiting::INIT;
 
 /// The signals that stop a process by default.
 pub(super) const STOPS: [i32; 4] = [SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU];
@@ -47,7 +49,7 @@ impl Processes {
         self.wake_program(number);
         if let Some(parent) = self.parent(number) {
             if !self.actions_of(parent).has_flag(SIGCHLD, SA_NOCLDSTOP) {
-                let signal = Signal::of_child(self.process(number).id, status);
+                let signal = self.child_signal(number, status);
                 self.signal_program(parent, signal);
             }
             self.wake_program(parent);
@@ -65,9 +67,12 @@ impl Processes {
         }
     }
 
-    /// Sends a signal to the programs of a host that have no parent, or no longer.
-    pub fn signal_started_programs(&mut self, host: Host, signal: i32) {
+    /// Sends `SIGTERM` to the programs of a host that have no parent, or no longer. The main program of a container gets its
+    /// stop signal instead.
+    pub fn terminate_programs(&mut self, host: Host) {
+        let stop = self.container(host).map_or(SIGTERM, |it| it.stop_signal);
         for number in self.programs_of(host, |it| self.parent(it).is_none()) {
+            let signal = if self.tasks[number].main == Some(number) { stop } else { SIGTERM };
             self.send_signal(number, Signal::from_kernel(signal));
         }
     }
@@ -131,8 +136,26 @@ impl Processes {
         match information {
             _ if number as usize > SIGNALS => errno(EINVAL),
             Some(address) => Ok(Signal::queued(number, call.memory.read(address)?)),
-            None => Ok(Signal::from_process(number, code, self.own_id())),
+            None => Ok(Signal::from_process(number, code, self.sender(self.caller()))),
         }
+    }
+
+    /// The process ID and the real user of a process, as its signals show them.
+    pub(super) fn sender(&self, number: usize) -> (usize, u32) {
+        (self.process(number).id, self.credentials(number).users[0])
+    }
+
+    fn may_signal(&self, number: usize, signal: i32) -> bool {
+        let ([real, effective, _], [theirs, _, saved]) =
+            (self.ids(Ids::Users), self.credentials(number).users);
+        [real, effective].iter().any(|it| [theirs, saved].contains(it))
+            || self.is_capable(CAP_KILL)
+            || (signal == SIGCONT && self.tasks[number].session == self.tasks[self.caller()].session)
+    }
+
+    /// The programs of a host can neither kill nor stop its process 1.
+    fn is_shielded(&self, number: usize, signal: Signal) -> bool {
+        self.process(number).id == INIT && matches!(signal.number, SIGKILL | SIGSTOP)
     }
 
     pub fn kill(&mut self, wanted: i32, signal: Signal) -> Result {
@@ -140,12 +163,21 @@ impl Processes {
             return self.kill_own_host(wanted as usize == self.own_id(), signal.number);
         }
         let targets = self.programs_of(self.host(), |it| {
-            self.is_selected(it, wanted) && (wanted != -1 || it != self.caller())
+            self.is_selected(it, wanted)
+                && (wanted != -1 || (it != self.caller() && self.process(it).id != INIT))
         });
-        targets.iter().for_each(|target| self.send_signal(*target, signal));
+        let permitted: Vec<usize> =
+            targets.iter().copied().filter(|it| self.may_signal(*it, signal.number)).collect();
+        for target in &permitted {
+            if !self.is_shielded(*target, signal) {
+                self.send_signal(*target, signal);
+            }
+        }
         match wanted {
-            _ if !targets.is_empty() => Ok(0),
-            // `init` belongs to root.
+            _ if !permitted.is_empty() || (wanted == -1 && !targets.is_empty()) => Ok(0),
+            _ if !targets.is_empty() => errno(EPERM),
+            // Where process 1 is not a program, it belongs to root and ignores all signals.
+            1 if self.is_capable(CAP_KILL) => Ok(0),
             1 => errno(EPERM),
             _ => errno(ESRCH),
         }
@@ -165,7 +197,10 @@ impl Processes {
             return self.kill_own_host(is_own, signal.number);
         }
         let thread = self.thread_with_id(id)?;
-        if self.acts_later(self.thread(thread).process, signal) {
+        let number = self.thread(thread).process;
+        if !self.may_signal(number, signal.number) {
+            return errno(EPERM);
+        } else if !self.is_shielded(number, signal) && self.acts_later(number, signal) {
             self.signal_thread(thread, signal);
         }
         Ok(0)

@@ -16,7 +16,7 @@ use crate::kernel::interface::{Event, Exit, Host, Origin};
 use crate::kernel::native::tracee::{self, THREAD_FLAGS, Tracee};
 use crate::kernel::native::{context, usage};
 use crate::kernel::signals::Signal;
-use crate::kernel::waiting::{Limits, Process, Random};
+use crate::kernel::waiting::{INIT, Limits, Process, Random};
 
 /// The flags that are simulated, or that have no effect.
 const SIMULATED: i32 = CSIGNAL
@@ -85,7 +85,13 @@ impl Processes {
 
     /// Forks the template for a thread in this process. Returns the number of the program.
     pub fn spawn(&mut self, descriptors: &[RawFd], label: u32) -> io::Result<usize> {
-        let (id, template) = (self.next_id(), self.template.as_mut().ok_or(io::ErrorKind::Unsupported)?);
+        let (id, has_init) = (self.next_id(), self.container(self.host()).map(|it| it.has_init));
+        let has_main = !self.programs_of(self.host(), |it| self.tasks[it].main.is_some()).is_empty();
+        let is_main = has_init.is_some() && label == 0 && !has_main;
+        let (id, template) = (
+            if is_main && has_init == Some(false) { INIT } else { id },
+            self.template.as_mut().ok_or(io::ErrorKind::Unsupported)?,
+        );
         let tracee = template.tracee.fork(0, 0, 0).map_err(io::Error::from_raw_os_error)?;
         let (executable, auxiliary_vector) = (template.executable.clone(), template.auxiliary_vector.clone());
         let number = self.add_program(
@@ -111,7 +117,10 @@ impl Processes {
         let lineage = &mut self.traced_thread(thread).lineage;
         *lineage = Lineage::new(label, path);
         lineage.is_launcher = true;
-        if let Ok(directory) = self.find(Fd::CWD, b"/data", 0) {
+        self.tasks[number].main = is_main.then_some(number);
+        if self.container(host).is_some() {
+            self.make_root(number);
+        } else if let Ok(directory) = self.find(Fd::CWD, b"/data", 0) {
             self.set_directory(number, directory);
         }
         Ok(number)
@@ -247,7 +256,10 @@ impl Processes {
     /// Ends a program with a status for `wait4`, and informs its parent.
     pub(super) fn end_program(&mut self, number: usize, status: i32) {
         self.destroy(number, status);
-        let Process { id, host, .. } = *self.process(number);
+        let host = self.process(number).host;
+        if self.tasks[number].main == Some(number) {
+            self.discard_descendants(number);
+        }
         self.tasks[number].suspends_parent = false;
         let name = self.program_name(number);
         let origin = self.tasks[number]
@@ -260,21 +272,36 @@ impl Processes {
         if self.parent(number).is_none() || self.actions_of(parent).discards_children() {
             self.reap(number);
         }
-        self.signal_program(parent, Signal::of_child(id, status));
+        let signal = self.child_signal(number, status);
+        self.signal_program(parent, signal);
         self.wake_program(parent);
     }
 
-    /// Hands the children of a program that has ended to the nearest subreaper, or else to `init`, which reaps them.
+    /// The end of a main program is that of its container.
+    fn discard_descendants(&mut self, number: usize) {
+        for child in self
+            .programs_of(self.process(number).host, |it| it != number && self.tasks[it].main == Some(number))
+        {
+            if self.tasks[child].status.is_none() {
+                self.destroy(child, SIGKILL);
+                descriptors::close_table(self, child);
+            }
+            self.reap(child);
+        }
+    }
+
+    /// Hands the children of a program that has ended to the nearest subreaper or process 1 among its ancestors. Without one,
+    /// they are reaped when they end.
     fn release_children(&mut self, number: usize) {
         let reaper = std::iter::successors(self.parent(number), |it| self.parent(*it))
-            .find(|it| self.tasks[*it].is_subreaper);
+            .find(|it| self.tasks[*it].is_subreaper || self.process(*it).id == INIT);
         for child in self.programs_of(self.process(number).host, |it| self.tasks[it].parent == Some(number)) {
             self.tasks[child].parent = reaper.or(Some(number));
             match (self.tasks[child].status, reaper) {
                 (None, _) => self.send_signal(child, Signal::from_kernel(self.tasks[child].death_signal)),
                 (Some(_), None) => self.reap(child),
                 (Some(status), Some(reaper)) => {
-                    let signal = Signal::of_child(self.process(child).id, status);
+                    let signal = self.child_signal(child, status);
                     self.signal_program(reaper, signal);
                     self.wake_program(reaper);
                 }

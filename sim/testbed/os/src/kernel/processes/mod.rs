@@ -3,11 +3,12 @@
 //! A *program* is a real process whose system calls the simulated kernel answers through ptrace. A seccomp filter stops its
 //! threads at each call that does not manage anonymous memory. The scheduler treats such a *traced* thread like any other.
 //! When it chooses one, the driver resumes the real thread and executes its calls until one blocks, so only one thread ever
-//! runs. Linux still creates threads and processes, loads executables, maps files, and builds the frames of signal handlers,
+//! runs. Linux still creates threads, processes and address spaces, maps files, and builds the frames of signal handlers,
 //! each at the moment that the simulated kernel chooses. No other call reaches it.
 
 mod attributes;
 mod children;
+mod credentials;
 mod delivery;
 mod entropy;
 mod execution;
@@ -16,6 +17,7 @@ mod hosts;
 mod ipc;
 mod kill;
 mod lifecycle;
+mod loader;
 mod proc;
 mod readings;
 mod running;
@@ -32,6 +34,7 @@ mod template;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
+pub(super) use credentials::Ids;
 pub(super) use delivery::Interruption;
 pub(super) use lifecycle::Cloning;
 pub(super) use running::{Ending, Next};
@@ -51,6 +54,9 @@ use super::waiting::{Process, Scheduler};
 #[derive(Clone, Default)]
 struct Task {
     attributes: attributes::Attributes,
+    capabilities: credentials::Capabilities,
+    /// The main program of its container, if it is that one or descends from it.
+    main: Option<usize>,
     /// The program that has started it, unless a thread in this process has.
     parent: Option<usize>,
     group: usize,

@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 
 use super::Processes;
 use super::system::MEMORY_BYTES;
-use crate::kernel::abi::{PAGE, SECOND, USER};
+use crate::kernel::abi::{PAGE, SECOND};
 use crate::kernel::files::{Generated, Inode, Kind};
 use crate::kernel::native::mirror;
 use crate::kernel::signals::SIGNALS;
+use crate::kernel::waiting::INIT;
 
 const VIRTUAL_BYTES: usize = 256 << 20;
 const RESIDENT_BYTES: usize = 32 << 20;
@@ -56,7 +57,11 @@ impl Processes {
         let (uptime, programs) = (self.time(host, false), &self.populations[host].programs);
         let text = match path {
             [] => {
-                let processes = numbered(programs.iter().map(|it| self.process(*it).id), &Kind::Directory);
+                let ids = programs.iter().map(|it| self.process(*it).id);
+                let processes = numbered(
+                    self.has_implicit_init().then_some(INIT).into_iter().chain(ids),
+                    &Kind::Directory,
+                );
                 let others = [
                     entries("self thread-self mounts", &link),
                     entries("loadavg stat uptime", &Kind::Regular),
@@ -82,6 +87,7 @@ impl Processes {
                     programs.len()
                 )
             }
+            ["1", rest @ ..] if self.has_implicit_init() => return self.describe_init(rest),
             [id, rest @ ..] => {
                 let number = self.with_id(id.parse().ok()?).ok()?;
                 return match rest {
@@ -95,11 +101,38 @@ impl Processes {
         Some(Generated::Regular(text.into()))
     }
 
+    /// Whether `/proc` of the calling host shows a process 1 that is not a program.
+    fn has_implicit_init(&self) -> bool {
+        self.setups[self.host()].refines_root && self.with_id(INIT as i32).is_err()
+    }
+
+    /// Scripts read the mounts of process 1 and write to its output, so it shares those with the oldest program.
+    fn describe_init(&mut self, path: &[&str]) -> Option<Generated> {
+        let text = match path {
+            [] => {
+                let files = entries("cgroup cmdline comm environ limits mountinfo mounts stat statm status", &Kind::Regular);
+                let others = [entries("fd", &Kind::Directory), entries("root", &Kind::Link(Vec::new()))];
+                return Some(Generated::Directory([files, others.concat()].concat()));
+            }
+            ["cmdline"] => "init\0".to_owned(),
+            ["comm"] => "init\n".to_owned(),
+            ["environ"] => String::new(),
+            ["stat"] => format!("1 (init) S 0 1 1 0 -1{} 20 0 1{}\n", " 0".repeat(9), " 0".repeat(32)),
+            ["status"] => "Name:\tinit\nState:\tS (sleeping)\nTgid:\t1\nPid:\t1\nPPid:\t0\nUid:\t0\t0\t0\t0\nGid:\t0\t0\t0\t0\n".to_owned(),
+            _ => return self.describe_task(*self.running_programs(self.host()).first()?, None, path),
+        };
+        Some(Generated::Regular(text.into()))
+    }
+
     /// Describes a path below the directory of a program, or of one of its threads.
     fn describe_task(&mut self, number: usize, thread: Option<usize>, path: &[&str]) -> Option<Generated> {
         let (process, link) = (self.process(number).clone(), Kind::Link(Vec::new()));
         // The real thread has the arguments, the environment and the mappings.
-        let real = process.threads.first().and_then(|thread| self.thread(*thread).real);
+        // Before its first `execve`, those are the testbed's own, which would reveal the real machine to an image.
+        let is_hidden = self.container(process.host).is_some()
+            && process.threads.first().is_some_and(|it| self.traced_thread(*it).lineage.is_launcher);
+        let real =
+            process.threads.first().and_then(|thread| self.thread(*thread).real).filter(|_| !is_hidden);
         let text = match path {
             [] => {
                 let directories = entries(if thread.is_some() { "fd" } else { "fd task" }, &Kind::Directory);
@@ -126,6 +159,7 @@ impl Processes {
                     .find(|it| fd.parse() == Ok(it.0))
                     .map(|(_, id)| Generated::Descriptor(id));
             }
+            ["exe"] if is_hidden => return None,
             ["exe"] => return Some(Generated::Link(self.executable(number).clone())),
             ["cwd"] => return Some(Generated::Link(self.path_of(self.directory(number)))),
             ["root"] => return Some(Generated::Link("/".into())),
@@ -141,7 +175,8 @@ impl Processes {
                 .into_iter()
                 .flatten()
                 .map(|it| {
-                    let (start, end, path) = (it.addresses.start, it.addresses.end, it.path);
+                    let (start, end, path) =
+                        (it.addresses.start, it.addresses.end, self.mapped_path(process.host, &it.path));
                     format!(
                         "{:<72} {path}",
                         format!("{start:08x}-{end:08x} {} {:08x} 00:00 0", it.permissions, it.offset)
@@ -191,7 +226,7 @@ impl Processes {
             .unwrap_or_default();
         let (id, threads) =
             (thread.map_or(process.id, |it| self.thread(it).id), process.threads.len().max(1));
-        let parent = self.parent(number).map_or(1, |parent| self.process(parent).id);
+        let parent = self.parent_id(number);
         let state = match thread {
             None => "Z (zombie)",
             _ if task.is_stopped => "T (stopped)",
@@ -209,6 +244,7 @@ impl Processes {
         );
         let ([size, resident], niceness) =
             ([VIRTUAL_BYTES, RESIDENT_BYTES].map(|bytes| bytes >> 10), task.attributes.niceness);
+        let [ids, capabilities] = self.describe_credentials(number);
         match file {
             "comm" => Some(name + "\n"),
             "stat" => Some(format!(
@@ -224,11 +260,11 @@ impl Processes {
             )),
             "status" => Some(format!(
                 "Name:\t{name}\nState:\t{state}\nTgid:\t{}\nPid:\t{id}\nPPid:\t{parent}\nTracerPid:\t0\n\
-                 Uid:\t{USER}\t{USER}\t{USER}\t{USER}\nGid:\t{USER}\t{USER}\t{USER}\t{USER}\nGroups:\t\n\
+                 {ids}\
                  VmPeak:\t{size:8} kB\nVmSize:\t{size:8} kB\nVmHWM:\t{resident:8} kB\nVmRSS:\t{resident:8} kB\nVmSwap:\t       0 kB\n\
-                 Threads:\t{threads}\nSigBlk:\t{blocked:016x}\nSigIgn:\t{ignored:016x}\nSigCgt:\t{caught:016x}\nCapEff:\t{:016x}\n\
+                 Threads:\t{threads}\nSigBlk:\t{blocked:016x}\nSigIgn:\t{ignored:016x}\nSigCgt:\t{caught:016x}\n{capabilities}\
                  Cpus_allowed:\t1\nCpus_allowed_list:\t0\nvoluntary_ctxt_switches:\t0\nnonvoluntary_ctxt_switches:\t0\n",
-                process.id, 0
+                process.id
             )),
             _ => None,
         }

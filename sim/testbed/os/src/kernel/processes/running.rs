@@ -50,8 +50,9 @@ impl Processes {
         self.block(None);
     }
 
-    pub fn backtrace(&mut self) -> String {
-        stack::describe(&self.traced().tracee)
+    pub fn backtrace(&self) -> String {
+        let (host, traced) = (self.host(), self.traced[self.current()].as_ref());
+        traced.map(|it| stack::describe(&it.tracee, |real| self.mapped_path(host, real))).unwrap_or_default()
     }
 
     /// Counts a call. Returns true if the thread has been suspended, because too many in a row were idle.
@@ -149,8 +150,7 @@ impl Processes {
                 Stopped::Returned => signal = 0,
                 Stopped::Died(status) => self.end_program(self.caller(), status),
                 Stopped::Spinning => {
-                    let backtrace = stack::describe(tracee);
-                    let halt = Halt::Spinning(self.host(), backtrace);
+                    let halt = Halt::Spinning(self.host(), self.backtrace());
                     self.halt_thread(halt);
                 }
             }

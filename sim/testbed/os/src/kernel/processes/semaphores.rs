@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use libc::*;
 
 use super::Processes;
-use super::ipc::Registry;
+use super::ipc::{READ, Registry, WRITE};
 use crate::kernel::abi::{Call, Plain, Result, SECOND, Stop, errno, names, unknown};
 use crate::kernel::waiting::Waiter;
 
@@ -37,10 +37,11 @@ impl Processes {
     }
 
     pub fn semget(&mut self, key: i32, count: i32, flags: i32) -> Result {
-        let (sets, count) = (self.sets(), count as usize);
-        let existing = sets.lookup(key, count, SEMAPHORES_MAX, flags)?;
-        Ok(existing
-            .unwrap_or_else(|| sets.add(key, count, flags, Set { values: vec![0; count], ..Set::default() })))
+        let (accessor, sets, count) = (self.accessor(), self.sets(), count as usize);
+        let existing = sets.lookup(&accessor, key, count, SEMAPHORES_MAX, flags)?;
+        Ok(existing.unwrap_or_else(|| {
+            sets.add(&accessor, key, count, flags, Set { values: vec![0; count], ..Set::default() })
+        }))
     }
 
     pub fn semtimedop(
@@ -55,12 +56,17 @@ impl Processes {
             return errno(if count == 0 { EINVAL } else { E2BIG });
         }
         let (program, now) = (self.caller(), self.wall_time(self.host()) / SECOND);
-        let set = &mut self.sets().get(id).or(errno(if call.attempts > 0 { EIDRM } else { EINVAL }))?.object;
+        let accessor = self.accessor();
+        let entry = self.sets().get(id).or(errno(if call.attempts > 0 { EIDRM } else { EINVAL }))?;
+        let [may_read, may_write] = [READ, WRITE].map(|wanted| entry.permit(&accessor, wanted).is_ok());
+        let set = &mut entry.object;
         let (mut values, mut adjustments) = (set.values.clone(), set.adjustments.clone());
         for address in (array..).step_by(size_of::<sembuf>()).take(count) {
             let [place, change, flags] = call.memory.read::<[i16; 3]>(address)?.map(i32::from);
             let value = values.get_mut(place as usize).ok_or(Stop::Errno(EFBIG))?;
-            if *value + change < 0 || (change == 0 && *value != 0) {
+            if (change == 0 && !may_read) || (change != 0 && !may_write) {
+                return errno(EACCES);
+            } else if *value + change < 0 || (change == 0 && *value != 0) {
                 if flags & IPC_NOWAIT != 0 || self.has_expired(call, call.memory.duration(timeout)?) {
                     return errno(EAGAIN);
                 }
@@ -82,7 +88,12 @@ impl Processes {
         if !matches!(command, IPC_STAT | IPC_SET | IPC_RMID | GETVAL | GETALL | SETVAL | SETALL) {
             return unknown(EINVAL, format!("the command {}", names::of(names::SEMAPHORE_COMMANDS, command)));
         }
-        let (entry, place) = (self.sets().get(id)?, place as usize);
+        let (accessor, entry, place) = (self.accessor(), self.sets().get(id)?, place as usize);
+        match command {
+            IPC_SET | IPC_RMID => entry.require_owner(&accessor)?,
+            SETVAL | SETALL => entry.permit(&accessor, WRITE)?,
+            _ => entry.permit(&accessor, READ)?,
+        }
         let changes = match command {
             GETVAL | SETVAL if place >= entry.size => return errno(EINVAL),
             GETVAL => return Ok(entry.object.values[place] as usize),
@@ -100,7 +111,7 @@ impl Processes {
                 return call.reply(argument, status);
             }
             IPC_SET => {
-                entry.mode = call.memory.read::<ipc_perm>(argument)?.mode & 0o777;
+                entry.set_permissions(&accessor, call.memory.read(argument)?);
                 return Ok(0);
             }
             IPC_RMID => return self.wake_set(id).inspect(|_| _ = self.sets().entries.remove(&id)),

@@ -3,7 +3,7 @@
 use libc::*;
 
 use super::Processes;
-use super::ipc::Registry;
+use super::ipc::{READ, Registry, WRITE};
 use super::system::MEMORY_BYTES;
 use crate::kernel::abi::{Call, PAGE, Plain, Result, absent, errno, names, unknown, when};
 use crate::kernel::files::Found;
@@ -59,7 +59,8 @@ impl Processes {
 
     pub fn shmget(&mut self, key: i32, size: usize, flags: i32) -> Result {
         self.destroy_removed_segments();
-        if let Some(id) = self.segments().lookup(key, size, MEMORY_BYTES as usize, flags)? {
+        let accessor = self.accessor();
+        if let Some(id) = self.segments().lookup(&accessor, key, size, MEMORY_BYTES as usize, flags)? {
             return Ok(id);
         } else if flags & SHM_HUGETLB != 0 {
             return absent(ENOMEM, "the flag SHM_HUGETLB");
@@ -69,12 +70,14 @@ impl Processes {
             creator: self.own_id(),
             is_removed: false,
         };
-        Ok(self.segments().add(key, size, flags, segment))
+        Ok(self.segments().add(&accessor, key, size, flags, segment))
     }
 
     pub fn shmat(&mut self, id: i32, address: usize, flags: i32) -> Result {
         self.destroy_removed_segments();
-        let (file, size) = self.segments().get(id).map(|entry| (entry.object.file, entry.size))?;
+        let (accessor, entry) = (self.accessor(), self.segments().get(id)?);
+        entry.permit(&accessor, READ | when(flags & SHM_RDONLY == 0, WRITE))?;
+        let (file, size) = (entry.object.file, entry.size);
         let address = if flags & SHM_RND != 0 { address / PAGE * PAGE } else { address };
         let protection =
             PROT_READ | when(flags & SHM_RDONLY == 0, PROT_WRITE) | when(flags & SHM_EXEC != 0, PROT_EXEC);
@@ -114,7 +117,8 @@ impl Processes {
         if !matches!(command, IPC_STAT | IPC_SET | IPC_RMID | SHM_LOCK | SHM_UNLOCK) {
             return unknown(EINVAL, format!("the command {}", names::of(names::SEGMENT_COMMANDS, command)));
         }
-        let entry = self.segments().get(id)?;
+        let (accessor, entry) = (self.accessor(), self.segments().get(id)?);
+        if command == IPC_STAT { entry.permit(&accessor, READ) } else { entry.require_owner(&accessor) }?;
         match command {
             IPC_STAT => {
                 let (mut status, file) = (shmid_ds::zero(), entry.object.file);
@@ -123,7 +127,7 @@ impl Processes {
                 status.shm_nattch = self.attachments(file) as u64;
                 call.memory.write(address, status);
             }
-            IPC_SET => entry.mode = call.memory.read::<ipc_perm>(address)?.mode & 0o777,
+            IPC_SET => entry.set_permissions(&accessor, call.memory.read(address)?),
             IPC_RMID => (entry.key, entry.object.is_removed) = (IPC_PRIVATE, true),
             _ => {}
         }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use crate::kernel::interface::Place;
+use crate::kernel::files::Files;
+use crate::kernel::interface::{Host, Place};
 use crate::kernel::native::binary::Binary;
 use crate::kernel::native::mirror;
 use crate::kernel::native::tracee::Tracee;
@@ -81,7 +82,7 @@ pub(super) struct Sites {
 }
 
 impl Sites {
-    pub fn scan(&mut self, tracee: &Tracee, binaries: &mut Binaries) {
+    pub fn scan(&mut self, tracee: &Tracee, binaries: &mut Binaries, (files, host): (&Files, Host)) {
         self.is_stale = false;
         let mappings = mirror::mappings(Some(tracee.process)).unwrap_or_default();
         for mapping in mappings.into_iter().filter(|it| it.addresses.start != vdso::BASE) {
@@ -89,10 +90,9 @@ impl Sites {
             self.has_shared_memory |= permissions == "rw-s";
             if permissions != "r-xp" || !mapping.path.starts_with('/') {
                 self.has_generated_code |= permissions.contains('x') && !mapping.path.starts_with('[');
-            } else if let Some(binary) = binaries
-                .entry(mapping.file)
-                .or_insert_with(|| Binary::open(tracee.process, &mapping).map(Rc::new))
-                && !self.object(start).is_some_and(|it| Rc::ptr_eq(&it.binary, binary))
+            } else if let Some(binary) = binaries.entry(mapping.file).or_insert_with(|| {
+                Binary::open(tracee.process, &mapping, &files.mapped_path(host, &mapping.path)).map(Rc::new)
+            }) && !self.object(start).is_some_and(|it| Rc::ptr_eq(&it.binary, binary))
                 && let Some(address) =
                     binary.address_of(mapping.offset..mapping.offset + mapping.addresses.len())
             {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::kernel::abi::Plain;
+use crate::kernel::native::mirror::Mirror;
 use crate::kernel::native::tracee::{Stopped, Tracee, plain_call};
 use crate::kernel::native::vdso::{self, Vdso};
 use crate::kernel::native::watchdog;
@@ -34,6 +35,8 @@ pub(super) struct Template {
     /// It is stopped in a system call, which returns in each copy.
     pub tracee: Tracee,
     pub vdso: Vdso,
+    /// The file that Linux executes in place of a program, once one has needed it.
+    pub stub: Option<Mirror>,
     pub executable: Vec<u8>,
     pub auxiliary_vector: Vec<u8>,
     /// The real ID of this process.
@@ -77,7 +80,7 @@ impl Template {
         }
         tracee.load_registers();
         watchdog::start()?;
-        Ok(Self { tracee, vdso, executable, auxiliary_vector, supervisor, cpus })
+        Ok(Self { tracee, vdso, stub: None, executable, auxiliary_vector, supervisor, cpus })
     }
 
     /// Undoes [`stay_on_this_cpu`] for this process, so that its next child starts on an idle CPU.

@@ -19,7 +19,7 @@ pub(super) use signal::Signal;
 use super::abi::{Call, Result, Stop, errno, unknown};
 use super::layer::rests_on;
 use super::native::tracee;
-use super::waiting::{DRIVER, Process, Scheduler};
+use super::waiting::{DRIVER, INIT, Process, Scheduler};
 
 #[derive(Default)]
 struct ProcessSignals {
@@ -54,7 +54,9 @@ impl Signals {
     }
 
     pub fn add_process(&mut self, process: Process, parent: Option<usize>) -> usize {
-        let actions = parent.map_or_else(Actions::default, |parent| self.processes[parent].actions.clone());
+        let mut actions =
+            parent.map_or_else(Actions::default, |parent| self.processes[parent].actions.clone());
+        actions.is_init = process.id == INIT;
         self.processes.push(ProcessSignals { actions, ..ProcessSignals::default() });
         self.scheduler.add_process(process)
     }

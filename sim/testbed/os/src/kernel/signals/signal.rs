@@ -16,12 +16,12 @@ pub(crate) struct Signal {
 
 impl Signal {
     pub fn from_kernel(number: i32) -> Self {
-        Self::from_process(number, SI_KERNEL, 0)
+        Self::from_process(number, SI_KERNEL, (0, USER))
     }
 
-    /// A signal that the process with an ID has sent.
-    pub fn from_process(number: i32, code: i32, sender: usize) -> Self {
-        Self { number, code, origin: [sender as i32, USER as i32], value: 0 }
+    /// A signal that the process with an ID and a real user has sent.
+    pub fn from_process(number: i32, code: i32, (sender, user): (usize, u32)) -> Self {
+        Self { number, code, origin: [sender as i32, user as i32], value: 0 }
     }
 
     /// A signal with the start of the `siginfo_t` that its sender has given.
@@ -30,7 +30,7 @@ impl Signal {
     }
 
     /// The signal for a child that has a new status for `wait4`.
-    pub fn of_child(sender: usize, status: i32) -> Self {
+    pub fn of_child(sender: (usize, u32), status: i32) -> Self {
         let (code, status) = match status {
             _ if WIFEXITED(status) => (CLD_EXITED, WEXITSTATUS(status)),
             _ if WIFCONTINUED(status) => (CLD_CONTINUED, SIGCONT),

@@ -23,6 +23,8 @@ use crate::clock::Clock;
 
 /// The number of the driver's thread, and that of its process.
 pub(crate) const DRIVER: usize = 0;
+/// The process ID of the main program of a container.
+pub(crate) const INIT: usize = 1;
 pub(crate) const DESCRIPTORS_MAX: usize = 1 << 20;
 /// The size of the main thread's stack on Linux.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
