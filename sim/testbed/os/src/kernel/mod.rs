@@ -114,7 +114,7 @@ impl Kernel {
 
     /// Mounts the [shared](VolumeSource::Shared) volumes, once all hosts have been added.
     pub fn share_volumes(&mut self) {
-        // SKELETON
+        entry::with(|state| state.share_volumes());
     }
 
     /// Sets the guarantees and the size of a host's disk. `sector_bytes` is rounded up to a power of two, and is at most 4,096.
@@ -423,7 +423,7 @@ pub fn data_directory(host: Host) -> PathBuf {
 /// is a directory.
 pub fn add_file(path: &Path, bytes: Option<&[u8]>, permissions: u32) {
     entry::with(|state| match (state.host(), bytes) {
-        (host, Some(bytes)) => state.install_file(host, path, bytes, permissions, 0),
+        (host, Some(bytes)) => state.install_file(host, path, bytes, permissions),
         (host, None) => state.install_directory(host, path, permissions),
     });
 }

@@ -56,8 +56,8 @@ pub(crate) fn summarize(kernel: &mut Processes, call: &Call) -> LastCall {
 pub(crate) fn uses_file(kernel: &Processes, call: &Call, result: isize) -> bool {
     use libc::*;
     let is_own = || {
-        !kernel.uses_mount()
-            && kernel.used_file().is_some_and(|it| it.starts_with(b"/data") || it.starts_with(b"/tmp"))
+        let is_data = |path: Vec<u8>| path.starts_with(b"/data") || path.starts_with(b"/tmp");
+        kernel.uses_volume() || (!kernel.uses_mount() && kernel.used_file().is_some_and(is_data))
     };
     match call.number {
         _ if result < 0 => false,

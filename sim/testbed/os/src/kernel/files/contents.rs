@@ -142,12 +142,18 @@ impl Contents {
     /// Returns the real file that mappings share, and creates it under `name` if necessary.
     pub fn mirror(&mut self, name: &str) -> Option<&mut Mirror> {
         if self.mirror.is_none() {
-            let mirror = Mirror::new(name)?;
-            self.cached.pages.iter().for_each(|(number, page)| mirror.write(number * PAGE, &page.bytes));
-            mirror.resize(self.len());
-            self.mirror = Some(mirror);
+            self.mirror = Some(Mirror::new(name)?);
+            self.fill_mirror();
         }
         self.mirror.as_mut()
+    }
+
+    fn fill_mirror(&self) {
+        if let Some(mirror) = &self.mirror {
+            mirror.resize(0);
+            self.cached.pages.iter().for_each(|(number, page)| mirror.write(number * PAGE, &page.bytes));
+            mirror.resize(self.len());
+        }
     }
 
     /// Notes whether a new mapping may change the file.
@@ -175,11 +181,11 @@ impl Contents {
         }
     }
 
-    /// Detaches the file from the mappings of a process that has ended.
-    pub fn unmap(&mut self) {
+    /// Detaches the file from the mappings of a process that has ended, unless another host may have some.
+    pub fn unmap(&mut self, is_shared: bool) {
         if !self.is_volatile {
             self.collect_stores(EVERYTHING);
-            self.mirror = None;
+            self.mirror.take_if(|_| !is_shared);
         }
     }
 
@@ -229,6 +235,7 @@ impl Contents {
     /// Discards the page cache. Returns the difference that this makes, if any.
     pub fn lose_unsynced(&mut self) -> Option<Damage> {
         let before = std::mem::replace(&mut self.cached, self.durable.clone());
+        self.fill_mirror();
         let written = self.unsynced.drain(..).filter_map(|(_, change)| match change {
             Change::Write(offset, bytes) => Some(offset..offset + bytes.len()),
             Change::Resize(_) => None,

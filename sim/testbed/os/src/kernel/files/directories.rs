@@ -29,11 +29,14 @@ impl Files {
     /// Checks that an existing file can be removed or replaced by a call that expects a directory, or another file.
     fn check_removal(&self, place: &Place, expects_directory: bool) -> Result<()> {
         let (inode, disk) = (place.existing()?, &self.disks[place.disk]);
-        self.permit((place.disk, place.name.0), WRITE)?;
+        self.permit_removal((place.disk, place.name.0), (place.disk, inode))?;
+        let has_entries =
+            || disk.entries(inode).next().is_some() || disk.unseen_entries(inode).next().is_some();
         match (disk.files[inode].is_directory(), expects_directory) {
             (true, false) => errno(libc::EISDIR),
             (false, _) if expects_directory || place.has_slash => errno(libc::ENOTDIR),
-            (true, true) if disk.entries(inode).next().is_some() => errno(libc::ENOTEMPTY),
+            _ if disk.is_volume_root(inode) => errno(libc::EBUSY),
+            (true, true) if has_entries() => errno(libc::ENOTEMPTY),
             _ => Ok(()),
         }
     }
@@ -49,6 +52,7 @@ impl Files {
         let now = self.wall_time(place.disk);
         self.note_change(directory, "create");
         let inode = self.disks[host].create(place.name.clone(), kind, mode & 0o7777 & !mask, now);
+        self.assign_owner((host, inode), directory);
         self.report_name((host, inode), None, Some(&place.name));
         self.adopt_report_file(host);
         Ok(inode)
@@ -85,14 +89,17 @@ impl Files {
 
     /// Whether two files are on different file systems.
     fn are_apart(&self, first: Found, second: Found) -> bool {
-        let system = |(host, inode): Found| (host, self.disks[host].files[inode].storage);
+        let system = |(host, inode): Found| {
+            let (disk, file) = (&self.disks[host], &self.disks[host].files[inode]);
+            (host, file.volume, (!disk.is_container()).then_some(file.storage))
+        };
         system(first) != system(second)
     }
 
     /// Notes a rename or link between two directories that many machines have on different file systems.
     fn note_crossing(&mut self, host: Host, directories: [Inode; 2]) {
         let disk = &mut self.disks[host];
-        if disk.has_crash_points && disk.notes.crossing.is_none() {
+        if disk.has_crash_points && disk.notes.crossing.is_none() && !disk.is_container() {
             let paths = directories
                 .map(|it| String::from_utf8_lossy(&disk.path(it).unwrap_or_default()).into_owned());
             let crosses =
@@ -174,12 +181,13 @@ impl Files {
             0 => libc::AT_SYMLINK_NOFOLLOW,
             libc::AT_SYMLINK_FOLLOW => 0,
             // Only root may link a descriptor.
+            libc::AT_EMPTY_PATH if self.own_ids().0 == 0 => flags | libc::AT_SYMLINK_NOFOLLOW,
             _ => return errno(if flags & libc::AT_EMPTY_PATH != 0 { libc::ENOENT } else { libc::EINVAL }),
         };
         let (host, inode) = self.find(from_directory, &call.text(from)?, lookup)?;
-        let to = self.resolve(to_directory, &call.text(to)?)?;
+        let (share, to) = (self.share, self.resolve(to_directory, &call.text(to)?)?);
         self.check_addition(&to, false)?;
-        if self.are_apart((host, inode), (to.disk, to.name.0)) {
+        if share != self.share || self.are_apart((host, inode), (to.disk, to.name.0)) {
             return errno(libc::EXDEV);
         } else if self.inode((host, inode)).is_directory() {
             return errno(libc::EPERM);
@@ -207,8 +215,12 @@ impl Files {
             _ => return errno(if flags == libc::RENAME_WHITEOUT { libc::EPERM } else { libc::EINVAL }),
         };
         let from = self.resolve(from_directory, &call.text(from)?)?;
-        let to = self.resolve(to_directory, &call.text(to)?)?;
-        if self.are_apart((from.disk, from.name.0), (to.disk, to.name.0)) {
+        let (share, to) = (self.share, self.resolve(to_directory, &call.text(to)?)?);
+        let is_mount_point =
+            |it: &Place| it.inode.is_some_and(|inode| self.disks[it.disk].is_volume_root(inode));
+        if is_mount_point(&from) || (is_mount_point(&to) && !keeps) {
+            return errno(libc::EBUSY);
+        } else if share != self.share || self.are_apart((from.disk, from.name.0), (to.disk, to.name.0)) {
             return errno(libc::EXDEV);
         } else if !from.is_entry() || !to.is_entry() {
             return errno(if from.is_entry() && keeps { libc::EEXIST } else { libc::EBUSY });
@@ -231,11 +243,15 @@ impl Files {
                 return errno(libc::ENOTDIR);
             }
             Some(other) if other == inode => return Ok(0),
-            Some(_) if exchanges => self.permit((to.disk, to.name.0), WRITE)?,
+            Some(other) if exchanges => self.permit_removal((to.disk, to.name.0), (to.disk, other))?,
             Some(_) => self.check_removal(&to, is_directory(inode))?,
             None => self.check_addition(&to, true)?,
         }
-        self.permit((from.disk, from.name.0), WRITE)?;
+        self.permit_removal((from.disk, from.name.0), (from.disk, inode))?;
+        // The entry `..` of a directory changes.
+        if disk.is_container() && is_directory(inode) && from.name.0 != to.name.0 {
+            self.permit((from.disk, inode), WRITE)?;
+        }
         self.note_crossing(from.disk, [from.name.0, to.name.0]);
         let left = to.inode.filter(|_| exchanges);
         self.change_names(from.disk, vec![(from, left), (to, Some(inode))])

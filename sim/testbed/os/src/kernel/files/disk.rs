@@ -13,6 +13,7 @@ use super::pages::Pages;
 use super::remains::Unsynced;
 use super::space::Space;
 use super::states::{Crash, by_file};
+use super::volumes::Volume;
 use crate::kernel::descriptors::{Device, Fifo, Id};
 use crate::kernel::interface::{DiskModel, DiskNotes, Loss, SECTOR_BYTES};
 use crate::kernel::waiting::Random;
@@ -22,6 +23,10 @@ pub(super) const ROOT: Inode = 1;
 
 /// The share of power losses that leave an extreme state, on a disk that has those.
 const EXTREME_PERCENT: u64 = 50;
+
+/// The devices that every host has in `/dev`.
+pub(super) const DEVICES: [(&str, Device); 4] =
+    [("null", Device::Null), ("zero", Device::Zero), ("random", Device::Random), ("urandom", Device::Random)];
 
 /// A directory and a name in it.
 pub(crate) type Name = (Inode, Vec<u8>);
@@ -68,10 +73,17 @@ pub(super) enum Storage {
 pub(super) struct File {
     pub kind: Kind,
     pub permissions: u32,
+    /// Its user and group, which count only on a host with an image.
+    pub owner: (u32, u32),
     pub times: Times,
     pub contents: Contents,
-    /// The real file or directory that this one shows. It is then read-only.
+    /// The real file or directory that this one shows. A file of an image loses it with its first change.
     pub source: Option<PathBuf>,
+    /// The position of its volume, and its position in the image of that volume.
+    pub volume: usize,
+    pub origin: Option<usize>,
+    /// The number of its names in the image that no path has used yet.
+    pub unseen_links: usize,
     pub storage: Storage,
     /// Whether it outlasts a power loss even in a `tmpfs`, because a machine would create it again when it boots.
     pub is_restored: bool,
@@ -101,6 +113,11 @@ impl File {
         self.kind == Kind::Directory
     }
 
+    /// Whether it shows a real path of the machine, read-only.
+    pub fn is_mounted(&self) -> bool {
+        self.source.is_some() && self.origin.is_none()
+    }
+
     /// The value of `st_mode`.
     pub fn mode(&self) -> u32 {
         self.permissions
@@ -126,6 +143,10 @@ pub(super) type Transaction = Vec<(Name, Option<Inode>)>;
 pub(super) struct Disk {
     pub files: Vec<File>,
     pub names: BTreeMap<Name, Inode>,
+    /// The root and the other file systems of a host with an image.
+    pub volumes: Vec<Volume>,
+    /// The names of images that paths have used, each with the file that it had at first.
+    pub originals: BTreeMap<Name, Inode>,
     pub locks: Locks,
     pub fifos: BTreeMap<Inode, Fifo>,
     pub watches: Vec<Watch>,
@@ -147,8 +168,12 @@ pub(super) struct Disk {
     pub notes: DiskNotes,
     /// The directory `/run`, if the disk is [refined](super::Files::refine_disk).
     pub run: Option<Inode>,
+    /// Whether no path leads to the disks in `/hosts`, and files are installed through symbolic links.
+    pub has_refined_root: bool,
     /// The files that programs have mapped so that they could change them.
     pub mapped: BTreeSet<Inode>,
+    /// The files that other hosts have mapped.
+    pub mapped_by_others: BTreeSet<Inode>,
     /// The file of the last write, if a kill could have ended that write early.
     pub tearable: Option<Inode>,
     /// Whether random power losses often leave an extreme state.
@@ -176,19 +201,21 @@ pub(super) fn apply(names: &mut BTreeMap<Name, Inode>, transaction: Transaction)
 }
 
 impl Disk {
+    pub fn with_root(root: File) -> Self {
+        Self { files: vec![File::default(), root], sector_bytes: SECTOR_BYTES, ..Self::default() }
+    }
+
+    /// Whether it is [refined](super::Files::refine_disk), as that of a container always is.
+    pub fn is_refined(&self) -> bool {
+        self.run.is_some() || self.is_container()
+    }
+
     /// A file system with the empty directories `/data` and `/tmp`, and a few devices.
     pub fn new(now: u64) -> Self {
-        let root = File { kind: Kind::Directory, permissions: 0o755, ..File::default() };
-        let mut disk =
-            Self { files: vec![File::default(), root], sector_bytes: SECTOR_BYTES, ..Self::default() };
+        let mut disk = Self::with_root(File { kind: Kind::Directory, permissions: 0o755, ..File::default() });
         let [.., devices] =
             ["data", "tmp", "dev"].map(|name| disk.create((ROOT, name.into()), Kind::Directory, 0o755, now));
-        for (name, device) in [
-            ("null", Device::Null),
-            ("zero", Device::Zero),
-            ("random", Device::Random),
-            ("urandom", Device::Random),
-        ] {
+        for (name, device) in DEVICES {
             disk.create((devices, name.into()), Kind::Device(device), 0o666, now);
         }
         disk.sync_names(None, disk.transactions, true);
@@ -196,22 +223,24 @@ impl Disk {
     }
 
     pub fn create(&mut self, name: Name, kind: Kind, permissions: u32, now: u64) -> Inode {
-        self.files.push(File::new(kind, permissions, self.files[name.0].storage, now));
+        let File { storage, volume, .. } = self.files[name.0];
+        self.files.push(File { volume, ..File::new(kind, permissions, storage, now) });
         self.change_names(vec![(name, Some(self.files.len() - 1))], now);
         self.files.len() - 1
     }
 
     /// Adds a file that is durable from the start, or replaces one.
     pub fn add_durable(&mut self, name: Name, file: File) -> Inode {
-        let inode = self.files.len();
-        self.files.push(File { pins: 1, is_restored: self.run.is_some(), ..file });
+        self.import_original(&name);
+        let (inode, volume) = (self.files.len(), self.files[name.0].volume);
+        self.files.push(File { pins: 1, is_restored: self.is_refined(), volume, ..file });
         self.set_name(name.clone(), Some(inode));
         self.commit(vec![(name, Some(inode))]);
         self.sweep();
         inode
     }
 
-    fn set_name(&mut self, name: Name, inode: Option<Inode>) {
+    pub fn set_name(&mut self, name: Name, inode: Option<Inode>) {
         let old = match inode {
             Some(inode) => {
                 (self.files[inode].links, self.files[inode].name) =
@@ -303,9 +332,10 @@ impl Disk {
 
     /// The value of `st_nlink`.
     pub fn links(&self, inode: Inode) -> usize {
-        let names = self.files[inode].links + usize::from(inode == ROOT);
+        let names = self.files[inode].links + self.files[inode].unseen_links + usize::from(inode == ROOT);
         let subdirectories =
-            self.entries(inode).filter(|(_, child)| self.files[*child].is_directory()).count();
+            self.entries(inode).filter(|(_, child)| self.files[*child].is_directory()).count()
+                + self.unseen_entries(inode).filter(|(_, is_directory)| *is_directory).count();
         names + usize::from(names > 0 && self.files[inode].is_directory()) + subdirectories
     }
 
@@ -339,6 +369,16 @@ impl Disk {
         numbers
     }
 
+    /// Removes the files of each `tmpfs`.
+    pub fn clear_memory(&mut self) {
+        let volatile = self.durable_names.iter().filter(|(name, inode)| {
+            self.files[name.0].storage == Storage::Memory && !self.files[**inode].is_restored
+        });
+        let removals: Transaction = volatile.map(|(name, _)| (name.clone(), None)).collect();
+        removals.iter().for_each(|(name, _)| self.set_name(name.clone(), None));
+        self.commit(removals);
+    }
+
     /// Returns a description of each change that is undone.
     pub fn lose_power(&mut self, random: &mut Random) -> Vec<String> {
         let mut all_names = self.durable_names.clone();
@@ -359,10 +399,7 @@ impl Disk {
             self.files[inode].pins -= 1;
             self.unused.push(inode);
         }
-        let volatile = self.durable_names.iter().filter(|(name, inode)| {
-            self.files[name.0].storage == Storage::Memory && !self.files[**inode].is_restored
-        });
-        self.commit(volatile.map(|(name, _)| (name.clone(), None)).collect());
+        self.clear_memory();
         self.names = self.durable_names.clone();
         self.files.iter_mut().for_each(|file| file.links = 0);
         self.names.values().for_each(|inode| self.files[*inode].links += 1);

@@ -106,7 +106,7 @@ impl Files {
     }
 
     /// Returns how much of a range fits on the disk, unless that is less than `needed`.
-    fn check_space(&mut self, (host, inode): Found, range: Range<usize>, needed: usize) -> Result {
+    pub(super) fn check_space(&mut self, (host, inode): Found, range: Range<usize>, needed: usize) -> Result {
         let mut count = self.disks[host].take_space(range.len());
         if count < range.len() {
             count = range.len().min(count + self.inode((host, inode)).contents.allocated_prefix(range));

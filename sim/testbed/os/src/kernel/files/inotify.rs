@@ -17,7 +17,7 @@ const HEADER_BYTES: usize = size_of::<inotify_event>();
 #[derive(Clone, Copy)]
 pub(super) struct Watch {
     inode: Inode,
-    instance: Id,
+    pub instance: Id,
     number: i32,
     mask: u32,
 }
@@ -68,8 +68,9 @@ impl Files {
     }
 
     pub fn inotify_rm_watch(&mut self, fd: Fd, number: i32) -> Result {
-        let instance = self.lookup_usable(fd)?;
-        let removed = self.remove_watches(self.host(), |it| (it.instance, it.number) == (instance, number));
+        let (instance, hosts) = (self.lookup_usable(fd)?, self.hosts());
+        let remove = |host| self.remove_watches(host, |it| (it.instance, it.number) == (instance, number));
+        let removed: usize = hosts.map(remove).sum();
         if removed > 0 { Ok(0) } else { errno(EINVAL) }
     }
 

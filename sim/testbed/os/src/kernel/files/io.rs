@@ -1,5 +1,6 @@
 //! The system calls that read, write and resize files.
 
+use std::fs;
 use std::os::unix::fs::FileExt;
 
 use libc::O_APPEND;
@@ -33,19 +34,27 @@ impl Files {
     pub fn executable_head(&mut self, found: Found, count: usize) -> Result<Vec<u8>> {
         self.permit(found, SEARCH)?;
         if self.inode(found).kind == Kind::Regular {
+            if self.disks[found.0].may_lack_execute_bit(found.1) {
+                self.copy_up(found)?;
+            }
             self.read_contents(found, 0, count)
         } else {
             errno(libc::EACCES)
         }
     }
 
-    fn read_contents(&mut self, found: Found, start: usize, count: usize) -> Result<Vec<u8>> {
+    pub(super) fn read_contents(&mut self, found: Found, start: usize, count: usize) -> Result<Vec<u8>> {
         let file = self.inode(found);
         if file.source.is_none() {
             return Ok(file.contents.read(start..start.saturating_add(count)));
         }
         let mut bytes = vec![0; count.min(file.contents.len().saturating_sub(start))];
-        let read = self.source(found)?.map(|source| source.read_exact_at(&mut bytes, start as u64));
+        let mut read = |source: &fs::File| source.read_exact_at(&mut bytes, start as u64);
+        // An image has more files than this process may keep open.
+        let read = match file.origin.and(file.source.as_ref()) {
+            Some(path) => Some(fs::File::open(path).and_then(|source| read(&source))),
+            None => self.source(found)?.map(read),
+        };
         if let Some(Ok(())) = read { Ok(bytes) } else { errno(libc::EIO) }
     }
 
@@ -96,6 +105,7 @@ impl Files {
             file.check_seals(
                 WRITE_SEALS | when(start.saturating_add(wanted) > file.contents.len(), libc::F_SEAL_GROW),
             )?;
+            self.begin_change(found)?;
             call.progress = self.check_write(found, start..start.saturating_add(wanted).min(limit))?;
             // Linux looks for a fatal signal before it copies each page into the page cache.
             let torn = (flags & libc::O_DIRECT == 0)
@@ -136,6 +146,7 @@ impl Files {
             return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
         }
         self.check_operation(found)?;
+        self.begin_change(found)?;
         let (now, file) = (self.wall_time(found.0), self.inode(found));
         let old = file.contents.len();
         file.check_seals(when(length < old, libc::F_SEAL_SHRINK) | when(length > old, libc::F_SEAL_GROW))?;
@@ -164,7 +175,7 @@ impl Files {
     }
 
     pub fn fallocate(&mut self, descriptor: Fd, mode: i32, offset: usize, length: usize) -> Result {
-        let (open, file) = self.file(self.lookup_usable(descriptor)?)?;
+        let (open, _) = self.file(self.lookup_usable(descriptor)?)?;
         let (found, range) = ((open.disk, open.inode), offset..offset.saturating_add(length));
         let (keeps_size, mode) = (mode & libc::FALLOC_FL_KEEP_SIZE != 0, mode & !libc::FALLOC_FL_KEEP_SIZE);
         match mode {
@@ -175,8 +186,9 @@ impl Files {
             0 | libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {}
             _ => return absent(libc::EOPNOTSUPP, format!("the mode {mode:#x}")),
         }
-        let grows =
-            mode != libc::FALLOC_FL_PUNCH_HOLE && file.contents.allocated_prefix(range.clone()) < length;
+        self.begin_change(found)?;
+        let grows = mode != libc::FALLOC_FL_PUNCH_HOLE
+            && self.inode(found).contents.allocated_prefix(range.clone()) < length;
         self.check_disk(found, grows)?;
         if grows {
             self.check_allocation(found, range.clone())?;

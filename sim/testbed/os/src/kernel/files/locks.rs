@@ -18,8 +18,8 @@ pub(super) enum Owner {
     /// These locks do not interact with the other two kinds.
     Flock(Id),
     Description(Id),
-    /// The process with an ID.
-    Process(usize),
+    /// The process with an ID, and its host if that is a container, which may share the file with another.
+    Process(Option<Host>, usize),
 }
 
 #[derive(Clone)]
@@ -71,6 +71,11 @@ impl Locks {
 }
 
 impl Files {
+    /// The owner of the byte-range locks that a process takes through a description.
+    pub(super) fn lock_owner(&self, id: Id, process: usize) -> Owner {
+        Owner::Process(Some(self.host_of(id)).filter(|host| self.disks[*host].is_container()), process)
+    }
+
     /// Releases the locks on the disk of `host` that `is_released` selects.
     pub(super) fn release_locks(&mut self, host: Host, is_released: impl Fn(Inode, Owner) -> bool) {
         self.disks[host].locks.held.retain(|lock| !is_released(lock.inode, lock.owner));
@@ -103,7 +108,7 @@ impl Files {
     fn would_deadlock(&self, host: Host, wanted: &Lock) -> bool {
         let locks = &self.disks[host].locks;
         let holder = |lock: &Lock| {
-            locks.conflict(lock).map(|held| held.owner).filter(|it| matches!(it, Owner::Process(_)))
+            locks.conflict(lock).map(|held| held.owner).filter(|it| matches!(it, Owner::Process(..)))
         };
         let next = |owner: &Owner| {
             holder(
@@ -174,9 +179,9 @@ impl Files {
             libc::F_UNLCK if !is_test => {}
             _ => return errno(libc::EINVAL),
         }
-        let owner = if is_description { Owner::Description(id) } else { Owner::Process(process) };
-        let (host, range) = (open.disk, start as usize..end as usize);
-        let lock = Lock { inode: open.inode, owner, range, is_exclusive: kind == libc::F_WRLCK };
+        let (host, inode, range) = (open.disk, open.inode, start as usize..end as usize);
+        let owner = if is_description { Owner::Description(id) } else { self.lock_owner(id, process) };
+        let lock = Lock { inode, owner, range, is_exclusive: kind == libc::F_WRLCK };
         if !is_test {
             let waits = matches!(command, libc::F_SETLKW | libc::F_OFD_SETLKW);
             return self.set_lock(host, lock, kind != libc::F_UNLCK, waits);
@@ -186,7 +191,7 @@ impl Files {
             request.l_type = if *is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK } as i16;
             (request.l_whence, request.l_start) = (libc::SEEK_SET as i16, range.start as i64);
             request.l_len = if range.end == END { 0 } else { range.len() as i64 };
-            request.l_pid = if let Owner::Process(id) = owner { *id as i32 } else { -1 };
+            request.l_pid = if let Owner::Process(_, id) = owner { *id as i32 } else { -1 };
         }
         call.memory.write(address, request);
         Ok(0)

@@ -48,13 +48,22 @@ impl Files {
         }
         file.check_seals(when(is_shared && protection & libc::PROT_WRITE != 0, WRITE_SEALS))?;
         let (found, may_change) = ((open.disk, open.inode), is_shared && open.is_writable());
+        // A shared mapping in a volume must show later writes. As on overlayfs, one in the root need not.
+        let is_in_volume = is_shared && file.volume > 0;
+        if may_change || (is_in_volume && self.check_writable(found).is_ok()) {
+            self.copy_up(found)?;
+        }
         call.arguments[4] = self.real_descriptor(found)?;
+        let host = self.host();
+        if found.0 != host && self.disks[found.0].is_container() {
+            self.disks[found.0].mapped_by_others.insert(found.1);
+        }
         self.disks[found.0].mapped.extend(may_change.then_some(found.1));
         // `mprotect` can make the mapping writable later, and only that of a program is seen.
         if protection & libc::PROT_WRITE != 0 || self.program().is_none() {
             self.inode(found).contents.expect_stores(may_change);
         } else {
-            self.disks[found.0].has_read_only_mappings |= may_change;
+            self.disks[host].has_read_only_mappings |= may_change;
         }
         Err(Stop::Real)
     }
@@ -64,9 +73,9 @@ impl Files {
         let (host, process) = (self.host(), self.process(self.caller()).real);
         let mirrors = self.disks[host].has_read_only_mappings.then(|| mirror::mapped_at(process, addresses));
         for (name, _) in mirrors.flatten().unwrap_or_default() {
-            if let Some(file) =
-                parse_mirror_name(&name).and_then(|(inode, _)| self.disks[host].files.get_mut(inode))
-            {
+            let Some((inode, disk)) = parse_mirror_name(&name) else { continue };
+            let disk = self.disks.get_mut(disk.map_or(host, |(host, _)| host));
+            if let Some(file) = disk.and_then(|disk| disk.files.get_mut(inode)) {
                 file.contents.expect_stores(true);
             }
         }
@@ -103,7 +112,7 @@ impl Files {
     /// The name under which the mappings of a file appear in the real `/proc`.
     pub fn mirror_name(&self, (host, inode): Found) -> String {
         match self.disks[host].files[inode].storage {
-            Storage::Disk => format!("{host}.{}.{inode}", self.machine(host).generation),
+            Storage::Disk => format!("{host}.{}.{inode}", self.generation(host)),
             Storage::Embedded => mirror::CONSTANT.to_owned(),
             _ => inode.to_string(),
         }
@@ -155,9 +164,7 @@ impl Files {
             mirrors.windows(2).all(|pair| pair[0].0 == pair[1].0 && pair[0].1.end == pair[1].1.start);
         match parse_mirror_name(name) {
             Some((_, None)) => Ok(0),
-            Some((_, Some((host, generation)))) if self.machine(host).generation != generation => {
-                errno(libc::EIO)
-            }
+            Some((_, Some((host, generation)))) if self.generation(host) != generation => errno(libc::EIO),
             Some((inode, Some((host, _)))) if is_contiguous => {
                 self.sync(call, host, Some(inode), first.start..last.end)
             }

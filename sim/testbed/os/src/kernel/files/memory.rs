@@ -24,6 +24,7 @@ impl Files {
         let host = self.host();
         let mut file =
             File { holds: 1, ..File::new(Kind::Regular, 0o777, Storage::Memory, self.wall_time(host)) };
+        file.owner = self.own_ids();
         file.contents.resize(length);
         self.disks[host].files.push(file);
         (host, self.disks[host].files.len() - 1)

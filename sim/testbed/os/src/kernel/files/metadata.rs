@@ -2,10 +2,12 @@
 
 use libc::{AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW};
 
-use super::disk::{File, Kind, Storage, Times};
-use super::paths::NAME_BYTES_MAX;
+use super::disk::{Kind, Storage, Times};
+use super::paths::{NAME_BYTES_MAX, WRITE};
+use super::permissions::{EFFECTIVE, REAL};
+use super::volumes::System;
 use super::{Files, Found};
-use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, check_ids, errno};
+use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, errno};
 use crate::kernel::descriptors::{Device, Id, RealFile};
 use crate::kernel::interface::ATTRIBUTES;
 
@@ -20,6 +22,7 @@ struct Status {
     special: (u32, u32),
     inode: usize,
     mode: u32,
+    owner: (u32, u32),
     links: usize,
     size: usize,
     allocated: usize,
@@ -32,7 +35,7 @@ impl Status {
             (libc::stat::zero(), |time: u64| ((time / SECOND) as i64, (time % SECOND) as i64));
         (it.st_dev, it.st_ino) = (libc::makedev(self.device.0, self.device.1), self.inode as u64);
         it.st_rdev = libc::makedev(self.special.0, self.special.1);
-        (it.st_mode, it.st_nlink, it.st_uid, it.st_gid) = (self.mode, self.links as u64, USER, USER);
+        (it.st_mode, it.st_nlink, (it.st_uid, it.st_gid)) = (self.mode, self.links as u64, self.owner);
         (it.st_size, it.st_blksize, it.st_blocks) =
             (self.size as i64, PAGE as i64, self.allocated as i64 / 512);
         (it.st_atime, it.st_atime_nsec) = time(self.times.accessed);
@@ -45,8 +48,8 @@ impl Status {
         let (mut it, time) =
             (libc::statx::zero(), |time: u64| ((time / SECOND) as i64, (time % SECOND) as u32));
         ((it.stx_dev_major, it.stx_dev_minor), it.stx_ino) = (self.device, self.inode as u64);
-        (it.stx_mode, it.stx_nlink, it.stx_uid, it.stx_gid) =
-            (self.mode as u16, self.links as u32, USER, USER);
+        (it.stx_mode, it.stx_nlink, (it.stx_uid, it.stx_gid)) =
+            (self.mode as u16, self.links as u32, self.owner);
         (it.stx_size, it.stx_blksize, it.stx_blocks) =
             (self.size as u64, PAGE as u32, self.allocated as u64 / 512);
         (it.stx_atime.tv_sec, it.stx_atime.tv_nsec) = time(self.times.accessed);
@@ -71,20 +74,19 @@ impl Files {
     }
 
     fn file_status(&self, (host, inode): Found) -> Status {
-        let (machine, file) = (self.machine(host), &self.disks[host].files[inode]);
+        let file = &self.disks[host].files[inode];
         let (size, allocated) = match &file.kind {
             Kind::Directory => (PAGE, PAGE),
             Kind::Link(target) => (target.len(), 0),
             _ if file.storage == Storage::Generated => (0, 0),
+            _ if file.origin.is_some() && file.source.is_some() => {
+                (file.contents.len(), file.contents.len().next_multiple_of(PAGE))
+            }
             _ => (file.contents.len(), file.contents.allocated_bytes()),
         };
-        let device = match file.storage {
-            // Libraries keep lists of locks by device and inode in statics, which only the restart of a program clears.
-            Storage::Disk => (host as u32 + 1, self.program().map_or(machine.generation as u32, |_| 0)),
-            other => (0, other as u32),
-        };
         Status {
-            device,
+            device: self.device((host, inode)),
+            owner: self.owner((host, inode)),
             special: if let Kind::Device(device) = file.kind { device.numbers() } else { (0, 0) },
             inode,
             mode: file.mode(),
@@ -103,6 +105,7 @@ impl Files {
                 mode: self.object(id).mode(),
                 inode: self.object(id).inode().unwrap_or(id),
                 links: 1,
+                owner: self.own_ids(),
                 ..Status::default()
             },
         }
@@ -148,7 +151,8 @@ impl Files {
             return errno(libc::EINVAL);
         }
         let found = self.find(directory, &call.text(path)?, flags)?;
-        self.permit(found, mode << 6).map(|()| 0)
+        self.permit_as(if flags & libc::AT_EACCESS == 0 { REAL } else { EFFECTIVE }, found, mode << 6)
+            .map(|()| 0)
     }
 
     /// `statfs`, or `fstatfs` if the path is null.
@@ -160,10 +164,11 @@ impl Files {
             _ => self.target(call, directory, path, 0)?,
         };
         let (host, mut status) = (found.map_or(self.host(), |found| found.0), libc::statfs::zero());
-        status.f_type = match found.map(|found| self.inode(found).storage) {
-            Some(Storage::Disk) => libc::EXT4_SUPER_MAGIC,
-            Some(Storage::Generated) => libc::PROC_SUPER_MAGIC,
-            _ => libc::TMPFS_MAGIC,
+        status.f_type = match found.map(|(host, inode)| self.disks[host].system(inode)) {
+            Some(System::Ext4) => libc::EXT4_SUPER_MAGIC,
+            Some(System::Proc) => libc::PROC_SUPER_MAGIC,
+            Some(System::Sysfs) => libc::SYSFS_MAGIC,
+            Some(System::Tmpfs) | None => libc::TMPFS_MAGIC,
         };
         let free = if self.machine(host).conditions.is_disk_full { 0 } else { self.disks[host].free_bytes() };
         [status.f_blocks, status.f_bfree, status.f_bavail] =
@@ -174,31 +179,50 @@ impl Files {
         call.reply(buffer, status)
     }
 
-    /// Returns a file whose attributes are about to change.
-    fn touch(&mut self, call: &Call, directory: Fd, path: Text, flags: i32) -> Result<Option<&mut File>> {
-        let Some(found) = self.target(call, directory, path, flags)? else { return Ok(None) };
-        if self.inode(found).source.is_some() {
-            return errno(libc::EROFS);
-        }
+    /// Like [`Self::target`], for a call that changes attributes.
+    fn changeable(&mut self, call: &Call, directory: Fd, path: Text, flags: i32) -> Result<Option<Found>> {
+        let found = self.target(call, directory, path, flags)?;
+        found.map_or(Ok(()), |found| self.check_writable(found)).and(Ok(found))
+    }
+
+    /// Notes that the attributes of a file are about to change.
+    fn touch(&mut self, found: Found) -> Result<()> {
         if self.disks[found.0].has_crash_points {
             self.check_operation(found)?;
             self.note_change(found, ATTRIBUTES);
         }
         self.inode(found).times.changed = self.wall_time(found.0);
         self.report_use(found, libc::IN_ATTRIB);
-        Ok(Some(self.inode(found)))
+        Ok(())
     }
 
     /// `fchmodat`, or `fchmod` if the path is null.
     pub fn chmod(&mut self, call: &Call, directory: Fd, path: Text, mode: u32) -> Result {
-        self.touch(call, directory, path, 0)?.into_iter().for_each(|file| file.permissions = mode & 0o7777);
+        let Some(found) = self.changeable(call, directory, path, 0)? else { return Ok(0) };
+        let permissions = self.permitted_mode(found, mode)?;
+        self.touch(found)?;
+        self.inode(found).permissions = permissions;
         Ok(0)
     }
 
-    /// `fchownat`, or `fchown` if the path is null. The user may not give files away.
+    /// `fchownat`, or `fchown` if the path is null.
     pub fn chown(&mut self, call: &Call, directory: Fd, path: Text, owners: [u32; 2], flags: i32) -> Result {
-        self.touch(call, directory, path, flags)?;
-        check_ids(&owners)
+        let found = self.changeable(call, directory, path, flags)?;
+        if !self.disks[self.host()].is_container() {
+            found.map(|found| self.touch(found)).transpose()?;
+            return if owners.iter().all(|id| matches!(*id, USER | u32::MAX)) {
+                Ok(0)
+            } else {
+                errno(libc::EPERM)
+            };
+        }
+        // Pipes and sockets have no owner.
+        if let Some(found) = found.filter(|found| self.inode(*found).description.is_none()) {
+            let owner = self.permitted_owner(found, owners)?;
+            self.touch(found)?;
+            self.set_owner(found, owner);
+        }
+        Ok(0)
     }
 
     /// `utimensat` and its predecessors. Without times, both become the current one.
@@ -210,11 +234,16 @@ impl Files {
         given: Option<[[i64; 2]; 2]>,
         flags: i32,
     ) -> Result {
-        let Some(File { times, .. }) =
-            self.touch(call, directory, path, flags & (AT_SYMLINK_NOFOLLOW | AT_EMPTY_PATH))?
-        else {
-            return Ok(0);
-        };
+        let flags = flags & (AT_SYMLINK_NOFOLLOW | AT_EMPTY_PATH);
+        let Some(found) = self.changeable(call, directory, path, flags)? else { return Ok(0) };
+        match given {
+            _ if self.owns(found) => {}
+            None | Some([[_, libc::UTIME_NOW], [_, libc::UTIME_NOW]]) => self.permit(found, WRITE)?,
+            Some([[_, libc::UTIME_OMIT], [_, libc::UTIME_OMIT]]) => return Ok(0),
+            Some(_) => return errno(libc::EPERM),
+        }
+        self.touch(found)?;
+        let times = &mut self.inode(found).times;
         let convert = |[seconds, nanos]: [i64; 2], old: u64| match nanos {
             libc::UTIME_NOW => Ok(times.changed),
             libc::UTIME_OMIT => Ok(old),

@@ -5,6 +5,7 @@ mod directories;
 mod disk;
 mod faults;
 mod generated;
+mod images;
 mod inotify;
 mod io;
 mod locks;
@@ -17,6 +18,7 @@ mod open;
 mod owners;
 mod pages;
 mod paths;
+mod permissions;
 mod remains;
 mod reports;
 mod saved;
@@ -24,9 +26,9 @@ mod space;
 mod states;
 mod sync;
 mod transfer;
+mod volumes;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 
 use disk::{Disk, ROOT};
@@ -50,6 +52,8 @@ pub(crate) type Found = (Host, Inode);
 #[derive(Clone)]
 struct Context {
     directory: Found,
+    /// The share through which it has reached that directory.
+    share: Option<usize>,
     umask: u32,
     executable: Vec<u8>,
     credentials: owners::Credentials,
@@ -59,6 +63,7 @@ impl Context {
     fn new(host: Host) -> Self {
         Self {
             directory: (host, ROOT),
+            share: None,
             umask: 0o022,
             executable: EXECUTABLE.to_vec(),
             credentials: Default::default(),
@@ -76,7 +81,10 @@ pub(crate) struct Files {
     torn: Option<TornWrite>,
     contexts: Vec<Context>,
     /// The real files that have been opened. They stay open, so their descriptors are never reused.
-    sources: BTreeMap<PathBuf, fs::File>,
+    sources: BTreeMap<PathBuf, mounts::Source>,
+    shares: Vec<volumes::Share>,
+    /// The share through which the current call has last reached a file.
+    share: Option<usize>,
     /// The generated files that have been filled for the current call.
     current: Vec<Inode>,
     /// The number of renames that inotify has reported.
@@ -97,6 +105,8 @@ impl Files {
             torn: None,
             contexts: vec![Context::new(0)],
             sources: BTreeMap::new(),
+            shares: Vec::new(),
+            share: None,
             current: Vec::new(),
             renames: 0,
             used: (None, false),
@@ -109,6 +119,19 @@ impl Files {
         let first = self.now() + space::WRITE_BACK_PERIOD;
         self.schedule(first, Due::WriteBack(host));
         host
+    }
+
+    /// Completes a new host. An image replaces its disk.
+    pub fn set_up(&mut self, host: Host, setup: HostSetup, has_programs: bool) {
+        setup.container.iter().for_each(|container| self.disks[host] = Disk::of_image(container));
+        self.disks[host].has_refined_root = has_programs && (setup.refines_root || setup.container.is_some());
+        self.setups.push(setup);
+    }
+
+    /// The number that open files and mappings of a disk share until they become invalid. Those of a container stay valid,
+    /// because other hosts may use its volumes.
+    fn generation(&self, host: Host) -> u64 {
+        if self.disks[host].is_container() { 0 } else { self.machine(host).generation }
     }
 
     pub fn add_process(&mut self, process: Process, parent: Option<usize>) -> usize {
@@ -135,12 +158,21 @@ impl Files {
         self.used.0.map(|found| self.path_of(found))
     }
 
+    /// Whether that file is in a volume on a disk.
+    pub fn uses_volume(&self) -> bool {
+        self.used.0.is_some_and(|(host, inode)| {
+            self.disks[host].files[inode].volume > 0
+                && self.disks[host].system(inode) == volumes::System::Ext4
+        })
+    }
+
     pub fn directory(&self, process: usize) -> Found {
         self.contexts[process].directory
     }
 
+    /// The current call must have just found the directory.
     pub fn set_directory(&mut self, process: usize, directory: Found) {
-        self.contexts[process].directory = directory;
+        (self.contexts[process].directory, self.contexts[process].share) = (directory, self.share);
     }
 
     /// The path of a process's executable.
@@ -172,10 +204,24 @@ impl Files {
 
     /// Releases the locks and mappings of a host whose files have been closed.
     pub fn stop_disk(&mut self, host: Host) {
-        self.release_locks(host, |_, _| true);
-        self.disks[host].fifos.clear();
-        self.disks[host].watches.clear();
-        self.disks[host].files.iter_mut().for_each(|file| file.contents.unmap());
+        if self.disks[host].is_container() {
+            for other in self.hosts() {
+                self.release_locks(
+                    other,
+                    |_, it| matches!(it, locks::Owner::Process(of, _) if of == Some(host)),
+                );
+                self.disks[other].watches.retain(|watch| self.descriptors.host_of(watch.instance) != host);
+            }
+            self.disks[host].clear_memory();
+        } else {
+            self.release_locks(host, |_, _| true);
+            self.disks[host].watches.clear();
+        }
+        let disk = &mut self.disks[host];
+        disk.fifos.clear();
+        for (inode, file) in disk.files.iter_mut().enumerate() {
+            file.contents.unmap(disk.mapped_by_others.contains(&inode));
+        }
     }
 
     /// A hash of all that has been stored through mappings of the files that a host still has.

@@ -22,6 +22,8 @@ pub(super) struct OpenFile {
     pub disk: Host,
     pub generation: u64,
     pub inode: Inode,
+    /// The share through which it was opened.
+    pub share: Option<usize>,
     pub flags: i32,
     pub position: usize,
     /// The number of the file's failed syncs that need not be reported any more.
@@ -92,7 +94,8 @@ impl Object for OpenFile {
         if let Ok((host, inode, 0)) =
             kernel.file(id).map(|(open, _)| (open.disk, open.inode, open.flags & O_PATH))
         {
-            kernel.release_locks(host, |locked, owner| (locked, owner) == (inode, Owner::Process(process)));
+            let own = kernel.lock_owner(id, process);
+            kernel.release_locks(host, |locked, owner| (locked, owner) == (inode, own));
         }
     }
 
@@ -121,11 +124,12 @@ impl Files {
 
     /// Returns a description with its file. It fails if the file's host has been stopped since.
     pub(super) fn file(&mut self, id: Id) -> Result<(&mut OpenFile, &mut File)> {
-        if self.get::<OpenFile>(id).is_none_or(|open| self.machine(open.disk).generation != open.generation) {
+        if self.get::<OpenFile>(id).is_none_or(|open| self.generation(open.disk) != open.generation) {
             return errno(if self.is_file(id) { libc::EIO } else { libc::EINVAL });
         }
         let open = self.descriptors.expect::<OpenFile>(id)?;
         let file = &mut self.disks[open.disk].files[open.inode];
+        self.share = open.share;
         self.used = (Some((open.disk, open.inode)), file.source.is_some());
         Ok((open, file))
     }
@@ -184,7 +188,8 @@ impl Files {
                     Kind::Device(device) => return self.open(device, flags),
                     Kind::Regular | Kind::Directory => self.permit((host, inode), wanted)?,
                 }
-                if !has(O_PATH) && self.inode((host, inode)).kind == Kind::Regular {
+                let file = self.inode((host, inode));
+                if !has(O_PATH) && file.kind == Kind::Regular && file.is_mounted() {
                     self.source((host, inode))?;
                 }
                 if has(O_TRUNC) {
@@ -212,12 +217,16 @@ impl Files {
         self.note_change(parent, "create");
         let (host, permissions) = (parent.0, mode & 0o7777 & !self.context().umask);
         let file = File::new(Kind::Regular, permissions, self.inode(parent).storage, self.wall_time(host));
+        let volume = self.inode(parent).volume;
         self.disks[host].files.push(File {
             is_linkable: flags & O_EXCL == 0,
             name: (parent.1, Vec::new()),
+            volume,
             ..file
         });
-        self.open_inode((host, self.disks[host].files.len() - 1), flags)
+        let found = (host, self.disks[host].files.len() - 1);
+        self.assign_owner(found, parent);
+        self.open_inode(found, flags)
     }
 
     /// Opens a link in `/proc` to a description that is not a file.
@@ -230,14 +239,14 @@ impl Files {
     }
 
     pub(super) fn open_inode(&mut self, (host, inode): Found, flags: i32) -> Result {
-        let (generation, failures) =
-            (self.machine(host).generation, self.inode((host, inode)).contents.failures);
+        let (generation, failures) = (self.generation(host), self.inode((host, inode)).contents.failures);
         self.inode((host, inode)).holds += 1;
         self.report_use((host, inode), if flags & O_PATH == 0 { libc::IN_OPEN } else { 0 });
         let kept =
             flags & !(O_CREAT | O_EXCL | O_TRUNC | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NONBLOCK);
         let kept = if flags & O_PATH != 0 { kept } else { kept | O_LARGEFILE };
-        let open = OpenFile { disk: host, generation, inode, flags: kept, position: 0, failures };
+        let open =
+            OpenFile { disk: host, generation, inode, share: self.share, flags: kept, position: 0, failures };
         self.open(open, flags)
     }
 }

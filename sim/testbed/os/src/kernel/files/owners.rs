@@ -28,16 +28,6 @@ impl Files {
         &mut self.contexts[process].credentials
     }
 
-    /// The user and the group of a file.
-    pub fn owner(&self, _: super::Found) -> (u32, u32) {
-        (USER, USER) // SKELETON
-    }
-
-    /// The path under which a host has a real file of an image.
-    pub fn simulated_path(&self, _: crate::kernel::Host, _: &std::path::Path) -> Option<Vec<u8>> {
-        None // SKELETON
-    }
-
     /// The image of a host, if it has one.
     pub fn container(&self, host: crate::kernel::Host) -> Option<&crate::kernel::Container> {
         self.setups[host].container.as_ref()

@@ -10,8 +10,8 @@ use crate::kernel::interface::Host;
 pub(crate) const MOUNTS: &str = "/hosts/";
 pub(super) const NAME_BYTES_MAX: usize = 255;
 /// The maximum depth of symbolic links, as on Linux.
-const LINKS_MAX: u32 = 40;
-/// The owner's permissions. One user owns all files.
+pub(super) const LINKS_MAX: u32 = 40;
+/// The owner's permissions.
 pub(super) const READ: u32 = 0o400;
 pub(crate) const WRITE: u32 = 0o200;
 pub(crate) const SEARCH: u32 = 0o100;
@@ -41,14 +41,6 @@ impl Files {
         &mut self.disks[host].files[inode]
     }
 
-    pub fn permit(&self, (host, inode): Found, wanted: u32) -> Result<()> {
-        match &self.disks[host].files[inode] {
-            file if file.permissions & wanted == wanted => Ok(()),
-            file if file.source.is_some() && wanted & WRITE != 0 => errno(libc::EROFS),
-            _ => errno(libc::EACCES),
-        }
-    }
-
     /// Finds an existing file. `flags` may contain `AT_SYMLINK_NOFOLLOW` and `AT_EMPTY_PATH`.
     pub fn find(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result<Found> {
         if path.is_empty() && flags & libc::AT_EMPTY_PATH != 0 {
@@ -65,6 +57,7 @@ impl Files {
     /// The file of a descriptor, or the working directory.
     fn start(&mut self, directory: Fd) -> Result<Found> {
         if directory == Fd::CWD {
+            self.share = self.context().share;
             return Ok(self.context().directory);
         }
         let id = self.lookup(directory)?;
@@ -89,9 +82,11 @@ impl Files {
     /// `depth` is the number of symbolic links that have led to `path`.
     fn walk(&mut self, (mut host, mut inode): Found, mut path: &[u8], depth: u32) -> Result<Place> {
         if path.starts_with(b"/") {
-            inode = ROOT;
+            (inode, self.share) = (ROOT, None);
         }
-        if let Some(rest) = path.strip_prefix(MOUNTS.as_bytes()) {
+        if self.disks[host].has_refined_root {
+            host = if path.starts_with(b"/") { self.host() } else { host };
+        } else if let Some(rest) = path.strip_prefix(MOUNTS.as_bytes()) {
             let (mount, rest) =
                 rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
             let is_mount =
@@ -110,15 +105,26 @@ impl Files {
             }
             self.permit((place.disk, directory), SEARCH)?;
             self.require_current((place.disk, directory))?;
-            let disk = &mut self.disks[place.disk];
             place.name = (directory, component.to_vec());
-            place.inode = match component {
-                b"." => Some(directory),
-                b".." => Some(disk.parent(directory)),
+            match component {
+                b"." => {}
+                b".." => {
+                    let (disk, parent) = self.ascend((place.disk, directory));
+                    place.name.0 = if disk == place.disk { directory } else { parent };
+                    (place.disk, place.inode) = (disk, Some(parent));
+                }
                 _ if component.len() > NAME_BYTES_MAX => return errno(libc::ENAMETOOLONG),
-                _ => disk.child(&place.name),
-            };
-            self.used.1 = disk.files[place.inode.unwrap_or(directory)].source.is_some();
+                _ => {
+                    place.inode = self.disks[place.disk].child(&place.name);
+                    // Like that of the host, the root of a share has no name that could be removed.
+                    if let Some((disk, root)) =
+                        place.inode.and_then(|it| self.enter_share(self.host(), (place.disk, it)))
+                    {
+                        (place.disk, place.name, place.inode) = (disk, (root, Vec::new()), Some(root));
+                    }
+                }
+            }
+            self.used.1 = self.disks[place.disk].files[place.inode.unwrap_or(directory)].source.is_some();
         }
         Ok(Place { has_slash: path.ends_with(b"/"), ..place })
     }
@@ -130,10 +136,10 @@ impl Files {
             self.require_current((place.disk, inode))?;
             // A link to a description leads to its file, or else stays as it is.
             if let Some(id) = description {
-                return Ok(Place {
-                    inode: self.get::<OpenFile>(*id).map(|open| open.inode).or(place.inode),
-                    ..place
-                });
+                let Some(&OpenFile { disk, inode, share, .. }) = self.get(*id) else { return Ok(place) };
+                self.share = share;
+                let name = if disk == place.disk { place.name } else { (inode, Vec::new()) };
+                return Ok(Place { disk, name, inode: Some(inode), ..place });
             }
         }
         match file.map(|(_, file)| &file.kind) {
@@ -158,18 +164,19 @@ impl Files {
             return errno(libc::ENOTDIR);
         }
         self.permit(found, SEARCH)?;
-        self.context().directory = found;
+        self.set_directory(self.caller(), found);
         Ok(0)
     }
 
     /// An absolute path of a file, as `/proc` shows it.
     pub fn path_of(&self, (host, inode): Found) -> Vec<u8> {
-        self.disks[host].path(inode).unwrap_or_else(|| format!("/#{inode} (deleted)").into_bytes())
+        self.path_on(self.host(), (host, inode))
+            .unwrap_or_else(|| format!("/#{inode} (deleted)").into_bytes())
     }
 
     pub fn getcwd(&mut self, call: &Call, buffer: usize, capacity: usize) -> Result {
-        let (host, inode) = self.context().directory;
-        let path = [self.disks[host].path(inode).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
+        let directory = self.start(Fd::CWD)?;
+        let path = [self.path_on(self.host(), directory).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
         if path.len() > capacity {
             errno(libc::ERANGE)
         } else {

@@ -17,6 +17,10 @@ const NO_DESCRIPTION: usize = usize::MAX;
 impl Files {
     pub fn install_report_file(&mut self, host: Host, path: &Path) {
         self.install(host, path, File::new(Kind::Regular, 0o666, Storage::Report, 0));
+        // Any user may replace it.
+        if let Some(directory) = path.parent().filter(|_| self.disks[host].is_container()) {
+            self.install_directory(host, directory, 0o777);
+        }
     }
 
     pub fn install_sdk_library(&mut self, host: Host) {

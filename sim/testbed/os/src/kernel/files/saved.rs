@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::Files;
-use super::disk::{Kind, ROOT, Storage};
+use super::disk::{Kind, Storage};
 use crate::kernel::interface::{Host, Saved};
 
 impl Files {
@@ -17,26 +17,30 @@ impl Files {
         top: &Path,
         mut budget: usize,
     ) -> Option<Vec<(PathBuf, Saved, u32)>> {
-        let disk = &mut self.disks[host];
-        let inode = top
-            .iter()
-            .skip(1)
-            .try_fold(ROOT, |directory, name| disk.child(&(directory, name.as_bytes().to_vec())));
-        let (mut pending, mut all) = (Vec::from_iter(inode.map(|inode| (top.to_owned(), inode))), Vec::new());
-        while let Some((path, inode)) = pending.pop() {
-            let file = &mut disk.files[inode];
-            let permissions = file.permissions;
+        let found = self.descend(host, top, None).map(|found| (top.to_owned(), found, self.share));
+        let (mut pending, mut all) = (Vec::from_iter(found), Vec::new());
+        while let Some((path, found, share)) = pending.pop() {
+            let file = self.inode(found);
+            let (permissions, length) = (file.permissions, file.contents.len());
             let saved = match &file.kind {
-                _ if file.source.is_some() || file.storage != Storage::Disk => continue,
+                _ if file.is_mounted() || file.storage != Storage::Disk => continue,
                 Kind::Regular => {
-                    budget = budget.checked_sub(file.contents.len())?;
-                    Saved::File(file.contents.read(0..file.contents.len()))
+                    budget = budget.checked_sub(length)?;
+                    let Ok(bytes) = self.read_contents(found, 0, length) else { continue };
+                    Saved::File(bytes)
                 }
                 Kind::Link(target) => Saved::Link(target.clone()),
                 Kind::Directory => {
-                    pending.extend(
-                        disk.entries(inode).map(|(name, child)| (path.join(OsStr::from_bytes(name)), child)),
-                    );
+                    let disk = &mut self.disks[found.0];
+                    disk.import_entries(found.1);
+                    let entries = disk
+                        .entries(found.1)
+                        .map(|(name, child)| (path.join(OsStr::from_bytes(name)), child));
+                    for (path, child) in entries.collect::<Vec<_>>() {
+                        self.share = share;
+                        let child = self.enter_share(host, (found.0, child)).unwrap_or((found.0, child));
+                        pending.push((path, child, self.share));
+                    }
                     Saved::Directory
                 }
                 Kind::Socket | Kind::Fifo | Kind::Device(_) => continue,

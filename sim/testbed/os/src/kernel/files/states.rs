@@ -136,7 +136,7 @@ impl<'a> Crash<'a> {
     }
 }
 
-/// Tells states apart by their names, permissions, contents and modification times.
+/// Tells states apart by their names, permissions, owners, contents and modification times.
 struct Hashes<'a> {
     crash: &'a Crash<'a>,
     /// The durable names of the files that the crash can leave, other than mounted ones.
@@ -150,7 +150,7 @@ impl<'a> Hashes<'a> {
     fn new(crash: &'a Crash<'a>, keeps_memory: bool) -> Self {
         let own = crash.disk.durable_names.iter().filter(|(_, inode)| {
             let file = &crash.disk.files[**inode];
-            file.source.is_none()
+            !file.is_mounted()
                 && (file.storage == Storage::Disk
                     || (file.storage == Storage::Memory && (keeps_memory || file.is_restored)))
         });
@@ -168,9 +168,12 @@ impl<'a> Hashes<'a> {
         for ((_, transaction), _) in disk.journal.iter().zip(&lost).filter(|(_, is_lost)| !**is_lost) {
             apply(&mut names, transaction.clone());
         }
-        let (mut pending, mut paths, mut tree) = (vec![(ROOT, 0)], BTreeMap::new(), Tree::default());
-        while let Some((inode, path)) = pending.pop() {
-            let (file, first) = (&disk.files[inode], *paths.entry(inode).or_insert(path));
+        let (mut pending, mut paths, mut tree) = (vec![(ROOT, 0, false)], BTreeMap::new(), Tree::default());
+        while let Some((inode, path, is_original)) = pending.pop() {
+            let (file, range) = (&disk.files[inode], (inode, Vec::new())..(inode + 1, Vec::new()));
+            // Only differences from an image count, because reading its files must not make a new state.
+            let is_pristine = is_original && disk.is_pristine(inode);
+            let first = if is_pristine { path } else { *paths.entry(inode).or_insert(path) };
             let own = match &file.kind {
                 // A hard link stands for the first path of its file.
                 _ if first != path => first,
@@ -179,14 +182,24 @@ impl<'a> Hashes<'a> {
                     tree.0.push((inode, path));
                     continue;
                 }
+                Kind::Regular if file.source.is_some() => hash(file.origin),
                 Kind::Regular => file.contents.cached.hash(),
                 _ => {
-                    let entries = names.range((inode, Vec::new())..(inode + 1, Vec::new()));
-                    pending.extend(entries.map(|((_, name), child)| (*child, hash((path, name)))));
+                    for (name, child) in names.range(range.clone()) {
+                        pending.push((
+                            *child,
+                            hash((path, &name.1)),
+                            disk.originals.get(name) == Some(child),
+                        ));
+                    }
+                    let removed = disk.originals.range(range).filter(|(name, _)| !names.contains_key(name));
+                    tree.1 = removed.fold(tree.1, |sum, (name, _)| sum.wrapping_add(hash((path, &name.1))));
                     0
                 }
             };
-            tree.1 = tree.1.wrapping_add(hash((path, file.mode(), own)));
+            if !is_pristine {
+                tree.1 = tree.1.wrapping_add(disk.hash_file(inode, path, own));
+            }
         }
         tree.1 = tree.1.wrapping_add(disk.hash_times(&paths));
         self.trees.entry(lost).or_insert(tree).clone()
@@ -206,7 +219,7 @@ impl<'a> Hashes<'a> {
         let ((files, rest), mut losses) = (self.tree(losses), by_file(losses));
         files.into_iter().fold(rest, |sum, (inode, path)| {
             let contents = self.contents(inode, losses.remove(&inode).unwrap_or_default());
-            sum.wrapping_add(hash((path, self.crash.disk.files[inode].mode(), contents)))
+            sum.wrapping_add(self.crash.disk.hash_file(inode, path, contents))
         })
     }
 
@@ -240,6 +253,12 @@ impl Disk {
     /// Whether a file has unsynced changes, and can have a name after a power loss.
     fn is_at_risk(&self, inode: Inode) -> bool {
         self.files[inode].pins > 0 && self.files[inode].contents.unsynced_changes().is_some()
+    }
+
+    /// Combines the hashes of a file's path and contents with its attributes.
+    fn hash_file(&self, inode: Inode, path: u64, contents: u64) -> u64 {
+        let (file, is_container) = (&self.files[inode], self.is_container());
+        hash((path, file.mode(), contents)) ^ if is_container { hash((path, file.owner)) } else { 0 }
     }
 
     /// A hash of what a check can conclude from the modification times of the regular files with these paths: their order, which

@@ -44,6 +44,10 @@ impl Files {
     pub fn sync_disk(&mut self, call: &mut Call, descriptor: Option<Fd>) -> Result {
         let host = descriptor.map_or(Ok(self.host()), |it| Ok(self.file(self.lookup(it)?)?.0.disk))?;
         match self.sync(call, host, None, EVERYTHING) {
+            Ok(_) if descriptor.is_none() => {
+                self.sharing_hosts(host).into_iter().for_each(|other| self.write_back_all(other));
+                Ok(0)
+            }
             Err(Stop::Errno(_)) if descriptor.is_none() => Ok(0),
             result => result,
         }

@@ -12,7 +12,7 @@ use super::options::{CREDENTIALS, SEND_BUFFER};
 use super::udp::DATAGRAM_OVERHEAD;
 use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, USER, capacity, errno, when};
 use crate::kernel::descriptors::{Descriptors, Id};
-use crate::kernel::files::{Inode, Kind, WRITE};
+use crate::kernel::files::{Found, Kind, WRITE};
 
 /// A socket with more unread datagrams than this takes no more, except from its own peer.
 const DATAGRAMS_MAX: usize = 10;
@@ -48,7 +48,7 @@ struct Datagram {
 /// What a socket is bound to. Each type of socket has its own abstract names.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Binding {
-    File(Inode),
+    File(Found),
     Abstract(i32, Vec<u8>),
 }
 
@@ -211,7 +211,7 @@ impl Network {
             if is_bound || place.inode.is_some() {
                 return errno(if place.inode.is_some() { libc::EADDRINUSE } else { libc::EINVAL });
             }
-            Binding::File(self.create(place, Kind::Socket, 0o777)?)
+            Binding::File((place.disk, self.create(place, Kind::Socket, 0o777)?))
         };
         self.interface().bindings.insert(binding, id);
         self.local(id).name = name;
@@ -226,9 +226,13 @@ impl Network {
         } else {
             let found = self.find(Fd::CWD, &name[..name.len() - 1], 0)?;
             self.permit(found, WRITE)?;
-            Binding::File(found.1)
+            Binding::File(found)
         };
-        let other = *self.interface().bindings.get(&binding).ok_or(Stop::Errno(libc::ECONNREFUSED))?;
+        // Containers reach each other's sockets in a shared volume.
+        let is_shared = matches!(binding, Binding::File(_)) && self.container(self.host()).is_some();
+        let mut hosts = self.hosts().filter(|host| is_shared || *host == self.host());
+        let other = hosts.find_map(|host| self.interfaces[host].bindings.get(&binding).copied());
+        let other = other.ok_or(Stop::Errno(libc::ECONNREFUSED))?;
         if self.socket(other).kind == kind { Ok(other) } else { errno(libc::EPROTOTYPE) }
     }
 

@@ -10,8 +10,13 @@ use crate::kernel::descriptors;
 use crate::kernel::files::HOSTS_FILE;
 use crate::kernel::interface::Host;
 
-const CONSTANT_FILES: [(&str, &str); 25] = [
-    ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files"),
+const NAME_SERVICES: (&str, &str) = ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files");
+/// No name server answers, so only the names in `/etc/hosts` resolve.
+const RESOLVER: &str = "nameserver 127.0.0.11\noptions ndots:0 timeout:1 attempts:1";
+/// The accounts that start scripts take for granted.
+const USERS: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/bin/false\n";
+const GROUPS: &str = "root:x:0:\nnogroup:x:65534:\nnobody:x:65534:\n";
+const CONSTANT_FILES: [(&str, &str); 24] = [
     (
         "/proc/cpuinfo",
         "processor\t: 0\nmodel name\t: simulated\ncpu MHz\t\t: 1000.000\nphysical id\t: 0\ncore id\t\t: 0\ncpu cores\t: 1\nflags\t\t: fpu tsc cx8 cmov mmx fxsr sse sse2 lm\n",
@@ -41,12 +46,18 @@ const CONSTANT_FILES: [(&str, &str); 25] = [
     ("/sys/kernel/mm/transparent_hugepage/enabled", "always madvise [never]"),
 ];
 
+/// A line with a random UUID.
+pub(super) fn uuid([a, b]: [u64; 2]) -> String {
+    format!("{:08x}-{:04x}-4000-8000-{:012x}\n", a >> 32, a as u16, b >> 16)
+}
+
 impl Processes {
     pub fn add_host(&mut self, setup: HostSetup) -> Host {
         let (host, mounts) = (self.network.add_host(setup.names.clone()), setup.mounts.clone());
-        self.setups.push(setup);
+        let has_programs = self.has_programs();
+        self.set_up(host, setup, has_programs);
         self.populations.push(Population::default());
-        if self.has_programs() {
+        if has_programs {
             self.mount(host, &mounts);
             self.prepare_disk(host);
         }
@@ -57,27 +68,38 @@ impl Processes {
     /// Adds the files that programs find on a new disk.
     fn prepare_disk(&mut self, host: Host) {
         self.install_special_files(host);
-        ["/run", "/var/tmp"]
-            .into_iter()
-            .for_each(|path| self.install_directory(host, Path::new(path), 0o1777));
+        let (has_image, is_refined) = (self.container(host).is_some(), self.setups[host].refines_root);
+        if !has_image {
+            ["/run", "/var/tmp"]
+                .into_iter()
+                .for_each(|path| self.install_directory(host, Path::new(path), 0o1777));
+        }
         let (name, id) = (self.machine(host).names[0].clone(), self.random().at(!(host as u64)).0);
         let memory = ["MemTotal", "MemFree", "MemAvailable"]
             .map(|field| format!("{field}: {} kB\n", MEMORY_BYTES >> 10));
         let unused = "Buffers Cached SwapCached Active Inactive SwapTotal SwapFree Shmem SReclaimable "
             .replace(' ', ": 0 kB\n");
-        let files = [
-            ("/etc/hostname", name.clone()),
-            ("/etc/machine-id", format!("{id:016x}{id:016x}")),
-            ("/etc/passwd", format!("user:x:{USER}:{USER}::/data:/bin/sh")),
-            ("/etc/group", format!("user:x:{USER}:")),
-            ("/proc/meminfo", memory.concat() + &unused + "Hugepagesize: 2048 kB"),
-            ("/proc/sys/kernel/hostname", name),
-        ];
-        for (path, text) in
-            files.into_iter().chain(CONSTANT_FILES.map(|(path, text)| (path, text.to_owned())))
-        {
-            let permissions = if path.starts_with("/etc") { 0o644 } else { 0o444 };
-            self.install_file(host, Path::new(path), (text + "\n").as_bytes(), permissions, 0);
+        let mut files = vec![("/etc/hostname", name.clone())];
+        if has_image {
+            files.push(("/etc/resolv.conf", RESOLVER.to_owned()));
+        } else {
+            let (users, groups) = if is_refined { (USERS, GROUPS) } else { ("", "") };
+            files.extend([
+                ("/etc/machine-id", format!("{id:016x}{id:016x}")),
+                ("/etc/passwd", format!("{users}user:x:{USER}:{USER}::/data:/bin/sh")),
+                ("/etc/group", format!("{groups}user:x:{USER}:")),
+            ]);
+        }
+        files.push(("/proc/meminfo", memory.concat() + &unused + "Hugepagesize: 2048 kB"));
+        files.push(("/proc/sys/kernel/hostname", name));
+        let services = Some(NAME_SERVICES).filter(|(path, _)| !(has_image && self.has_file(host, path)));
+        files.extend(services.into_iter().chain(CONSTANT_FILES).map(|(path, text)| (path, text.to_owned())));
+        files.into_iter().for_each(|(path, text)| self.install_system_file(host, path, &(text + "\n"), 0));
+        if has_image || is_refined {
+            self.install_generated(host, "/proc/sys/kernel/random/uuid");
+        }
+        if is_refined && !has_image && !self.has_file(host, "/var/run") {
+            self.install_link(host, Path::new("/var/run"), b"/run");
         }
     }
 
@@ -89,7 +111,7 @@ impl Processes {
             let text = "127.0.0.1 localhost\n".to_owned() + &self.hosts().map(line).collect::<String>();
             for host in self.hosts() {
                 let now = self.wall_time(host);
-                self.install_file(host, Path::new(HOSTS_FILE), text.as_bytes(), 0o644, now);
+                self.install_system_file(host, HOSTS_FILE, &text, now);
             }
         }
     }
@@ -99,9 +121,8 @@ impl Processes {
         let boots = !self.machine(host).has_power || self.machine(host).generation == 0;
         let process = self.power_on(host);
         if self.has_programs() && boots {
-            let [a, b] = [1, 2].map(|part| self.machine(host).random.at(part).0);
-            let id = format!("{:08x}-{:04x}-4000-8000-{:012x}\n", a >> 32, a as u16, b >> 16);
-            self.install_file(host, Path::new("/proc/sys/kernel/random/boot_id"), id.as_bytes(), 0o444, 0);
+            let id = uuid([1, 2].map(|part| self.machine(host).random.at(part).0));
+            self.install_system_file(host, "/proc/sys/kernel/random/boot_id", &id, 0);
         }
         self.add_process(process, Task::default());
         self.bring_up(host);
@@ -111,7 +132,8 @@ impl Processes {
         self.end_threads(host);
         self.discard_programs(host);
         descriptors::close_host(self, host, loses_power);
-        if loses_power {
+        // A container gets a new IPC namespace with each start.
+        if loses_power || self.container(host).is_some() {
             self.discard_segments(host);
             self.populations[host].semaphores = Default::default();
         }

@@ -73,6 +73,10 @@ impl Processes {
                 return Some(Generated::Link(format!("{own}/task/{}", self.own_thread().id).into()));
             }
             ["mounts"] => return Some(Generated::Link("self/mounts".into())),
+            ["sys", "kernel", "random", "uuid"] => super::hosts::uuid([[0; 8]; 2].map(|mut bytes| {
+                crate::ambient::fill(&mut bytes);
+                u64::from_ne_bytes(bytes)
+            })),
             ["loadavg"] => {
                 format!("0.00 0.00 0.00 1/{} {}\n", programs.len(), self.populations[host].ids + 1)
             }
@@ -203,6 +207,9 @@ impl Processes {
             ["cgroup"] => "0::/\n".to_owned(),
             ["oom_score_adj"] => "0\n".to_owned(),
             ["coredump_filter"] => "00000033\n".to_owned(),
+            [name @ ("mounts" | "mountinfo")] if self.container(process.host).is_some() => {
+                return Some(Generated::Regular(self.describe_volumes(process.host, *name == "mountinfo")));
+            }
             ["mounts"] => {
                 "/dev/vda / ext4 rw 0 0\nproc /proc proc rw 0 0\ntmpfs /dev/shm tmpfs rw 0 0\n".to_owned()
                     + if self.is_refined(process.host) { "tmpfs /run tmpfs rw 0 0\n" } else { "" }
