@@ -8,6 +8,8 @@ SIM ?= cargo sim-release
 # The command that simulates the production build, and the seeds of each of its scenarios in `make fuzz`.
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
+# With huge pages in its allocator, rustc takes about an eighth less CPU time and a fifth more memory.
+demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs

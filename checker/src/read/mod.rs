@@ -5,8 +5,8 @@
 //!
 //! The generic functions here only forward a reader or writer to non-generic code. With the feature `cli`, the readers
 //! and the search engine are therefore compiled once in this crate, and not again in each dependent crate. They are most of
-//! its machine code, which users such as the testbed never call. Without `cli`, every non-generic function on the way
-//! to them is `inline`, so that only a crate that calls it compiles it.
+//! its machine code, which users such as the testbed never call. Without `cli`, every non-generic function that
+//! leads to them is `inline`, so that only a crate that calls it compiles it.
 
 mod edn;
 mod encoding;
