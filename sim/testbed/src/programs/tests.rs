@@ -65,6 +65,16 @@ fn invalid_file_is_reported_with_its_line_and_a_fix() {
         ("signals", "crash_points = 3\nsignals", 4, "add `workload`"),
         ("command = [\"sh\"]", "command = [\"sh\"]\ncopy = [\"missing.py\"]", 14, "relative to"),
         ("[clients]\ncommand = [\"sh\"]", "", 1, "add a [clients]"),
+        ("count", "user = 'app'\ncount", 8, "needs an image"),
+        ("count", "restart = 'always'\ncount", 8, "\"on-failure\""),
+        ("count", "address = '10.1.0.1'\ncount", 8, "its own table"),
+        ("count", "aliases = ['a b']\ncount", 8, "only letters"),
+        ("count", "depends_on.db = 'started'\ncount", 8, "no hosts are named `db`"),
+        ("count", "depends_on.server = 'healthy'\ncount", 8, "has a cycle"),
+        ("count", "volumes = ['a:b']\nimage = 'x'\ncount", 8, "absolute path"),
+        ("count", "volumes = ['a:/b:z']\nimage = 'x'\ncount", 8, "NAME:/path"),
+        ("count", "tmpfs = ['/b']\nvolumes = ['/b']\nimage = 'x'\ncount", 8, "two volumes"),
+        ("count", "mounts = ['/opt']\nimage = 'x'\ncount", 8, "use `volumes`"),
     ] {
         let error = error(from, to);
         assert!(error.starts_with(&format!("t.toml:{line}:")) && error.contains(fix), "{to}: {error}");
