@@ -158,7 +158,7 @@ const CHECKER_LAYERS: Layers = &[
 /// share, the engines, search and shrinking, and the commands.
 const TESTBED_LAYERS: Layers = &[
     &["lock", "rng"],
-    &["plan", "description", "generation"],
+    &["plan", "description", "compose", "generation"],
     &["images"],
     &["recording"],
     &["execution", "hosts"],

@@ -62,6 +62,9 @@ mod plan;
 
 mod description;
 
+#[cfg(feature = "programs")]
+mod compose;
+
 mod generation;
 
 #[cfg(feature = "programs")]

@@ -149,6 +149,10 @@ impl Arguments {
 
 /// The file on which the annotations of a pull request appear.
 pub(super) fn annotated_file(test: &Test) -> &str {
+    #[cfg(feature = "programs")]
+    if let Some(first) = crate::compose::files(&test.config.name).first() {
+        return first;
+    }
     if test.config.kind.programs().is_some() { &test.config.name } else { "Cargo.toml" }
 }
 

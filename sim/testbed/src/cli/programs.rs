@@ -1,4 +1,4 @@
-//! The command line of `eraft-testbed`. The name of a test is the path of its TOML file.
+//! The command line of `eraft-testbed`. The name of a test is the path of its test file, or those of its Compose files.
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
@@ -10,11 +10,40 @@ use eraft_testbed_core::output::Stream;
 use eraft_testbed_core::{RunResult, output};
 
 use super::{Command, artifacts, crash, inspect, paths};
+use crate::compose;
 use crate::execution::request::Attachment;
-use crate::execution::test::WORKER_VARIABLE;
+use crate::execution::test::{Test, WORKER_VARIABLE};
 use crate::images;
-use crate::programs::load;
+use crate::programs;
 use crate::recording::artifact::Artifact;
+
+const FILE_HELP: &str = "The test file (TOML) or Compose file (YAML) that describes the test";
+
+#[derive(Debug, Args)]
+#[group(skip)]
+struct Files {
+    /// A Compose file, in place of FILE. Repeat the option to merge several files, as Compose does.
+    #[arg(
+        short = 'f',
+        long = "file",
+        value_name = "COMPOSE_FILE",
+        conflicts_with = "test",
+        display_order = 0
+    )]
+    files: Vec<String>,
+}
+
+impl Files {
+    /// The name of the test, given the positional argument.
+    fn name(&self, file: Option<String>) -> String {
+        file.unwrap_or_else(|| compose::name(&self.files))
+    }
+}
+
+/// Reads a test in the command's own process, which alone prints the warnings.
+fn load(name: &str) -> Result<Test, Failure> {
+    programs::load(name, |warning| super::warn(warning))
+}
 
 #[derive(Debug, Args)]
 struct ImageOptions {
@@ -30,8 +59,10 @@ struct ImageOptions {
 #[derive(Debug, Parser)]
 #[command(name = "run")]
 struct Run {
-    /// The TOML file that describes the test.
-    file: String,
+    #[arg(value_name = "FILE", help = FILE_HELP, required_unless_present = "files")]
+    test: Option<String>,
+    #[command(flatten)]
+    files: Files,
     /// The seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
@@ -48,13 +79,13 @@ struct Run {
 
 impl Run {
     fn execute(self) -> Result<ExitCode, Failure> {
-        let (test, out) = (load(&self.file)?, &mut Stream(std::io::stdout()));
+        let (test, out) = (load(&self.files.name(self.test))?, &mut Stream(std::io::stdout()));
         let mut case = test.case(self.seed);
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
         let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
         artifacts::print_run(out, &case.plan, &outcome)?;
-        let artifact = Artifact::new(&self.file, self.seed, &case, &outcome);
+        let artifact = Artifact::new(&test.config.name, self.seed, &case, &outcome);
         let path = self.out.unwrap_or_else(paths::artifacts).join(artifact.file_name());
         artifact.write(&path)?;
         output::line(out, format!("  {}", paths::command("explain", &path)))?;
@@ -117,8 +148,7 @@ pub(super) fn parser() -> clap::Command {
     let all = Command::command();
     // `keep` saves a regression for `cargo test`, which does not run these tests.
     let commands = all.get_subcommands().filter(|command| command.get_name() != "keep").cloned();
-    let file =
-        |it: clap::Arg| it.required(true).value_name("FILE").help("The TOML file that describes the test");
+    let file = |it: clap::Arg| it.required_unless_present("files").value_name("FILE").help(FILE_HELP);
     ImageOptions::augment_args(clap::Command::new("eraft-testbed"))
         .bin_name(paths::invocation())
         .version(env!("CARGO_PKG_VERSION"))
@@ -129,7 +159,7 @@ pub(super) fn parser() -> clap::Command {
         .subcommand(Completion::command())
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .mut_subcommand("fuzz", |fuzz| fuzz.mut_arg("test", file))
+        .mut_subcommand("fuzz", |fuzz| Files::augment_args(fuzz.mut_arg("test", file)))
         .mut_subcommand("replay", |replay| replay.mut_arg("gdb", |it| it.hide(true)))
 }
 
@@ -139,7 +169,7 @@ fn parsed<T: FromArgMatches>(matches: &clap::ArgMatches) -> T {
 
 fn run() -> Result<ExitCode, Failure> {
     if let Ok(name) = std::env::var(WORKER_VARIABLE) {
-        return super::serve(&load(&name)?);
+        return super::serve(&programs::load(&name, |_| {})?);
     }
     let matches = parser().get_matches();
     let options = parsed::<ImageOptions>(&matches);
@@ -155,7 +185,10 @@ fn run() -> Result<ExitCode, Failure> {
         }
         _ => {}
     }
-    let command = parsed::<Command>(&matches);
+    let mut command = parsed::<Command>(&matches);
+    if let (Command::Fuzz(arguments), Some((_, matches))) = (&mut command, matches.subcommand()) {
+        arguments.test = Some(parsed::<Files>(matches).name(arguments.test.take()));
+    }
     let test = match &command {
         Command::Fuzz(arguments) => arguments.test.as_deref().map(load).transpose()?,
         Command::Replay(artifacts::Replay { artifact, .. })
@@ -167,7 +200,7 @@ fn run() -> Result<ExitCode, Failure> {
                 environment.filter(|_| !options.current_images).map(|it| it.images).unwrap_or_default(),
             );
             let hint = |failure: Failure| {
-                if std::path::Path::new(&test).is_file() {
+                if std::path::Path::new(compose::files(&test).first().unwrap_or(&test.as_str())).is_file() {
                     return failure;
                 }
                 let origin =

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
-use toml::{Table, Value};
+use toml::{Spanned, Table, Value};
 
 use super::programs::{Hosts, Invalid, ProgramTest};
 
@@ -73,6 +73,50 @@ pub(crate) fn parse(text: &str) -> Result<ProgramTest, Mistake> {
         };
         Mistake { offset, message: message.to_owned() }
     })
+}
+
+/// A value as it is written, for the reader of Compose files.
+pub(crate) struct Outline {
+    pub line: usize,
+    pub column: usize,
+    pub shape: Shape,
+}
+
+pub(crate) enum Shape {
+    Scalar(String),
+    List(Vec<Outline>),
+    Table(Vec<(String, Outline)>),
+}
+
+impl Outline {
+    /// The outline of a file that [`parse`] accepts.
+    pub fn new(text: &str) -> Self {
+        let starts: Vec<usize> =
+            [0].into_iter().chain(text.match_indices('\n').map(|(end, _)| end + 1)).collect();
+        Self::of(
+            &DeValue::Table(DeTable::parse(text).map(|it| it.into_inner()).unwrap_or_default()),
+            0,
+            &starts,
+        )
+    }
+
+    /// `starts` has the offset of each line.
+    fn of(value: &DeValue<'_>, offset: usize, starts: &[usize]) -> Self {
+        let child = |it: &Spanned<DeValue<'_>>| Self::of(it.get_ref(), it.span().start, starts);
+        let shape = match value {
+            DeValue::Array(items) => Shape::List(items.iter().map(child).collect()),
+            DeValue::Table(table) => {
+                Shape::Table(table.iter().map(|(key, it)| (key.get_ref().to_string(), child(it))).collect())
+            }
+            DeValue::Integer(it) => {
+                Shape::Scalar(i64::from_str_radix(it.as_str(), it.radix()).unwrap_or(i64::MAX).to_string())
+            }
+            DeValue::Boolean(it) => Shape::Scalar(it.to_string()),
+            other => Shape::Scalar(other.as_str().unwrap_or_default().to_owned()),
+        };
+        let line = starts.partition_point(|start| *start <= offset);
+        Self { line, column: offset - starts[line - 1] + 1, shape }
+    }
 }
 
 /// The text of a file with the keys that do not have their default.

@@ -79,13 +79,18 @@ impl Container {
             String::from_utf8_lossy(&source.and_then(|it| std::fs::read(it).ok()).unwrap_or_default())
                 .into_owned()
         });
-        let user = users::resolve(hosts.user.as_ref().unwrap_or(&config.user), &passwd, &groups).map_err(
-            |name| {
+        let mut user = users::resolve(hosts.user.as_ref().unwrap_or(&config.user), &passwd, &groups)
+            .map_err(|name| {
                 let text =
                     format!("the image {reference} has no user or group `{name}`; set `user` to numeric IDs");
                 place.then("user").invalid(text)
-            },
-        )?;
+            })?;
+        for name in &hosts.group_add {
+            let text = format!("the image {reference} has no group `{name}`; use a numeric ID");
+            let added = users::resolve(&format!(":{name}"), "", &groups).ok();
+            let group = added.ok_or_else(|| place.then("group_add").invalid(text))?.group;
+            user.groups.extend((!user.groups.contains(&group)).then_some(group));
+        }
         let signal = hosts.stop_signal.as_ref().unwrap_or(&config.stop_signal);
         let stop_signal = containers::stop_signal(if signal.is_empty() { "TERM" } else { signal })
             .ok_or_else(|| {

@@ -228,7 +228,13 @@ impl<'a> Driver<'a, Programs<'a>> {
             let holds = observer.outcome.switches.iter_mut().rev().filter(|it| it.place.is_some());
             let texts = self.kernel.describe_holds(SWITCHES_MAX).into_iter().rev();
             holds.zip(texts).for_each(|(hold, text)| hold.call = text);
-            let files = run.installation.inputs.iter().cloned().chain(self.kernel.real_files());
+            let files = run
+                .installation
+                .inputs
+                .iter()
+                .chain(&run.installation.test.inputs)
+                .cloned()
+                .chain(self.kernel.real_files());
             observer.outcome.files = files.map(|path| path.to_string_lossy().into_owned()).collect();
         }
     }

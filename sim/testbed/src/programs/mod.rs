@@ -33,19 +33,38 @@ use objects::Linearizable;
 use run::Run;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::compose::{self, Composed};
 use crate::description::config::Config;
 use crate::description::programs::{Invalid, ModelName, ProgramTest, Protocol};
-use crate::description::test_file::{self, Mistake};
+use crate::description::test_file::{self, Mistake, Outline};
 use crate::description::workload::Workload;
 use crate::description::workloads::{ListAppend, Lists, NoOperations, Registers, RwRegister, Transactions};
 use crate::execution::test::Test;
 use crate::hosts::{Client, Main, erased};
 
-/// Reads the test in the file at `path`.
-pub(crate) fn load(path: &str) -> Result<Test, Failure> {
-    let text =
-        test_file::read(Path::new(path)).map_err(|error| Failure::usage(format!("{path}: {error}")))?;
-    parse(path, &text).map_err(|mistake| Failure::usage(mistake.describe(path, &text)))
+/// Reads the test with a name: the path of a test file, or [those](compose::name) of Compose files. `warn` gets what the user
+/// should know about them.
+pub(crate) fn load(name: &str, warn: impl Fn(&str)) -> Result<Test, Failure> {
+    let files = compose::files(name);
+    let composed = if files.is_empty() {
+        let text =
+            test_file::read(Path::new(name)).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+        let Some(own) = test_file::parse(&text).ok().filter(|test| !test.compose.is_empty()) else {
+            return parse(name, &text).map_err(|mistake| Failure::usage(mistake.describe(name, &text)));
+        };
+        Composed::of_test_file(name, &own, &Outline::new(&text), compose::environment())
+    } else {
+        Composed::of_files(&files, compose::environment())
+    };
+    let composed = composed.map_err(|error| Failure::usage(error.to_string()))?;
+    composed.warnings.iter().for_each(|warning| warn(warning));
+    let mut test = build(files.first().unwrap_or(&name), &composed.test)
+        .map_err(|invalid| Failure::usage(composed.locate(invalid).to_string()))?;
+    // Unlike the files' text, the description includes the values of variables.
+    let description = serde_json::to_vec(&composed.test).unwrap_or_default();
+    test.source_digest = test.source_digest.map(|copies| xxh3_64_with_seed(&description, copies));
+    name.clone_into(&mut test.config.name);
+    Ok(test)
 }
 
 fn parse(path: &str, text: &str) -> Result<Test, Mistake> {

@@ -53,7 +53,9 @@ pub(crate) enum Restart {
 impl<'de> Deserialize<'de> for Restart {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match Value::deserialize(deserializer)? {
-            Value::Bool(restarts) => Ok(if restarts { Self::Always } else { Self::Never }),
+            // The scalars of a Compose file are all strings.
+            value if value == true || value == "true" => Ok(Self::Always),
+            value if value == false || value == "false" => Ok(Self::Never),
             value if value == "on-failure" => Ok(Self::OnFailure),
             _ => Err(D::Error::custom(r#"expected true, false or "on-failure""#)),
         }
@@ -133,6 +135,7 @@ impl Hosts {
         for (key, is_set) in [
             ("entrypoint", self.entrypoint.is_some()),
             ("user", self.user.is_some()),
+            ("group_add", !self.group_add.is_empty()),
             ("working_dir", self.working_dir.is_some()),
             ("volumes", !self.volumes.is_empty()),
             ("tmpfs", !self.tmpfs.is_empty()),

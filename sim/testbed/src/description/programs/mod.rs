@@ -25,6 +25,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ProgramTest {
     pub hosts: Vec<Hosts>,
+    /// The Compose files whose services are hosts too.
+    pub compose: Vec<PathBuf>,
+    /// The further real files from which the description was read.
+    #[serde(skip)]
+    pub inputs: Vec<PathBuf>,
     pub clients: Option<Hosts>,
     pub model: Option<ModelName>,
     pub consistency: Option<String>,
@@ -91,6 +96,7 @@ pub(crate) struct Hosts {
     /// An empty list removes that of the image, as it does for `command` and `healthcheck`.
     pub entrypoint: Option<Words>,
     pub user: Option<String>,
+    pub group_add: Vec<String>,
     pub working_dir: Option<PathBuf>,
     pub volumes: Vec<Volume>,
     pub tmpfs: Vec<PathBuf>,
