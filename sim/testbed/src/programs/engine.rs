@@ -96,6 +96,12 @@ fn boot<'a>(
         }
     }
     driver.kernel.share_volumes();
+    // A shared volume may have covered the report file.
+    for host in (0..run.shared.hosts()).filter(|host| run.container(*host).is_some()) {
+        if driver.plan.tests_applications {
+            driver.kernel.add_report_file(host, statements::FILE.as_ref());
+        }
+    }
     driver.apply_faults().map(|()| driver)
 }
 

@@ -97,11 +97,6 @@ pub(crate) fn unknown<T>(errno: i32, what: impl Into<String>) -> Result<T> {
     Err(Stop::Unknown(Box::new(Gap { errno, what: what.into() })))
 }
 
-/// Rejects a change to any user or group ID but [`USER`]. -1 keeps an ID.
-pub(crate) fn check_ids(ids: &[u32]) -> Result {
-    if ids.iter().all(|id| matches!(*id, USER | u32::MAX)) { Ok(0) } else { errno(libc::EPERM) }
-}
-
 /// Returns `flags` if the condition holds, and no flags otherwise.
 pub(crate) fn when(condition: bool, flags: i32) -> i32 {
     if condition { flags } else { 0 }

@@ -70,7 +70,7 @@ impl Files {
     fn description_path(&self, id: Id) -> Vec<u8> {
         let (object, number) = (self.object(id), self.object(id).inode().unwrap_or(id));
         match (self.get::<OpenFile>(id), self.get::<Device>(id), object.mode() & libc::S_IFMT) {
-            (Some(open), ..) => self.path_of((open.disk, open.inode)),
+            (Some(open), ..) => self.path_through(open.share, (open.disk, open.inode)),
             (_, Some(device), _) => device.path().into(),
             (.., libc::S_IFIFO) => format!("pipe:[{number}]").into(),
             (.., libc::S_IFSOCK) => format!("socket:[{number}]").into(),

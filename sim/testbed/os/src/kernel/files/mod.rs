@@ -35,11 +35,12 @@ use disk::{Disk, ROOT};
 pub(super) use disk::{Inode, Kind};
 pub(super) use generated::Generated;
 pub(super) use mounts::HOSTS_FILE;
+pub(super) use owners::Capabilities;
 pub(super) use paths::{MOUNTS, WRITE};
 pub(super) use transfer::{copy, splice, transfer_at};
 
 use super::abi::PAGE;
-use super::container::HostSetup;
+use super::container::{Container, HostSetup};
 use super::descriptors::{Descriptors, EXECUTABLE};
 use super::interface::{Conditions, DiskFault, DiskModel, Host, TornWrite};
 use super::layer::rests_on;
@@ -128,6 +129,11 @@ impl Files {
         self.setups.push(setup);
     }
 
+    /// The image of a host, if it has one.
+    pub fn container(&self, host: Host) -> Option<&Container> {
+        self.setups[host].container.as_ref()
+    }
+
     /// The number that open files and mappings of a disk share until they become invalid. Those of a container stay valid,
     /// because other hosts may use its volumes.
     fn generation(&self, host: Host) -> u64 {
@@ -166,8 +172,9 @@ impl Files {
         })
     }
 
-    pub fn directory(&self, process: usize) -> Found {
-        self.contexts[process].directory
+    /// The path of a process's working directory.
+    pub fn directory(&self, process: usize) -> Vec<u8> {
+        self.path_through(self.contexts[process].share, self.contexts[process].directory)
     }
 
     /// The current call must have just found the directory.

@@ -171,6 +171,12 @@ impl Files {
         self.descend(host, Path::new(path), None).is_some()
     }
 
+    /// The text of a regular file at an absolute path.
+    pub fn read_text(&mut self, host: Host, path: &str) -> Option<String> {
+        let found = self.descend(host, Path::new(path), None)?;
+        String::from_utf8(self.read_contents(found, 0, usize::MAX).ok()?).ok()
+    }
+
     /// The owner of the files that a test gives to a host.
     fn installer(&self, host: Host) -> (u32, u32) {
         self.container(host).map_or((0, 0), |container| container.owner)
@@ -305,7 +311,7 @@ impl Files {
         let is_wanted = |source: &&Source| source.image.as_ref().is_some_and(|(path, _)| path == real);
         let source = self.sources.get(real).or_else(|| self.sources.values().find(is_wanted))?;
         let found = *source.image.as_ref()?.1.get(&host)?;
-        Some(self.path_on(host, found).unwrap_or_else(|| self.path_of(found)))
+        Some(self.path_on(host, None, found).unwrap_or_else(|| self.path_of(found)))
     }
 
     /// The real path of a regular file, if it has one.

@@ -2,7 +2,7 @@
 
 use super::disk::{File, Inode, Kind, Name, ROOT};
 use super::open::OpenFile;
-use super::{Files, Found};
+use super::{Context, Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::interface::Host;
 
@@ -169,14 +169,19 @@ impl Files {
     }
 
     /// An absolute path of a file, as `/proc` shows it.
-    pub fn path_of(&self, (host, inode): Found) -> Vec<u8> {
-        self.path_on(self.host(), (host, inode))
-            .unwrap_or_else(|| format!("/#{inode} (deleted)").into_bytes())
+    pub fn path_of(&self, found: Found) -> Vec<u8> {
+        self.path_through(self.share, found)
+    }
+
+    pub(super) fn path_through(&self, share: Option<usize>, found: Found) -> Vec<u8> {
+        self.path_on(self.host(), share, found)
+            .unwrap_or_else(|| format!("/#{} (deleted)", found.1).into_bytes())
     }
 
     pub fn getcwd(&mut self, call: &Call, buffer: usize, capacity: usize) -> Result {
-        let directory = self.start(Fd::CWD)?;
-        let path = [self.path_on(self.host(), directory).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
+        let Context { directory, share, .. } = *self.context();
+        let path =
+            [self.path_on(self.host(), share, directory).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
         if path.len() > capacity {
             errno(libc::ERANGE)
         } else {

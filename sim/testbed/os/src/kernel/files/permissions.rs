@@ -7,11 +7,10 @@ use super::paths::{SEARCH, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Result, USER, errno};
 
-/// The numbers of the capabilities that concern files.
-const CAP_CHOWN: u32 = 0;
-const CAP_DAC_OVERRIDE: u32 = 1;
-const CAP_FOWNER: u32 = 3;
-const CAP_FSETID: u32 = 4;
+const CAP_CHOWN: u64 = 1;
+const CAP_DAC_OVERRIDE: u64 = 1 << 1;
+const CAP_FOWNER: u64 = 1 << 3;
+const CAP_FSETID: u64 = 1 << 4;
 
 /// The positions of IDs in the credentials.
 pub(super) const REAL: usize = 0;
@@ -26,17 +25,32 @@ impl File {
 impl Files {
     /// The user and the group of a file.
     pub fn owner(&self, (host, inode): Found) -> (u32, u32) {
-        if self.disks[host].is_container() { self.disks[host].files[inode].owner } else { (USER, USER) }
+        match &self.disks[host].files[inode] {
+            _ if !self.disks[host].is_container() => (USER, USER),
+            file if file.storage == Storage::Generated => {
+                self.subject_ids((host, inode)).unwrap_or(file.owner)
+            }
+            file => file.owner,
+        }
+    }
+
+    /// The effective user and group of the process that a file in `/proc/PID` describes.
+    fn subject_ids(&self, (host, inode): Found) -> Option<(u32, u32)> {
+        let path = String::from_utf8(self.disks[host].path(inode)?).ok()?;
+        let id: usize = path.split('/').nth(2)?.parse().ok()?;
+        let number = (0..self.contexts.len())
+            .rfind(|it| (self.process(*it).host, self.process(*it).id) == (host, id))?;
+        Some(self.effective_ids(number))
+    }
+
+    fn effective_ids(&self, process: usize) -> (u32, u32) {
+        let credentials = self.credentials(process);
+        (credentials.users[EFFECTIVE], credentials.groups[EFFECTIVE])
     }
 
     /// The effective user and group of the caller.
     pub(super) fn own_ids(&self) -> (u32, u32) {
-        let credentials = self.credentials(self.caller());
-        (credentials.users[EFFECTIVE], credentials.groups[EFFECTIVE])
-    }
-
-    fn is_privileged(&self, _capability: u32) -> bool {
-        self.own_ids().0 == 0
+        self.effective_ids(self.caller())
     }
 
     fn is_member(&self, group: u32, ids: usize) -> bool {
@@ -46,7 +60,7 @@ impl Files {
 
     /// Whether the caller may act as the owner of a file.
     pub(super) fn owns(&self, found: Found) -> bool {
-        self.owner(found).0 == self.own_ids().0 || self.is_privileged(CAP_FOWNER)
+        self.owner(found).0 == self.own_ids().0 || self.is_capable(CAP_FOWNER)
     }
 
     /// `wanted` has the bits of the owner.
@@ -65,13 +79,19 @@ impl Files {
         if writes && matches!(file.kind, Kind::Regular | Kind::Directory) {
             self.check_writable(found)?;
         }
-        let user = self.credentials(self.caller()).users[ids];
+        let credentials = self.credentials(self.caller());
+        let (user, capabilities) = (credentials.users[ids], credentials.capabilities);
         let granted = match file.owner {
             (owner, _) if owner == user => file.permissions,
             (_, group) if self.is_member(group, ids) => file.permissions << 3,
             _ => file.permissions << 6,
         };
-        let overrides = (if ids == REAL { user == 0 } else { self.is_privileged(CAP_DAC_OVERRIDE) })
+        let usable = match (ids, user) {
+            (REAL, 0) => capabilities.permitted,
+            (REAL, _) => 0,
+            _ => capabilities.effective,
+        };
+        let overrides = usable & CAP_DAC_OVERRIDE != 0
             && (wanted & SEARCH == 0 || file.is_directory() || file.permissions & 0o111 != 0)
             && !(writes && matches!(file.storage, Storage::Generated | Storage::Embedded));
         if granted & wanted == wanted || overrides { Ok(()) } else { errno(EACCES) }
@@ -100,7 +120,7 @@ impl Files {
     }
 
     fn may_set_group_id(&self, group: u32) -> bool {
-        self.is_member(group, EFFECTIVE) || self.is_privileged(CAP_FSETID)
+        self.is_member(group, EFFECTIVE) || self.is_capable(CAP_FSETID)
     }
 
     /// The permissions that `chmod` gives a file, if the caller may change them.
@@ -115,7 +135,7 @@ impl Files {
         let new = (or(user, old.0), or(group, old.1));
         let is_own = (old.0, new.0) == (self.own_ids().0, old.0)
             && (new.1 == old.1 || self.is_member(new.1, EFFECTIVE));
-        let is_allowed = is_own || [user, group] == [u32::MAX; 2] || self.is_privileged(CAP_CHOWN);
+        let is_allowed = is_own || [user, group] == [u32::MAX; 2] || self.is_capable(CAP_CHOWN);
         if is_allowed { Ok(new) } else { errno(EPERM) }
     }
 
@@ -132,7 +152,7 @@ impl Files {
     pub(super) fn begin_change(&mut self, found: Found) -> Result<()> {
         if self.disks[found.0].is_container() {
             self.copy_up(found)?;
-            if !self.is_privileged(CAP_FSETID) {
+            if !self.is_capable(CAP_FSETID) {
                 self.inode(found).clear_set_id();
             }
         }

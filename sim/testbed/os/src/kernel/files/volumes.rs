@@ -181,11 +181,11 @@ impl Files {
         self.shares.iter().filter(|it| it.host == host && it.root.0 != host).map(|it| it.root.0).collect()
     }
 
-    /// One absolute path under which a host has a file, unless that has been removed.
-    pub(super) fn path_on(&self, host: Host, (disk, inode): Found) -> Option<Vec<u8>> {
+    /// One absolute path under which a host has a file, unless that has been removed. It leads through `share` if possible.
+    pub(super) fn path_on(&self, host: Host, share: Option<usize>, (disk, inode): Found) -> Option<Vec<u8>> {
         let path = self.disks[disk].path(inode)?;
         let others = self.shares.iter().filter(|_| disk != host);
-        let shares = self.share.map(|it| &self.shares[it]).into_iter().chain(others);
+        let shares = share.map(|it| &self.shares[it]).into_iter().chain(others);
         let shared = shares.filter(|it| (it.host, it.root.0) == (host, disk)).find_map(|share| {
             let rest = path.strip_prefix(&self.disks[disk].path(share.root.1)?[..])?;
             let point = self.disks[host].path(self.disks[host].volumes[share.own].root)?;

@@ -7,7 +7,7 @@ use libc::*;
 
 use super::Processes;
 use crate::kernel::abi::{Call, Fd, Plain, Result, Text, errno, unknown};
-use crate::kernel::files::Found;
+use crate::kernel::files::{Capabilities, Found};
 
 pub(super) const CAP_KILL: u64 = 1 << 5;
 const CAP_SETGID: u64 = 1 << 6;
@@ -26,18 +26,6 @@ const KEEP: u32 = u32::MAX;
 pub(crate) enum Ids {
     Users,
     Groups,
-}
-
-/// The default is that of a user without privileges.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Capabilities {
-    effective: u64,
-    permitted: u64,
-    inheritable: u64,
-    ambient: u64,
-    /// Those that are missing from the bounding set.
-    dropped: u64,
-    secure_bits: i32,
 }
 
 impl Capabilities {
@@ -77,12 +65,12 @@ impl Processes {
         let credentials = self.credentials_mut(number);
         (credentials.users, credentials.groups) = ([0; 3], [0; 3]);
         let (effective, permitted, dropped) = (OF_CONTAINER, OF_CONTAINER, ALL & !OF_CONTAINER);
-        self.tasks[number].capabilities =
-            Capabilities { effective, permitted, dropped, ..Capabilities::default() };
+        credentials.capabilities = Capabilities { effective, permitted, dropped, ..Capabilities::default() };
     }
 
-    pub(super) fn is_capable(&self, capability: u64) -> bool {
-        self.tasks[self.caller()].capabilities.effective & capability != 0
+    fn own_capabilities(&mut self) -> &mut Capabilities {
+        let number = self.caller();
+        &mut self.credentials_mut(number).capabilities
     }
 
     /// The real, the effective and the saved ID of the calling process.
@@ -108,7 +96,7 @@ impl Processes {
             return errno(EPERM);
         } else if kind == Ids::Users {
             self.credentials_mut(number).users = new;
-            self.task().capabilities.follow_users(old, new);
+            self.own_capabilities().follow_users(old, new);
         } else {
             self.credentials_mut(number).groups = new;
         }
@@ -177,7 +165,7 @@ impl Processes {
             is_secure |= effective != ids[0];
         }
         let users = credentials.users;
-        self.task().capabilities.follow_execution(users, is_secure);
+        self.own_capabilities().follow_execution(users, is_secure);
         is_secure
     }
 
@@ -191,7 +179,7 @@ impl Processes {
             return if data == 0 && !sets { Ok(0) } else { errno(EINVAL) };
         };
         let number = if data == 0 { self.caller() } else { self.with_thread_id(id as i32)? };
-        let (old, mut new) = (self.tasks[number].capabilities, [0; 3]);
+        let (old, mut new) = (self.credentials(number).capabilities, [0; 3]);
         for half in 0..halves {
             let (address, shift) = (data.wrapping_add(half * size_of::<[u32; 3]>()), 32 * half);
             if sets {
@@ -215,7 +203,7 @@ impl Processes {
             return errno(EPERM);
         }
         let ambient = old.ambient & permitted & inheritable;
-        self.task().capabilities = Capabilities { effective, permitted, inheritable, ambient, ..old };
+        *self.own_capabilities() = Capabilities { effective, permitted, inheritable, ambient, ..old };
         Ok(0)
     }
 
@@ -226,7 +214,7 @@ impl Processes {
         first: usize,
         second: usize,
     ) -> Option<Result> {
-        let (may_restrict, it) = (self.is_capable(CAP_SETPCAP), &mut self.task().capabilities);
+        let (may_restrict, it) = (self.is_capable(CAP_SETPCAP), self.own_capabilities());
         let number = if option == PR_CAP_AMBIENT { second } else { first };
         let bit = if number < u64::BITS as usize { 1 << number & ALL } else { 0 };
         match (option, first as i32) {
@@ -265,7 +253,7 @@ impl Processes {
 
     /// The lines of `/proc/PID/status` about users and groups, and those about capabilities.
     pub(super) fn describe_credentials(&self, number: usize) -> [String; 2] {
-        let (credentials, it) = (self.credentials(number), self.tasks[number].capabilities);
+        let (credentials, it) = (self.credentials(number), self.credentials(number).capabilities);
         let [users, groups] = [credentials.users, credentials.groups]
             .map(|[real, effective, saved]| format!("{real}\t{effective}\t{saved}\t{effective}"));
         let supplementary: String = credentials.supplementary.iter().map(|id| format!("{id} ")).collect();

@@ -10,6 +10,7 @@ use crate::kernel::descriptors;
 use crate::kernel::files::HOSTS_FILE;
 use crate::kernel::interface::Host;
 
+const LOCALHOST: &str = "127.0.0.1 localhost\n";
 const NAME_SERVICES: (&str, &str) = ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files");
 /// No name server answers, so only the names in `/etc/hosts` resolve.
 const RESOLVER: &str = "nameserver 127.0.0.11\noptions ndots:0 timeout:1 attempts:1";
@@ -108,12 +109,25 @@ impl Processes {
         self.assign_address(host);
         if self.has_programs() {
             let line = |host| format!("{} {}\n", self.ipv4_address(host), self.machine(host).names.join(" "));
-            let text = "127.0.0.1 localhost\n".to_owned() + &self.hosts().map(line).collect::<String>();
-            for host in self.hosts() {
-                let now = self.wall_time(host);
-                self.install_system_file(host, HOSTS_FILE, &text, now);
+            let text = LOCALHOST.to_owned() + &self.hosts().map(line).collect::<String>();
+            for other in self.hosts() {
+                // Another host's new address must not remove the lines that an entrypoint has added.
+                let keeps = other != host && self.container(other).is_some();
+                let added = if keeps { self.added_hosts(other) } else { String::new() };
+                let now = self.wall_time(other);
+                self.install_system_file(other, HOSTS_FILE, &(text.clone() + &added), now);
             }
         }
+    }
+
+    /// The lines that programs have added to the file of hosts.
+    fn added_hosts(&mut self, host: Host) -> String {
+        let text = self.read_text(host, HOSTS_FILE).unwrap_or_default();
+        let is_generated = |line: &str| {
+            let names = line.split_whitespace().skip(1);
+            line == LOCALHOST || self.hosts().any(|it| names.clone().eq(&self.machine(it).names))
+        };
+        text.split_inclusive('\n').filter(|line| !is_generated(line)).collect()
     }
 
     /// Prepares a host for the thread that the driver starts next.

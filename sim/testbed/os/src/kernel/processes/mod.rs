@@ -54,7 +54,6 @@ use super::waiting::{Process, Scheduler};
 #[derive(Clone, Default)]
 struct Task {
     attributes: attributes::Attributes,
-    capabilities: credentials::Capabilities,
     /// The main program of its container, if it is that one or descends from it.
     main: Option<usize>,
     /// The program that has started it, unless a thread in this process has.

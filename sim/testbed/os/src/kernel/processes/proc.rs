@@ -165,7 +165,7 @@ impl Processes {
             }
             ["exe"] if is_hidden => return None,
             ["exe"] => return Some(Generated::Link(self.executable(number).clone())),
-            ["cwd"] => return Some(Generated::Link(self.path_of(self.directory(number)))),
+            ["cwd"] => return Some(Generated::Link(self.directory(number))),
             ["root"] => return Some(Generated::Link("/".into())),
             ["auxv"] => return Some(Generated::Regular(self.tasks[number].auxiliary_vector.clone())),
             [name @ ("cmdline" | "environ")] => {
