@@ -13,7 +13,7 @@ use super::interface::Halt;
 pub(crate) const SECOND: u64 = 1_000_000_000;
 /// The unit of memory and of the page cache, and the size of a block of the file system.
 pub(crate) const PAGE: usize = 4_096;
-/// The user and group ID of all hosts.
+/// The user and group ID of the hosts without an image.
 pub(crate) const USER: u32 = 1_000;
 /// The clocks that show the wall-clock time, and those that show the monotonic time.
 pub(crate) const WALL_CLOCKS: [i32; 3] = [libc::CLOCK_REALTIME, libc::CLOCK_REALTIME_COARSE, libc::CLOCK_TAI];

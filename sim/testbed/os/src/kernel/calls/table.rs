@@ -184,6 +184,7 @@ calls! { |k, call|
     SYS_umask(mask: Mode): Simulated => Ok(k.umask(mask));
 
     // Directories.
+    SYS_getdents(fd: Fd, buffer: Address, size: u32): Simulated => k.getdents(call, fd, buffer, size);
     SYS_getdents64(fd: Fd, buffer: Address, size: u32): Simulated => k.getdents(call, fd, buffer, size);
     SYS_readlink(path: Text, buffer: Address, size: i32): Simulated => k.readlinkat(call, CWD, path, buffer, size);
     SYS_readlinkat(at: Fd, path: Text, buffer: Address, size: i32): Simulated => k.readlinkat(call, at, path, buffer, size);
@@ -388,7 +389,7 @@ calls! { |k, call|
     SYS_lremovexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_fremovexattr(): Absent => absent(EOPNOTSUPP, "");
 
-    SYS_ptrace(): Unknown; SYS_tee(): Unknown; SYS_vmsplice(): Unknown; SYS_getdents(): Unknown;
+    SYS_ptrace(): Unknown; SYS_tee(): Unknown; SYS_vmsplice(): Unknown;
     SYS_ustat(): Unknown; SYS_remap_file_pages(): Unknown; SYS_restart_syscall(): Unknown;
     SYS_set_thread_area(): Unknown; SYS_get_thread_area(): Unknown;
 }

@@ -295,6 +295,10 @@ impl Files {
                     .concat(),
             );
             records.resize(start + length, 0);
+            // In the older format, which glibc used until 2.27, the type comes last.
+            if call.number == libc::SYS_getdents {
+                records[start + 8 + 8 + 2..].rotate_left(1);
+            }
             position = key;
         }
         self.file(id)?.0.position = position;

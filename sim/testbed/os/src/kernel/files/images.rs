@@ -11,6 +11,7 @@ use super::contents::Contents;
 use super::disk::{Disk, File, Inode, Kind, Name, Storage};
 use super::{Files, Found};
 use crate::kernel::abi::{Result, SECOND, errno};
+use crate::kernel::native::sdk_library;
 use crate::tree::{Content, Tree};
 
 /// The part of a tree with which a volume begins.
@@ -66,7 +67,10 @@ impl Disk {
         let inode = *image.inodes.entry(node).or_insert(self.files.len());
         if inode == self.files.len() {
             let links = image.links[node] as usize;
-            self.files.push(File { volume, pins: links, unseen_links: links, ..image.file(node) });
+            // The image's own copy of this library would discard all assertions.
+            let is_replaced = sdk_library::has_name(&name.1) && image.tree.entries(node).is_none();
+            let file = if is_replaced { File::sdk_library(true) } else { image.file(node) };
+            self.files.push(File { volume, pins: links, unseen_links: links, ..file });
         }
         self.files[inode].unseen_links -= 1;
         self.originals.insert(name.clone(), inode);

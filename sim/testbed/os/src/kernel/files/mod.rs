@@ -55,6 +55,8 @@ struct Context {
     directory: Found,
     /// The share through which it has reached that directory.
     share: Option<usize>,
+    /// The directory and the share of `chroot`.
+    root: Option<(Found, Option<usize>)>,
     umask: u32,
     executable: Vec<u8>,
     credentials: owners::Credentials,
@@ -65,6 +67,7 @@ impl Context {
         Self {
             directory: (host, ROOT),
             share: None,
+            root: None,
             umask: 0o022,
             executable: EXECUTABLE.to_vec(),
             credentials: Default::default(),

@@ -81,11 +81,12 @@ impl Files {
 
     /// `depth` is the number of symbolic links that have led to `path`.
     fn walk(&mut self, (mut host, mut inode): Found, mut path: &[u8], depth: u32) -> Result<Place> {
+        let root = self.context().root.unwrap_or(((self.host(), ROOT), None));
         if path.starts_with(b"/") {
-            (inode, self.share) = (ROOT, None);
+            ((_, inode), self.share) = root;
         }
         if self.disks[host].has_refined_root {
-            host = if path.starts_with(b"/") { self.host() } else { host };
+            host = if path.starts_with(b"/") { root.0.0 } else { host };
         } else if let Some(rest) = path.strip_prefix(MOUNTS.as_bytes()) {
             let (mount, rest) =
                 rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
@@ -108,6 +109,7 @@ impl Files {
             place.name = (directory, component.to_vec());
             match component {
                 b"." => {}
+                b".." if ((place.disk, directory), self.share) == root => {}
                 b".." => {
                     let (disk, parent) = self.ascend((place.disk, directory));
                     place.name.0 = if disk == place.disk { directory } else { parent };
@@ -157,14 +159,24 @@ impl Files {
         }
     }
 
-    /// `chdir`, or `fchdir` with an empty path.
-    pub fn chdir(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result {
+    /// Finds a directory that the caller may search.
+    fn enter(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result<Found> {
         let found = self.find(directory, path, flags)?;
         if !self.inode(found).is_directory() {
             return errno(libc::ENOTDIR);
         }
-        self.permit(found, SEARCH)?;
+        self.permit(found, SEARCH).and(Ok(found))
+    }
+
+    /// `chdir`, or `fchdir` with an empty path.
+    pub fn chdir(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result {
+        let found = self.enter(directory, path, flags)?;
         self.set_directory(self.caller(), found);
+        Ok(0)
+    }
+
+    pub fn change_root(&mut self, path: &[u8]) -> Result {
+        self.context().root = Some((self.enter(Fd::CWD, path, 0)?, self.share));
         Ok(0)
     }
 
@@ -179,9 +191,16 @@ impl Files {
     }
 
     pub fn getcwd(&mut self, call: &Call, buffer: usize, capacity: usize) -> Result {
-        let Context { directory, share, .. } = *self.context();
-        let path =
-            [self.path_on(self.host(), share, directory).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
+        let Context { directory, share, root, .. } = *self.context();
+        let mut path = self.path_on(self.host(), share, directory).ok_or(Stop::Errno(libc::ENOENT))?;
+        if let Some(root) = root.map(|(root, share)| self.path_through(share, root)).filter(|it| it != b"/") {
+            path = match path.strip_prefix(&root[..]) {
+                Some([]) => b"/".to_vec(),
+                Some(rest @ [b'/', ..]) => rest.to_vec(),
+                _ => [b"(unreachable)", &path[..]].concat(),
+            };
+        }
+        path.push(0);
         if path.len() > capacity {
             errno(libc::ERANGE)
         } else {

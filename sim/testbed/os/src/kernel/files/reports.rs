@@ -14,6 +14,17 @@ use crate::kernel::native::sdk_library;
 /// The description of the bytes that are reported without an open file.
 const NO_DESCRIPTION: usize = usize::MAX;
 
+impl File {
+    pub(super) fn sdk_library(is_complete: bool) -> Self {
+        let bytes = sdk_library::contents(is_complete);
+        Self {
+            contents: Contents::durable(&bytes, bytes.len()),
+            seals: Some(F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE),
+            ..Self::new(Kind::Regular, 0o555, Storage::Embedded, 0)
+        }
+    }
+}
+
 impl Files {
     pub fn install_report_file(&mut self, host: Host, path: &Path) {
         self.install(host, path, File::new(Kind::Regular, 0o666, Storage::Report, 0));
@@ -24,13 +35,7 @@ impl Files {
     }
 
     pub fn install_sdk_library(&mut self, host: Host) {
-        let bytes = sdk_library::contents(self.setups[host].refines_root);
-        let file = File {
-            contents: Contents::durable(&bytes, bytes.len()),
-            seals: Some(F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE),
-            ..File::new(Kind::Regular, 0o555, Storage::Embedded, 0)
-        };
-        self.install(host, Path::new(sdk_library::PATH), file);
+        self.install(host, Path::new(sdk_library::PATH), File::sdk_library(self.setups[host].refines_root));
     }
 
     /// Reports a message of the library as one line. Not every SDK escapes the control characters in its strings.

@@ -97,6 +97,11 @@ unsafe extern "C" fn functions() {
     )
 }
 
+/// Whether a file has the name of the library, perhaps with a version.
+pub(crate) fn has_name(name: &[u8]) -> bool {
+    matches!(name.strip_prefix(b"libvoidstar.so"), Some([] | [b'.', b'0'..=b'9', ..]))
+}
+
 /// Adds an aligned part to a file, and returns its offset.
 fn append(file: &mut Vec<u8>, part: &[u8]) -> usize {
     file.resize(file.len().next_multiple_of(16), 0);

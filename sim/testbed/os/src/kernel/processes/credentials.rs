@@ -6,7 +6,7 @@
 use libc::*;
 
 use super::Processes;
-use crate::kernel::abi::{Call, Fd, Plain, Result, Text, errno, unknown};
+use crate::kernel::abi::{Call, Plain, Result, Text, errno};
 use crate::kernel::files::{Capabilities, Found};
 
 pub(super) const CAP_KILL: u64 = 1 << 5;
@@ -242,13 +242,8 @@ impl Processes {
         Some(Ok(0))
     }
 
-    /// Entrypoints call this with the root itself, through `chroot --userspec`.
     pub fn chroot(&mut self, call: &Call, path: Text) -> Result {
-        if !self.is_capable(CAP_SYS_CHROOT) {
-            return errno(EPERM);
-        }
-        let is_root = self.find(Fd::CWD, &call.text(path)?, 0)? == self.find(Fd::CWD, b"/", 0)?;
-        if is_root { Ok(0) } else { unknown(EPERM, "a directory other than `/`") }
+        if self.is_capable(CAP_SYS_CHROOT) { self.change_root(&call.text(path)?) } else { errno(EPERM) }
     }
 
     /// The lines of `/proc/PID/status` about users and groups, and those about capabilities.

@@ -39,7 +39,7 @@ impl Actions {
 
     pub fn ignores(&self, signal: i32) -> bool {
         let handler = self.all[signal as usize][0] as usize;
-        // On Linux, `abort` in process 1 goes on to an invalid instruction, which would hide the cause of the crash.
+        // On Linux, `abort` in process 1 then executes an invalid instruction, which would hide the cause of the crash.
         let is_harmless = HARMLESS.contains(&signal) || (self.is_init && signal != libc::SIGABRT);
         handler == libc::SIG_IGN || (handler == libc::SIG_DFL && is_harmless)
     }
