@@ -24,7 +24,7 @@ pub(super) use object::{Object, read, ring, write};
 pub(super) use pipe::Fifo;
 pub(super) use streams::{EXECUTABLE, EXECUTABLE_LINK, Output, RealFile};
 pub(super) use table::{
-    FIRST, close, close_host, close_on_exec, close_range, close_table, drop_reference, dup3,
+    FIRST, close, close_channels, close_host, close_on_exec, close_range, close_table, drop_reference, dup3,
 };
 
 use super::abi::{Call, Result, Stop, errno, when};

@@ -215,6 +215,20 @@ pub(crate) fn close_table(kernel: &mut dyn Layer, program: usize) {
     }
 }
 
+/// Closes the pipes and Unix sockets of a discarded program, whose other ends may be on another host.
+pub(crate) fn close_channels(kernel: &mut dyn Layer, program: usize) {
+    let all = kernel.get::<Descriptors>();
+    let is_channel = |id: &Id| {
+        let object = &all.all[*id].object;
+        all.fifo(*id).is_some()
+            || (object.mode() & libc::S_IFMT == libc::S_IFSOCK && !object.ends_with_host())
+    };
+    let channels: Vec<Id> = all.descriptors_of(program).map(|(_, id)| id).filter(is_channel).collect();
+    let process = all.process(program).id;
+    all.tables[program].entries.clear();
+    channels.into_iter().for_each(|id| drop_reference(kernel, id, process));
+}
+
 /// Releases the network sockets and files of a host that has stopped.
 pub(crate) fn close_host(kernel: &mut dyn Layer, host: Host, is_silent: bool) {
     for id in kernel.get::<Descriptors>().descriptions() {

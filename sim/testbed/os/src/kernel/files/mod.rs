@@ -226,9 +226,9 @@ impl Files {
         } else {
             self.release_locks(host, |_, _| true);
             self.disks[host].watches.clear();
+            self.disks[host].fifos.clear();
         }
         let disk = &mut self.disks[host];
-        disk.fifos.clear();
         for (inode, file) in disk.files.iter_mut().enumerate() {
             file.contents.unmap(disk.mapped_by_others.contains(&inode));
         }

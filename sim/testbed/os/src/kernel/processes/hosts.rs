@@ -144,10 +144,15 @@ impl Processes {
 
     pub fn stop_host(&mut self, host: Host, loses_power: bool) {
         self.end_threads(host);
+        let (programs, is_container) =
+            (self.populations[host].programs.clone(), self.container(host).is_some());
         self.discard_programs(host);
+        if is_container {
+            programs.into_iter().for_each(|program| descriptors::close_channels(self, program));
+        }
         descriptors::close_host(self, host, loses_power);
         // A container gets a new IPC namespace with each start.
-        if loses_power || self.container(host).is_some() {
+        if loses_power || is_container {
             self.discard_segments(host);
             self.populations[host].semaphores = Default::default();
         }
