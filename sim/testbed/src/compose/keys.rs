@@ -53,8 +53,8 @@ pub(super) const RESTART_POLICY: Keys = Keys {
 
 pub(super) const HEALTHCHECK: Keys = Keys {
     prefix: "healthcheck.",
-    applied: "disable interval retries start_interval start_period test",
-    ignored: "timeout",
+    applied: "disable interval retries start_interval start_period test timeout",
+    ignored: "",
     refused: "",
 };
 

@@ -328,6 +328,8 @@ impl<'a> Translator<'a> {
         if let Some(shortest) = interval.into_iter().chain(time("start_interval")?).min() {
             table.insert("health_interval".into(), check.at.text(humantime::format_duration(shortest)));
         }
+        let timeout = time("timeout")?.map(|it| check.at.text(humantime::format_duration(it)));
+        table.extend(timeout.map(|node| ("health_timeout".into(), node)));
         let retries = check.get("retries").map(Node::number).transpose()?;
         if retries.is_some() || period.is_some() {
             let retries = retries.unwrap_or(HEALTH_RETRIES).try_into().unwrap_or(u32::MAX);

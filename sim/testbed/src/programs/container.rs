@@ -16,6 +16,8 @@ use crate::images::{self, Image};
 
 /// The longest time before the first health check and between two of them. Docker's default during a start period is the same.
 const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// Docker's default.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCOUNTS_BYTES_MAX: u64 = 16 << 20;
 
 /// A volume of a table. The path of a bind mount is absolute, and comes with its files.
@@ -29,6 +31,7 @@ pub(super) struct Container {
     /// A hash of the image and of the bind mounts.
     pub digest: u64,
     pub mounts: Vec<Mount>,
+    tmpfs: Vec<PathBuf>,
     pub user: User,
     pub directory: PathBuf,
     pub environment: Vec<(String, String)>,
@@ -36,6 +39,7 @@ pub(super) struct Container {
     pub main: Vec<String>,
     pub healthcheck: Vec<String>,
     pub health_interval: Duration,
+    pub health_timeout: Duration,
     pub stop_signal: i32,
 }
 
@@ -108,12 +112,14 @@ impl Container {
         Ok(Some(Self {
             digest,
             mounts,
+            tmpfs: hosts.tmpfs.clone(),
             user,
             directory: Path::new("/").join(hosts.working_dir.as_ref().unwrap_or(&config.directory)),
             environment: [&defaults[..], &config.environment].concat(),
             main,
             healthcheck: hosts.healthcheck.as_ref().map_or(&config.healthcheck, |it| &it.0).clone(),
             health_interval: interval.unwrap_or(HEALTH_INTERVAL_MAX).min(HEALTH_INTERVAL_MAX),
+            health_timeout: hosts.health_timeout.map_or(HEALTH_TIMEOUT, |it| it.0),
             stop_signal,
             image,
         }))
@@ -126,6 +132,7 @@ impl Container {
     /// Whether the working directory must be created.
     pub fn lacks_directory(&self) -> bool {
         self.find(&self.directory).is_none()
+            && !self.tmpfs.contains(&self.directory)
             && self.mounts.iter().all(|it| it.volume.target != self.directory)
     }
 

@@ -98,9 +98,13 @@ impl Installation {
         };
         let mut commands = Vec::new();
         // A client's image may have a health check, but only hosts run commands.
-        let healthcheck =
-            contents.container.iter().filter(|_| hosts.name.is_some()).map(|it| &it.healthcheck);
-        for words in hosts.post_start.iter().map(|it| &it.0).chain(healthcheck).filter(|it| !it.is_empty()) {
+        let healthcheck = contents
+            .container
+            .iter()
+            .filter(|_| hosts.name.is_some())
+            .map(|it| (&it.healthcheck, Some(it.health_timeout)));
+        let hooks = hosts.post_start.iter().map(|it| (&it.0, None));
+        for (words, timeout) in hooks.chain(healthcheck).filter(|(words, _)| !words.is_empty()) {
             let line = if let [_, flag, line] = &words[..]
                 && flag == "-c"
             {
@@ -108,10 +112,9 @@ impl Installation {
             } else {
                 words.join(" ")
             };
-            commands.push((
-                describe(Stage::Ready, &line),
-                Launch::in_image(words, Restart::Never, contents.clone()),
-            ));
+            let mut launch = Launch::in_image(words, Restart::Never, contents.clone());
+            launch.timeout = timeout;
+            commands.push((describe(Stage::Ready, &line), launch));
         }
         for (stage, line) in
             hosts.commands().flat_map(|(stage, lines)| lines.0.iter().map(move |line| (stage, line)))

@@ -39,6 +39,8 @@ pub(super) struct Launch {
     pub needs: Needs,
     contents: Arc<Contents>,
     restart: Restart,
+    /// The time after which one attempt of a health check is killed.
+    pub timeout: Option<Duration>,
 }
 
 /// What the hosts must have of the real machine to run a program.
@@ -95,7 +97,15 @@ impl Launch {
             directories: helpers.iter().chain([&executable]).map(parent).collect(),
         };
         let (arguments, directories) = (arguments.to_vec(), vec![parent(&executable)]);
-        Some(Self { executable, arguments, directories, needs, contents, restart: hosts.restart })
+        Some(Self {
+            executable,
+            arguments,
+            directories,
+            needs,
+            contents,
+            restart: hosts.restart,
+            timeout: None,
+        })
     }
 
     /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program, and so
@@ -153,7 +163,7 @@ impl Launch {
         let directories: Vec<_> =
             lookup::directories().filter(is_needed).map(|it| it.display().to_string()).collect();
         let needs = Needs { mounts, directories: directories.iter().cloned().collect() };
-        Self { executable, arguments, directories, needs, contents, restart: Restart::Never }
+        Self { executable, arguments, directories, needs, contents, restart: Restart::Never, timeout: None }
     }
 
     /// The variables that the table's own `env` may replace.

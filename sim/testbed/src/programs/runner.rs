@@ -84,6 +84,8 @@ pub(super) struct Runner<'a> {
     queues: Vec<Queue>,
     is_up: Vec<bool>,
     running: BTreeMap<u32, Running>,
+    /// When each running health check is killed.
+    timeouts: BTreeMap<u32, u64>,
     /// The invocations that have not started, each with its time, label, host and command.
     pending: Vec<(u64, u32, Host, usize)>,
     last_label: u32,
@@ -111,6 +113,7 @@ impl<'a> Runner<'a> {
             pending: Vec::new(),
             last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
             faults_end: 0,
+            timeouts: BTreeMap::new(),
             is_interrupted: false,
             is_eventual: false,
         }
@@ -283,6 +286,7 @@ impl<'a> Runner<'a> {
             self.running.values().map(|it| it.since).chain(self.queues.iter().filter_map(|it| it.since));
         starts
             .chain(begun.map(|since| self.deadline(since)))
+            .chain(self.timeouts.values().copied())
             .filter(|at| *at > kernel::now())
             .min()
             .unwrap_or(u64::MAX)
@@ -292,6 +296,13 @@ impl<'a> Runner<'a> {
     pub fn advance(&mut self, kernel: &mut Kernel) -> std::io::Result<()> {
         let (now, ended) = (kernel::now(), std::mem::take(&mut lock(&self.run.inbox).ended));
         ended.into_iter().for_each(|(label, result)| self.finish(label, result));
+        self.timeouts.retain(|label, at| {
+            let Some(running) = self.running.get(label) else { return false };
+            if now >= *at {
+                kernel.kill_labelled(running.host, *label);
+            }
+            now < *at
+        });
         if self.is_eventual {
             self.end_late_workloads(kernel);
         }
@@ -448,6 +459,8 @@ impl<'a> Runner<'a> {
             }
         });
         self.running.insert(label, running);
+        let timeout = run.installation.commands[command].timeout;
+        self.timeouts.extend(timeout.map(|it| (label, kernel::now() + it.as_nanos() as u64)));
         self.record(&self.settings.commands[command], |property| property.begun_in = 1);
         kernel.spawn(host, move || {
             let result = run.installation.commands[command]

@@ -143,6 +143,7 @@ impl Hosts {
             ("init", self.init),
             ("healthcheck", self.healthcheck.is_some()),
             ("health_interval", self.health_interval.is_some()),
+            ("health_timeout", self.health_timeout.is_some()),
             ("post_start", !self.post_start.is_empty()),
             ("stop_signal", self.stop_signal.is_some()),
         ] {

@@ -104,6 +104,7 @@ pub(crate) struct Hosts {
     pub init: bool,
     pub healthcheck: Option<Words>,
     pub health_interval: Option<Time>,
+    pub health_timeout: Option<Time>,
     pub post_start: Vec<Words>,
     pub stop_signal: Option<String>,
     #[serde(skip)]
