@@ -9,7 +9,7 @@ use super::notes::{Notes, Topic};
 use super::project::Loader;
 use super::variables::{PROJECT_NAME, Values};
 use super::words;
-use crate::plan::{DURATION_MAX, NODES_MAX};
+use crate::plan::{DURATION_MAX, NODES_MAX, is_role_name};
 
 /// Docker's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -109,11 +109,10 @@ impl<'a> Translator<'a> {
     }
 
     fn table(&mut self, name: &'a str, service: &'a Node) -> Result<Map, Error> {
-        let is_valid = name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-        if !is_valid || !(1..=63).contains(&name.len()) {
+        if !is_role_name(name) || !(1..=63).contains(&name.len()) {
             return Err(service
                 .at
-                .error("a service's name has up to 63 letters, digits, `.`, `_` and `-`; rename it"));
+                .error("a service's name has up to 63 letters, digits, `.`, `_` and `-`, and no leading dot; rename it"));
         }
         keys::SERVICE.check(service, self.notes())?;
         self.check_modes(service)?;

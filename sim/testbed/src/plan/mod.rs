@@ -257,8 +257,8 @@ impl Plan {
         if self.members.is_empty() || distinct.len() != nodes.len() || nodes.len() > NODES_MAX {
             return Err(format!("members: expected 1 to {NODES_MAX} distinct IDs other than 0"));
         }
-        if self.roles.values().any(|role| !role.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')) {
-            return Err("roles: expected names of letters, digits and hyphens".to_owned());
+        if !self.roles.values().all(|role| is_role_name(role)) {
+            return Err("roles: expected names of letters, digits, `-`, `_` and `.`".to_owned());
         }
         let start_up = self.start_up.iter().flat_map(|it| [it.latency_us, it.timer_tick_us]);
         let mut micros = start_up.chain([self.latency_us, self.timer_tick_us]);
@@ -320,4 +320,9 @@ pub(crate) fn role_names(role: &str, count: usize, number: usize) -> Vec<String>
         1 => vec![numbered, role.to_owned()],
         _ => vec![numbered],
     }
+}
+
+/// Whether a plan can have a role with this name, as it must for the services of a Compose file.
+pub(crate) fn is_role_name(name: &str) -> bool {
+    !name.starts_with('.') && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
 }
