@@ -5,7 +5,7 @@
 //! checksum and the sizes of the files, and an image that does not match them is unpacked again.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -91,6 +91,10 @@ impl Cache {
         rustix::fs::flock(&lock, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
         if let Some(image) = self.load(&image.id) {
             return Ok(image);
+        }
+        if io::stderr().is_terminal() {
+            let _ =
+                writeln!(io::stderr(), "unpacking an image from {}", eraft_checker::text::escaped(source));
         }
         let (partial, complete) = (self.0.join("partial"), self.0.join(image.id.hex()));
         remove(&partial).and_then(|()| fs::create_dir(&partial)).map_err(failed)?;

@@ -105,6 +105,9 @@ impl Builder {
                     continue;
                 }
                 Some((node, Content::Directory(_))) => node,
+                _ if creates && name.starts_with(WHITEOUT) => {
+                    return Err(invalid("its path leads into a whiteout"));
+                }
                 _ if creates => self.usage.add_file(0).map(|()| self.add(implicit_directory()))?,
                 _ => return Ok(None),
             };

@@ -1,5 +1,6 @@
 //! Finds the image that a test names: in an archive, in the directories of `--images`, or in a container engine.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,8 @@ pub(super) struct Lookup {
     pub engines: Vec<String>,
     /// Reports an archive that cannot be read, because the image may then come from another place than the user expects.
     pub warn: fn(&ImageError),
+    /// The images in `paths`, once they have been listed.
+    pub listed: OnceCell<Vec<(PathBuf, Listed)>>,
 }
 
 fn without_extension(name: &str) -> Option<&str> {
@@ -84,9 +87,12 @@ impl Lookup {
     }
 
     /// All images in `paths`, each with its archive.
-    fn search(&self, paths: &[PathBuf]) -> Result<Vec<(PathBuf, Listed)>, ImageError> {
+    fn search(&self) -> Result<&[(PathBuf, Listed)], ImageError> {
+        if let Some(found) = self.listed.get() {
+            return Ok(found);
+        }
         let mut found = Vec::new();
-        for path in paths {
+        for path in &self.paths {
             let mut archives = BTreeSet::from([path.clone()]);
             if !path.is_file() {
                 for entry in fs::read_dir(path).map_err(unreadable(path))? {
@@ -101,7 +107,7 @@ impl Lookup {
                 }
             }
         }
-        Ok(found)
+        Ok(self.listed.get_or_init(|| found))
     }
 
     fn unpack(&self, reference: &str, found: Vec<Found<'_>>) -> Result<Image, ImageError> {
@@ -121,8 +127,8 @@ impl Lookup {
             return self.unpack(reference, images.iter().map(|it| (&*path, it)).collect());
         }
         let name = Name::parse(reference).ok_or_else(|| Reason::Malformed(reference.to_owned()))?;
-        let all = self.search(&self.paths)?;
-        let mut matches = [name.clone(), name.on_localhost()].into_iter().map(|it| named(&all, &it));
+        let all = self.search()?;
+        let mut matches = [name.clone(), name.on_localhost()].into_iter().map(|it| named(all, &it));
         if let Some(found) = matches.find(|it| !it.is_empty()) {
             return self.unpack(reference, found);
         }
@@ -152,10 +158,13 @@ impl Lookup {
         if let Some(image) = self.cache.load(&id) {
             return Ok(image);
         }
-        let own = path_of(reference, directory).filter(|it| it.exists());
-        let all = self.search(&Vec::from_iter(own.into_iter().chain(self.paths.iter().cloned())))?;
+        if let Some(path) = path_of(reference, directory)
+            && let Some(image) = self.list(&path).unwrap_or_default().iter().find(|it| it.id == id)
+        {
+            return self.unpack(reference, vec![(&path, image)]);
+        }
         let by_id = Name::Digest(String::new(), id);
-        let found = named(&all, &by_id);
+        let found = named(self.search()?, &by_id);
         if !found.is_empty() {
             return self.unpack(reference, found);
         }

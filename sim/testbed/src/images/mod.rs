@@ -52,14 +52,22 @@ pub(crate) struct Image {
 }
 
 struct State {
+    lookup: Option<Lookup>,
     paths: Vec<PathBuf>,
     warn: fn(&ImageError),
     recorded: Digests,
     opened: BTreeMap<String, Arc<Image>>,
+    mounts: BTreeMap<PathBuf, u64>,
 }
 
-static STATE: Mutex<State> =
-    Mutex::new(State { paths: Vec::new(), warn: |_| (), recorded: BTreeMap::new(), opened: BTreeMap::new() });
+static STATE: Mutex<State> = Mutex::new(State {
+    lookup: None,
+    paths: Vec::new(),
+    warn: |_| (),
+    recorded: BTreeMap::new(),
+    opened: BTreeMap::new(),
+    mounts: BTreeMap::new(),
+});
 
 /// Sets the values of `--images`, and the function that reports an unreadable archive among them.
 pub(crate) fn configure(mut paths: Vec<PathBuf>, warn: fn(&ImageError)) {
@@ -79,6 +87,11 @@ pub(crate) fn pin(recorded: Digests) {
 /// The images that this process has opened.
 pub(crate) fn digests() -> Digests {
     lock(&STATE).opened.iter().map(|(reference, image)| (reference.clone(), image.digest.clone())).collect()
+}
+
+/// The hash of each bind mount that this process has read.
+pub(crate) fn mounts() -> BTreeMap<PathBuf, u64> {
+    lock(&STATE).mounts.clone()
 }
 
 /// Makes a worker use the images of this process.
@@ -102,13 +115,24 @@ fn engines() -> Vec<String> {
 /// Opens an image by its name, or by the path of its archive or layout relative to `directory`. `build` is the command that
 /// would build it, if a Compose file says how.
 pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Result<Arc<Image>, ImageError> {
-    let mut state = lock(&STATE);
-    if let Some(image) = state.opened.get(reference) {
+    let State { lookup, paths, warn, recorded, opened, .. } = &mut *lock(&STATE);
+    if let Some(image) = opened.get(reference) {
         return Ok(image.clone());
     }
-    let cache = Cache::new(&Cache::location())?;
-    let lookup = Lookup { cache, paths: state.paths.clone(), engines: engines(), warn: state.warn };
-    let image = match (passed(), state.recorded.get(reference)) {
+    let lookup = match lookup {
+        Some(lookup) => lookup,
+        None => {
+            let cache = Cache::new(&Cache::location())?;
+            lookup.insert(Lookup {
+                cache,
+                paths: paths.clone(),
+                engines: engines(),
+                warn: *warn,
+                listed: Default::default(),
+            })
+        }
+    };
+    let image = match (passed(), recorded.get(reference)) {
         (Some(digests), _) => {
             let image =
                 digests.get(reference).and_then(|it| lookup.cache.load_unchecked(&Digest::parse(it)?));
@@ -117,13 +141,17 @@ pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Re
         (None, Some(digest)) => lookup.recorded(reference, directory, digest)?,
         (None, None) => lookup.current(reference, directory, build)?,
     };
-    Ok(state.opened.entry(reference.to_owned()).or_insert(Arc::new(image)).clone())
+    Ok(opened.entry(reference.to_owned()).or_insert(Arc::new(image)).clone())
 }
 
 /// The tree of a real file or directory, for a bind mount, and a hash of it. A missing path gives an empty directory.
 pub(crate) fn tree_of(path: &Path) -> Result<(Arc<Tree>, u64), ImageError> {
     let tree = bind::read(path)?;
-    // Only the command compares hashes, when it resumes a campaign.
+    // Only the command compares hashes, for artifacts and resumed campaigns.
     let hash = if passed().is_some() { 0 } else { bind::hash(&tree)? };
+    lock(&STATE).mounts.insert(path.to_owned(), hash);
     Ok((Arc::new(tree), hash))
 }
+
+#[cfg(test)]
+mod tests;

@@ -29,15 +29,15 @@ impl Name {
             word.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '_')
                 && word.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
         };
-        let parts = repository.split('/').enumerate();
+        let mut parts = repository.split('/').enumerate();
         let signs = |place| if place == 0 && repository.contains('/') { "._-:" } else { "._-" };
-        let is_valid = is_word(tag, "._-") && parts.into_iter().all(|(place, it)| is_word(it, signs(place)));
-        if !is_valid || text.len() > BYTES_MAX {
-            return None;
-        }
+        let is_valid = is_word(tag, "._-") && parts.all(|(place, it)| is_word(it, signs(place)));
         let repository = HUBS.iter().find_map(|hub| repository.strip_prefix(hub)).unwrap_or(repository);
         let repository =
             repository.strip_prefix("library/").filter(|it| !it.contains('/')).unwrap_or(repository);
+        if !is_valid || text.len() > BYTES_MAX || repository == "sha256" {
+            return None;
+        }
         Some(match digest {
             Some(digest) => Self::Digest(repository.to_owned(), Digest::parse(digest)?),
             None => Self::Tag(repository.to_owned(), tag.to_owned()),

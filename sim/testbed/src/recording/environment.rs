@@ -18,6 +18,9 @@ pub(crate) struct Environment {
     /// The digest of each image, by the name that the test gives it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// The hash of each bind mount.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    mounts: BTreeMap<String, String>,
     /// The flags in `/proc/cpuinfo`, separated by spaces.
     cpu_features: String,
 }
@@ -41,23 +44,30 @@ fn images() -> BTreeMap<String, String> {
     BTreeMap::new()
 }
 
+fn mounts() -> BTreeMap<String, String> {
+    #[cfg(feature = "programs")]
+    return crate::images::mounts().iter().map(|(path, hash)| (portable(path), hex::text(*hash))).collect();
+    #[cfg(not(feature = "programs"))]
+    BTreeMap::new()
+}
+
 /// In a test with images, the project's own files are named from the working directory, so that they match on another machine.
-fn portable(paths: &[String]) -> Vec<String> {
-    let here = std::env::current_dir().ok().filter(|_| !images().is_empty());
-    let relative =
-        |path: &String| Some(Path::new(path).strip_prefix(here.as_ref()?).ok()?.to_str()?.to_owned());
-    paths.iter().map(|path| relative(path).unwrap_or_else(|| path.clone())).collect()
+fn portable(path: impl AsRef<Path>) -> String {
+    let (path, here) = (path.as_ref(), std::env::current_dir().ok().filter(|_| !images().is_empty()));
+    let path = here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path);
+    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
 impl Environment {
     /// Returns `None` for a run that has used no image and no real file.
     pub fn of(files: &[String]) -> Option<Self> {
         let files: BTreeMap<_, _> =
-            portable(files).iter().filter_map(|path| Some((path.clone(), hash(path)?))).collect();
+            files.iter().filter_map(|path| Some((portable(path), hash(path)?))).collect();
         let images = images();
         (!files.is_empty() || !images.is_empty()).then(|| Self {
             files,
             images,
+            mounts: mounts(),
             cpu_features: cpu_features(),
         })
     }
@@ -69,10 +79,13 @@ impl Environment {
 
     /// Describes the differences on this machine, where the same case has used the files `used`.
     pub fn differences(&self, used: &[String]) -> Vec<String> {
-        let used = portable(used);
+        let (used, mounts) = (Vec::from_iter(used.iter().map(portable)), mounts());
         let is_changed =
             |(path, recorded): &(&String, &String)| hash(path).is_some_and(|found| found != **recorded);
-        let changed: Vec<&String> = self.files.iter().filter(is_changed).map(|(path, _)| path).collect();
+        let changed_mounts =
+            self.mounts.iter().filter(|(path, hash)| mounts.get(*path).is_some_and(|it| it != *hash));
+        let changed: Vec<&String> =
+            self.files.iter().filter(is_changed).chain(changed_mounts).map(|(path, _)| path).collect();
         let added = used.iter().filter(|path| !self.files.contains_key(*path)).collect();
         let missing = self.files.keys().filter(|path| !Path::new(path).is_file()).collect();
         let mut differences = Vec::new();
