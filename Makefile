@@ -13,7 +13,7 @@ demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:a
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
-.PHONY: bench-bugs bench-crash crash-states coverage mutations dist dist-check
+.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -120,10 +120,13 @@ adapters: ## find, shrink and draw known bugs of published crates, and run their
 
 programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
-	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md
+	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md docs/testbed/TUTORIAL_COMPOSE.md
 
 bench-programs: ## compare the speed of campaigns on five real servers with that of release 0.1.4
 	@scripts/bench-programs
+
+bench-images: ## compare etcd from an image with etcd from this machine, and measure the cost of a large cached image
+	@scripts/bench-images
 
 bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 0.1.4: ARGS="--half held-out"
 	@scripts/bench-bugs $(ARGS)
