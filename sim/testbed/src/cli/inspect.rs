@@ -159,6 +159,12 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
         .map_err(|error| Failure::usage(format!("cannot save the files: {error}")))?;
     left_out.iter().for_each(|link| note(&format!("note: the link {link} leads outside, and is left out")));
     let files = tree.iter().filter(|(_, content, _)| matches!(content, Saved::File(_))).count();
+    if files == 0 {
+        note(&format!(
+            "note: {} has no files of the host's own; --path names another directory",
+            top.display()
+        ));
+    }
     output::line(
         out,
         format!("saved {} of {} into {}", count(files as u64, "file"), top.display(), directory.display()),

@@ -29,8 +29,9 @@ use crate::recording::property::Claim;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
 
-const NOTHING_TO_CHECK: &str = "this test has nothing to check but exits and health checks; give a host a `workload` and a `check` \
-                                (in a Compose file, under the service's `x-eraft`), as docs/testbed/COMPOSE.md shows";
+const NOTHING_TO_CHECK: &str = "this test has nothing to check but exits and health checks, and stops all services after a few \
+                                seconds (`fault_phase`); give a host a `workload`, and a `check` such as your test suite (in a Compose \
+                                file, under the service's `x-eraft`), as docs/testbed/COMPOSE.md shows";
 
 /// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
 pub(super) fn run<W: Workload>(
@@ -168,7 +169,7 @@ impl<'a> Driver<'a, Programs<'a>> {
         self.apply_faults()
     }
 
-    /// Ends at a whole millisecond. No fault may undo what the commands so far have written.
+    /// Ends at a whole millisecond. No fault may undo what the commands and entrypoints so far have written.
     fn run_first_commands(&mut self) -> Result<(), String> {
         if self.supervisor.runner.is_some() {
             let seed = self.plan.settings_seed;
@@ -176,7 +177,9 @@ impl<'a> Driver<'a, Programs<'a>> {
             self.run_until(kernel::now().next_multiple_of(MS))?;
         }
         let mut commands = self.config.kind.programs().into_iter().flat_map(|it| &it.commands);
-        if commands.any(|it| matches!(it.stage, Stage::Setup | Stage::First | Stage::OneFirst)) {
+        if commands.any(|it| matches!(it.stage, Stage::Setup | Stage::First | Stage::OneFirst))
+            || self.supervisor.run.installation.has_images()
+        {
             (0..self.shared.nodes.len()).for_each(|host| self.kernel.sync_disk(host));
         }
         Ok(())
@@ -217,7 +220,7 @@ impl<'a> Driver<'a, Programs<'a>> {
         let has_checks = commands.any(|it| !matches!(it.stage, Stage::Setup | Stage::Ready))
             || self.shared.hosts() > nodes
             || observer.outcome.properties.values().any(|it| it.claim != Claim::Command);
-        if !has_checks && (0..nodes).any(|host| run.container(host).is_some()) {
+        if !has_checks && run.installation.has_images() {
             observer.remark(Remark::Persistent, NOTHING_TO_CHECK.to_owned());
         }
         run.check_restart_loops(observer);

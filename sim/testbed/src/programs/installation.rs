@@ -162,10 +162,13 @@ impl Installation {
         Ok(())
     }
 
+    pub fn has_images(&self) -> bool {
+        self.tables.iter().any(|table| table.contents.container.is_some())
+    }
+
     /// If a failure's message says that a file is missing, and the real machine has that file, says how the hosts can get it.
     pub fn hint_at_missing_file(&self, message: &str, is_crash_test: bool) -> Option<String> {
-        let has_images = self.tables.iter().any(|table| table.contents.container.is_some());
-        let output = message.split_once(LAST_OUTPUT).filter(|_| !has_images)?.1;
+        let output = message.split_once(LAST_OUTPUT).filter(|_| !self.has_images())?.1;
         let module = self.missing_module(output).map(|real| (real, false));
         let (real, needs_mount) = module.or_else(|| self.missing_file(output))?;
         let place = match (is_crash_test, needs_mount) {

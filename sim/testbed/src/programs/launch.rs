@@ -271,11 +271,8 @@ impl Launch {
                 status,
                 Some(if is_terminating { Excuse::Shutdown } else { excuse }),
             );
-            if status.success()
-                && run.hosts(node.identity.host).is_some_and(|it| run.installation.test.is_one_shot(it))
-            {
-                lock(&run.inbox).completed.insert(node.identity.host);
-                kernel::interrupt();
+            if status.success() && !is_terminating && (!restarts || run.is_one_shot(node.identity.host)) {
+                run.note_completion(node.identity.host);
             }
             if is_terminating || !restarts {
                 return Ok(());

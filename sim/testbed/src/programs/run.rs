@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use eraft_testbed_os::kernel::{Event, Host};
+use eraft_testbed_os::kernel::{self, Event, Host};
 
 use super::container::Container;
 use super::crash_points::Watch;
@@ -77,6 +77,22 @@ impl Run {
 
     pub fn container(&self, host: Host) -> Option<&Container> {
         self.table(host)?.contents.container.as_ref()
+    }
+
+    pub fn is_one_shot(&self, host: Host) -> bool {
+        self.hosts(host).is_some_and(|it| self.installation.test.is_one_shot(it))
+    }
+
+    /// Notes that a main program has ended successfully. A container is then not started again.
+    pub fn note_completion(&self, host: Host) {
+        if self.container(host).is_some() || self.is_one_shot(host) {
+            lock(&self.inbox).completed.insert(host);
+            kernel::interrupt();
+        }
+    }
+
+    pub fn has_completed(&self, host: Host) -> bool {
+        lock(&self.inbox).completed.contains(&host)
     }
 
     /// Returns whether a program has asked for something that the driver must do.

@@ -37,7 +37,7 @@ pub(super) struct Inbox {
     /// Whether a program has stated one of the following since the driver was last interrupted.
     pub has_news: bool,
     pub is_setup_complete: bool,
-    /// The hosts whose main programs have exited with status 0, if others wait for that.
+    /// The containers and the awaited hosts whose main programs have exited with status 0.
     pub completed: BTreeSet<Host>,
     /// The time until which a program has asked for no faults.
     pub quiet_until: Option<u64>,
@@ -259,7 +259,9 @@ impl<'a> Runner<'a> {
             self.pending.clear();
             self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver());
         }
-        self.steps(Stage::Check).into_iter().chain(chosen).collect()
+        let health =
+            self.steps(Stage::Ready).into_iter().filter(|(_, command)| self.is_health_check(*command));
+        health.chain(self.steps(Stage::Check)).chain(chosen).collect()
     }
 
     pub fn set_timeout(&mut self, timeout: Duration) {
@@ -373,8 +375,19 @@ impl<'a> Runner<'a> {
                 self.is_up[host] && !self.queues[host].steps.iter().any(|it| matches!(it, Step::Main(_)))
             }
             Condition::Healthy => self.is_ready(host),
-            Condition::Completed => lock(&self.run.inbox).completed.contains(&host),
+            Condition::Completed => self.run.has_completed(host),
         }
+    }
+
+    fn is_health_check(&self, command: usize) -> bool {
+        self.run.installation.commands[command].timeout.is_some()
+    }
+
+    /// A job that has completed needs no health check. It often inherits one from the image of a server.
+    fn is_needless(&self, host: Host, command: usize) -> bool {
+        let is_job =
+            || self.run.is_one_shot(host) || self.run.hosts(host).is_some_and(|it| it.healthcheck.is_none());
+        self.is_health_check(command) && self.run.has_completed(host) && is_job()
     }
 
     /// Whether the first step of a queue has waited for too long, counting from the first call.
@@ -414,6 +427,7 @@ impl<'a> Runner<'a> {
                     self.shared.observe(|observer| observer.remark(Remark::Warning, text));
                     self.pop(queue);
                 }
+                Some(&Step::Run(host, command)) if self.is_needless(host, command) => _ = self.pop(queue),
                 Some(Step::Run(host, _)) if *host != queue && !self.is_ready(*host) => break,
                 Some(&Step::Run(host, command)) => {
                     let since = *self.queues[queue].since.get_or_insert(now);

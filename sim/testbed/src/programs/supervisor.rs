@@ -48,7 +48,8 @@ impl Supervisor for Programs<'_> {
         lock(&run.lines).remove(&host);
         lock(&run.failed_starts).remove(&host);
         lock(&run.killed_children).remove(&host);
-        match (run.table(host).and_then(|table| table.main.clone()), run.installation.test.protocol) {
+        let main = run.table(host).and_then(|table| table.main.clone()).filter(|_| !run.has_completed(host));
+        match (main, run.installation.test.protocol) {
             (Some(launch), Protocol::Maelstrom) => {
                 erased(move |node| maelstrom::node(node, launch.clone(), run.clone()))
             }
