@@ -26,10 +26,15 @@ impl Run {
         let uses = (0..self.shared.hosts()).flat_map(|host| {
             let is_exempt =
                 self.hosts(host).is_none_or(|it| it.exempt || it.name.is_none() || test.is_one_shot(it));
-            self.container(host).into_iter().flat_map(|it| &it.mounts).map(move |mount| Use {
-                host,
-                mount,
-                is_exempt,
+            let is_dependent = self.hosts(host).is_some_and(|it| !it.depends_on.is_empty());
+            self.container(host).into_iter().flat_map(move |it| {
+                it.mounts.iter().map(move |mount| Use {
+                    host,
+                    mount,
+                    is_exempt,
+                    image: &it.image.tree,
+                    is_dependent,
+                })
             })
         });
         let mut volumes = volumes::of_host(&uses.collect::<Vec<_>>(), host);

@@ -1,6 +1,7 @@
 //! Decides on which host's disk each shared volume lies.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use eraft_testbed_os::kernel::{Host, Volume, VolumeSource};
 use eraft_testbed_os::tree::Tree;
@@ -14,6 +15,9 @@ pub(super) struct Use<'a> {
     pub mount: &'a Mount,
     /// Whether no fault hits the host.
     pub is_exempt: bool,
+    /// The host's image, and whether the host waits for another one.
+    pub image: &'a Arc<Tree>,
+    pub is_dependent: bool,
 }
 
 impl Use<'_> {
@@ -33,8 +37,26 @@ fn owner<'a>(all: &'a [Use<'a>], of: &Use<'_>) -> Option<&'a Use<'a>> {
     let source = &of.mount.volume.source;
     let users = all.iter().filter(|it| it.mount.volume.source == *source);
     let owner = users.min_by_key(|it| (it.mount.volume.is_read_only, it.is_exempt))?;
-    let is_written = of.directory().is_some() && !owner.mount.volume.is_read_only;
+    let is_written = of.mount.tree.is_some() && !owner.mount.volume.is_read_only;
     (is_written || matches!(source, Source::Named(_))).then_some(owner)
+}
+
+/// What a volume begins with. As in Docker, any image that has files at its path fills a named one.
+fn contents(all: &[Use<'_>], of: &Use<'_>) -> VolumeSource {
+    let source = &of.mount.volume.source;
+    if let Some(tree) = &of.mount.tree {
+        return VolumeSource::Tree(tree.clone(), Tree::ROOT);
+    }
+    let users =
+        all.iter().filter(|it| matches!(source, Source::Named(_)) && it.mount.volume.source == *source);
+    let directories = users.filter_map(|it| {
+        let node = it.image.find(&it.mount.volume.target)?;
+        // An empty directory still gives the volume its owner, which a service without root needs.
+        let is_empty = it.image.entries(node)?.is_empty();
+        let rank = (is_empty, is_empty && it.image.nodes[node].owner.0 == 0, it.is_dependent);
+        Some((rank, VolumeSource::Tree(Arc::clone(it.image), node)))
+    });
+    directories.min_by_key(|(rank, _)| *rank).map_or(VolumeSource::Image, |(_, source)| source)
 }
 
 /// The volumes of a host, given the uses of all hosts.
@@ -42,10 +64,10 @@ pub(super) fn of_host(all: &[Use<'_>], host: Host) -> Vec<Volume> {
     let shared = |owner: &Use<'_>| VolumeSource::Shared(owner.host, owner.mount.volume.target.clone());
     let (own, mut volumes) = (|| all.iter().filter(|it| it.host == host), Vec::new());
     for it in own() {
-        let (Mount { volume, tree }, owner) = (it.mount, owner(all, it));
+        let (volume, owner) = (&it.mount.volume, owner(all, it));
         let source = match owner.filter(|owner| !std::ptr::eq(*owner, it)) {
             Some(owner) => shared(owner),
-            None => tree.clone().map_or(VolumeSource::Image, VolumeSource::Tree),
+            None => contents(all, it),
         };
         volumes.push(Volume { path: volume.target.clone(), source, is_read_only: volume.is_read_only });
     }

@@ -57,8 +57,8 @@ pub enum VolumeSource {
     Image,
     /// It is an empty `tmpfs`.
     Memory,
-    /// It begins with a tree, whose root may be a regular file.
-    Tree(Arc<Tree>),
+    /// It begins with the node of a tree at a position, which may be a regular file.
+    Tree(Arc<Tree>, usize),
     /// It is the volume at a path of a host, which may be a later one or this one. That host's faults apply to it.
     Shared(Host, PathBuf),
 }

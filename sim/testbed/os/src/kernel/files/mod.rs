@@ -212,6 +212,11 @@ impl Files {
         }
     }
 
+    /// Removes the files of each `tmpfs` of a host.
+    pub fn clear_memory(&mut self, host: Host) {
+        self.disks[host].clear_memory();
+    }
+
     /// Releases the locks and mappings of a host whose files have been closed.
     pub fn stop_disk(&mut self, host: Host) {
         if self.disks[host].is_container() {
@@ -222,7 +227,6 @@ impl Files {
                 );
                 self.disks[other].watches.retain(|watch| self.descriptors.host_of(watch.instance) != host);
             }
-            self.disks[host].clear_memory();
         } else {
             self.release_locks(host, |_, _| true);
             self.disks[host].watches.clear();

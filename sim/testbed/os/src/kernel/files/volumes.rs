@@ -109,7 +109,7 @@ impl Files {
             }
             let top = match &it.source {
                 VolumeSource::Image => container.root.find(&it.path).map(|node| (&container.root, node)),
-                VolumeSource::Tree(tree) => Some((tree, Tree::ROOT)),
+                VolumeSource::Tree(tree, node) => Some((tree, *node)),
                 VolumeSource::Memory | VolumeSource::Shared(..) => None,
             };
             let image = top.map(|(tree, node)| (Image::new(tree.clone(), node), node));
@@ -144,6 +144,9 @@ impl Files {
                 let point = self.ensure_path(host, &path, (0, 0));
                 if point != root {
                     self.shares.push(Share { host, point, outer: self.share, root, own });
+                    // A directory must list a shared file as a file.
+                    let (kind, empty) = (self.inode(root).kind.clone(), self.disks[host].volumes[own].root);
+                    self.inode((host, empty)).kind = kind;
                 }
             }
         }

@@ -142,6 +142,17 @@ impl Processes {
         self.bring_up(host);
     }
 
+    fn discard_ipc(&mut self, host: Host) {
+        self.discard_segments(host);
+        self.populations[host].semaphores = Default::default();
+    }
+
+    /// A container's IPC objects and `tmpfs` volumes end with its main program.
+    pub(super) fn end_container(&mut self, host: Host) {
+        self.discard_ipc(host);
+        self.clear_memory(host);
+    }
+
     pub fn stop_host(&mut self, host: Host, loses_power: bool) {
         self.end_threads(host);
         let (programs, is_container) =
@@ -151,10 +162,10 @@ impl Processes {
             programs.into_iter().for_each(|program| descriptors::close_channels(self, program));
         }
         descriptors::close_host(self, host, loses_power);
-        // A container gets a new IPC namespace with each start.
-        if loses_power || is_container {
-            self.discard_segments(host);
-            self.populations[host].semaphores = Default::default();
+        if is_container {
+            self.end_container(host);
+        } else if loses_power {
+            self.discard_ipc(host);
         }
         self.stop_disk(host);
         let machine = self.machine_mut(host);

@@ -259,6 +259,7 @@ impl Processes {
         let host = self.process(number).host;
         if self.tasks[number].main == Some(number) {
             self.discard_descendants(number);
+            self.end_container(host);
         }
         self.tasks[number].suspends_parent = false;
         let name = self.program_name(number);
