@@ -23,12 +23,12 @@ pub(super) const SERVICE: Keys = Keys {
     prefix: "",
     applied: "command configs container_name depends_on deploy entrypoint env_file environment extends extra_hosts \
               group_add healthcheck hostname image init ipc links network_mode networks platform post_start profiles \
-              read_only restart scale secrets stop_signal tmpfs user volumes working_dir",
+              read_only restart scale secrets stdin_open stop_signal tmpfs user volumes working_dir",
     ignored: "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent cpu_count cpu_percent \
               cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset develop dns dns_opt dns_search \
               expose isolation label_file labels logging mac_address mem_limit mem_reservation mem_swappiness \
               memswap_limit oom_kill_disable oom_score_adj pids_limit ports privileged pull_policy \
-              pull_refresh_after runtime security_opt shm_size stdin_open stop_grace_period storage_opt sysctls tty \
+              pull_refresh_after runtime security_opt shm_size stop_grace_period storage_opt sysctls tty \
               ulimits userns_mode",
     refused: "credential_spec device_cgroup_rules devices domainname external_links gpus models pid pre_start pre_stop \
               provider use_api_socket uts volumes_from",

@@ -78,7 +78,13 @@ impl Composed {
     /// Reads one or more Compose files. The directory of the first one is that of the test.
     pub fn of_files(files: &[&str], environment: Values) -> Result<Self, Error> {
         let paths: Vec<_> = files.iter().map(|file| (PathBuf::from(file), None)).collect();
-        Self::read(Loader::new(parent(&paths[0].0), environment), &paths, Path::new(""), None)
+        let first = &paths[0].0;
+        let mut composed = Self::read(Loader::new(parent(first), environment), &paths, Path::new(""), None)?;
+        let others = ["override.yaml", "override.yml"].map(|it| first.with_extension(it));
+        composed.warnings.extend(others.iter().filter(|it| files.len() == 1 && it.is_file()).map(|other| {
+            format!("{} is not read; to merge it, use -f {} -f {0}", other.display(), first.display())
+        }));
+        Ok(composed)
     }
 
     /// Reads the Compose files that the test file at `path` names. `test` is its own description.

@@ -127,6 +127,8 @@ impl<'a> Translator<'a> {
             let build = service.get("build").ok_or_else(|| service.at.error(message))?;
             set("image", Some(build.at.text(format!("{}-{name}", self.project).to_lowercase())));
         }
+        let keeps_input = service.is_set("stdin_open")? || service.is_set("tty")?;
+        set("stdin_open", keeps_input.then(|| service.at.text("true")));
         set("env", service.get("environment").cloned());
         set("count", replicas(service).cloned());
         set("restart", self.restart(service)?);
@@ -330,7 +332,7 @@ impl<'a> Translator<'a> {
         let timeout = time("timeout")?.map(|it| check.at.text(humantime::format_duration(it)));
         table.extend(timeout.map(|node| ("health_timeout".into(), node)));
         let retries = check.get("retries").map(Node::number).transpose()?;
-        if retries.is_some() || period.is_some() {
+        if retries.is_some() || period.or(interval).is_some() {
             let retries = retries.unwrap_or(HEALTH_RETRIES).try_into().unwrap_or(u32::MAX);
             let limit = interval.unwrap_or(HEALTH_INTERVAL) * retries + period.unwrap_or_default();
             self.start_time = self.start_time.max(limit.min(DURATION_MAX));

@@ -105,8 +105,9 @@ impl Container {
 
         // The image's command consists of arguments for its own entrypoint.
         let entrypoint = hosts.entrypoint.as_ref().map_or(&config.entrypoint, |it| &it.0);
+        let entrypoint = if *entrypoint == [""] { &[][..] } else { entrypoint };
         let default = if hosts.entrypoint.is_some() { &[][..] } else { &config.command };
-        let main = [&entrypoint[..], hosts.command.as_ref().map_or(default, |it| &it.0)].concat();
+        let main = [entrypoint, hosts.command.as_ref().map_or(default, |it| &it.0)].concat();
         let defaults = [("PATH".to_owned(), SYSTEM_PATH.to_owned()), ("HOME".to_owned(), user.home.clone())];
         let interval = hosts.health_interval.map(|it| it.0).or(config.health_interval);
         Ok(Some(Self {

@@ -240,8 +240,12 @@ impl Launch {
 
     /// The main function of a node.
     pub async fn run_node(self: Arc<Self>, node: Node, run: Arc<Run>) -> Result<(), Error> {
+        // Nothing is ever written to this pipe, so a shell waits for its input.
+        let input =
+            run.hosts(node.identity.host).is_some_and(|it| it.stdin_open).then(io::pipe).transpose()?;
+        let input_descriptor = input.as_ref().map_or(0, |(reader, _)| reader.as_raw_fd());
         loop {
-            let child = self.start(&run, [0, 1, 2], 0)?;
+            let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
             let listener = node.clone();
             let signals = tokio::task::spawn_local(async move {
                 loop {

@@ -141,6 +141,7 @@ impl Hosts {
             ("tmpfs", !self.tmpfs.is_empty()),
             ("read_only", self.read_only),
             ("init", self.init),
+            ("stdin_open", self.stdin_open),
             ("healthcheck", self.healthcheck.is_some()),
             ("health_interval", self.health_interval.is_some()),
             ("health_timeout", self.health_timeout.is_some()),

@@ -102,6 +102,7 @@ pub(crate) struct Hosts {
     pub tmpfs: Vec<PathBuf>,
     pub read_only: bool,
     pub init: bool,
+    pub stdin_open: bool,
     pub healthcheck: Option<Words>,
     pub health_interval: Option<Time>,
     pub health_timeout: Option<Time>,
