@@ -1,7 +1,7 @@
 //! Finds and starts one program of a table.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -62,13 +62,40 @@ pub(super) fn child_main() {
     else {
         return;
     };
-    let mut command = Command::new(path);
+    let search = environment.iter().rfind(|it| it.0 == "PATH").map(|it| it.1.clone()).unwrap_or_default();
+    let (has_image, mut command) = (identity.is_some(), Command::new(&path));
     command.arg0(&arguments[0]).args(&arguments[1..]).env_clear().envs(environment);
     let entered = identity.map_or(Ok(()), |(directory, user)| {
         std::env::set_current_dir(directory)
             .and_then(|()| Child::become_user(user.id, user.group, &user.groups))
     });
-    let _ = processes::send(&errors, &entered.map_or_else(|error| error, |()| command.exec()).to_string());
+    let error = entered.map_or_else(|error| error, |()| command.exec());
+    let cause = if has_image && error.kind() == io::ErrorKind::NotFound {
+        missing_interpreter(&path, &search)
+    } else {
+        None
+    };
+    let _ = processes::send(&errors, &cause.unwrap_or_else(|| error.to_string()));
+}
+
+/// Explains why a program of an image is not found although it exists. `search` is its `PATH`.
+fn missing_interpreter(path: &Path, search: &str) -> Option<String> {
+    let directories = if path.to_string_lossy().contains('/') { "" } else { search };
+    let file = directories.split(':').map(|it| Path::new(it).join(path)).find(|it| it.is_file())?;
+    let mut head = Vec::new();
+    std::fs::File::open(file).ok()?.take(4_096).read_to_end(&mut head).ok()?;
+    let text = String::from_utf8_lossy(&head).into_owned();
+    let name = match text.strip_prefix("#!") {
+        Some(line) => line.split([' ', '\t', '\n']).find(|it| !it.is_empty())?,
+        // The path of an ELF interpreter follows the program headers.
+        None => text.split('\0').find(|it| it.starts_with('/') && it.contains("/ld"))?,
+    };
+    let fix = if name.ends_with('\r') {
+        "convert the script's CRLF line ends"
+    } else {
+        "add it, or use another base image"
+    };
+    (!Path::new(name).exists()).then(|| format!("the image lacks its interpreter {name:?}; {fix}"))
 }
 
 impl Launch {

@@ -1,9 +1,11 @@
 //! Sockets, and the network between the hosts.
 
+mod dns;
 mod endpoint;
 mod holds;
 mod interfaces;
 mod linger;
+mod listing;
 mod local;
 mod message;
 mod netlink;

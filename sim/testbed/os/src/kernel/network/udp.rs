@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_UDP, SOL_SOCKET};
 
-use super::Network;
 use super::endpoint::{Endpoint, Socket, Transport, UNSPECIFIED};
 use super::message::{Envelope, control_messages};
 use super::options::RECEIVE_BUFFER;
 use super::routing::{INTERFACE, Packet, Payload};
+use super::{Network, dns};
 use crate::kernel::abi::{
     Buffer, Call, Plain, Result, Stop, capacity, errno, names, timespec, timeval, unknown, when,
 };
@@ -225,6 +225,21 @@ impl Network {
         let is_unicast = !destination.ip().is_multicast() && !self.is_broadcast(destination.ip());
         if is_unicast {
             receivers = self.choose_receiver(receivers, source).into_iter().collect();
+        }
+        if receivers.is_empty() && destination == dns::SERVER && self.container(packet.to).is_some() {
+            self.trace_packet(packet, true);
+            if let Some(data) = self.answer_query(&datagram.data) {
+                let reply = Datagram {
+                    source: destination,
+                    destination: source,
+                    class: 0,
+                    hops: datagram.hops,
+                    data,
+                };
+                let at = self.now() + self.machine(packet.to).conditions.lookup_delay;
+                self.transmit(at, packet.sender, packet.to, Payload::Datagram(Box::new(reply)));
+            }
+            return;
         }
         self.trace_packet(packet, !receivers.is_empty());
         // A connected sender learns of a closed port, as through ICMP.

@@ -65,6 +65,11 @@ impl Processes {
                 let others = [
                     entries("self thread-self mounts", &link),
                     entries("loadavg stat uptime", &Kind::Regular),
+                    if self.setups[host].refines_root {
+                        entries("net", &Kind::Directory)
+                    } else {
+                        Vec::new()
+                    },
                 ];
                 return Some(Generated::Directory([processes, others.concat()].concat()));
             }
@@ -77,6 +82,11 @@ impl Processes {
                 crate::ambient::fill(&mut bytes);
                 u64::from_ne_bytes(bytes)
             })),
+            ["net"] => return Some(Generated::Directory(entries("tcp tcp6 udp udp6", &Kind::Regular))),
+            ["net", name] => {
+                let protocol = if name.starts_with("tcp") { libc::IPPROTO_TCP } else { libc::IPPROTO_UDP };
+                self.list_sockets(protocol, name.ends_with('6'))
+            }
             ["loadavg"] => {
                 format!("0.00 0.00 0.00 1/{} {}\n", programs.len(), self.populations[host].ids + 1)
             }
