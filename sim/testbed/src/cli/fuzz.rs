@@ -92,7 +92,7 @@ pub(super) struct Arguments {
     out: Option<PathBuf>,
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
-    junit: Option<PathBuf>,
+    pub junit: Option<PathBuf>,
     /// Print a GitHub annotation for each failure and each warning.
     #[arg(long)]
     pub github: bool,

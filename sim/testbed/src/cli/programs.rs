@@ -45,6 +45,11 @@ fn load(name: &str) -> Result<Test, Failure> {
     programs::load(name, |warning| super::warn(warning))
 }
 
+fn check_outputs<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), Failure> {
+    let result = paths.into_iter().try_for_each(|path| images::check_output(path));
+    result.map_err(|error| Failure::usage(error.to_string()))
+}
+
 #[derive(Debug, Args)]
 struct ImageOptions {
     /// A directory of image archives and OCI layouts, or one of them, in which images are looked up. It can be repeated.
@@ -80,6 +85,7 @@ struct Run {
 impl Run {
     fn execute(self) -> Result<ExitCode, Failure> {
         let (test, out) = (load(&self.files.name(self.test))?, &mut Stream(std::io::stdout()));
+        check_outputs(&self.out)?;
         let mut case = test.case(self.seed);
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
@@ -190,7 +196,12 @@ fn run() -> Result<ExitCode, Failure> {
         arguments.test = Some(parsed::<Files>(matches).name(arguments.test.take()));
     }
     let test = match &command {
-        Command::Fuzz(arguments) => arguments.test.as_deref().map(load).transpose()?,
+        Command::Fuzz(arguments) => {
+            let test = arguments.test.as_deref().map(load).transpose()?;
+            let directory = arguments.directory();
+            check_outputs(arguments.corpus.iter().chain(&arguments.junit).chain([&directory]))?;
+            test
+        }
         Command::Replay(artifacts::Replay { artifact, .. })
         | Command::Shrink(artifacts::Shrink { artifact, .. })
         | Command::Inspect(inspect::Arguments { artifact, .. })

@@ -19,6 +19,8 @@ use super::stream::BUFFER_BYTES;
 const OWNER: (u32, u32) = (1000, 1000);
 /// One day before the simulated clock starts.
 const MODIFIED: u64 = 1_893_369_600;
+/// The default directory of artifacts, which no tree contains.
+pub(super) const ARTIFACTS: &str = "target/testbed";
 /// Their files describe the real machine.
 const KERNEL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 
@@ -37,9 +39,7 @@ fn node(path: &Path, metadata: &Metadata) -> io::Result<Option<Node>> {
 fn is_output(path: &Path, cache: Option<&Path>) -> bool {
     let has_only_artifacts =
         || path.read_dir().is_ok_and(|it| it.flatten().all(|it| it.file_name() == "testbed"));
-    Some(path) == cache
-        || path.ends_with("target/testbed")
-        || path.ends_with("target") && has_only_artifacts()
+    Some(path) == cache || path.ends_with(ARTIFACTS) || path.ends_with("target") && has_only_artifacts()
 }
 
 pub(super) fn read(root: &Path) -> Result<Tree, ImageError> {

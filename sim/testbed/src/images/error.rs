@@ -34,6 +34,10 @@ pub(super) enum Reason {
     Unreadable(String, io::Error),
     Cache(PathBuf, io::Error),
     Mount(PathBuf, io::Error),
+    /// The source of a bind mount does not exist. This is only a warning.
+    EmptyMount(PathBuf),
+    /// A path to which the command would write, and the bind mount that contains it.
+    OutputInMount(PathBuf, PathBuf),
 }
 
 impl From<Reason> for ImageError {
@@ -124,6 +128,20 @@ impl fmt::Display for ImageError {
                 out,
                 "cannot use {} as the cache of images: {error}; set {CACHE_VARIABLE} to another directory",
                 path.display()
+            ),
+            Reason::EmptyMount(path) => {
+                write!(
+                    out,
+                    "{} does not exist, so an empty directory is mounted in its place",
+                    path.display()
+                )
+            }
+            Reason::OutputInMount(path, mount) => write!(
+                out,
+                "{} lies in the bind mount {}, so writing to it would change later runs and replays; choose a path \
+                 outside that directory, or in target/testbed",
+                path.display(),
+                mount.display()
             ),
             Reason::Mount(path, error) => write!(
                 out,

@@ -136,6 +136,9 @@ impl Lookup {
             Vec::from_iter(BTreeSet::from_iter(all.iter().filter_map(|(_, it)| it.names.first().cloned())));
         names.sort_by_cached_key(|it| strsim::levenshtein(it, reference));
         let mut searched = vec![match names.len() {
+            _ if self.paths.is_empty() && Path::new("images").is_dir() => {
+                "./images is searched only with `--images images`".to_owned()
+            }
             _ if self.paths.is_empty() => "`--images` is not set".to_owned(),
             0 => "`--images` has no images".to_owned(),
             1..=LISTED_MAX => format!("`--images` has {}", names.join(", ")),

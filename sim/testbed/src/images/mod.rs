@@ -69,7 +69,7 @@ static STATE: Mutex<State> = Mutex::new(State {
     mounts: BTreeMap::new(),
 });
 
-/// Sets the values of `--images`, and the function that reports an unreadable archive among them.
+/// Sets the values of `--images`, and the function that shows warnings.
 pub(crate) fn configure(mut paths: Vec<PathBuf>, warn: fn(&ImageError)) {
     if paths.is_empty() {
         let default = env::var_os(PATHS_VARIABLE).unwrap_or_default();
@@ -77,6 +77,12 @@ pub(crate) fn configure(mut paths: Vec<PathBuf>, warn: fn(&ImageError)) {
     }
     let mut state = lock(&STATE);
     (state.paths, state.warn) = (paths, warn);
+}
+
+/// Shows an error that does not end the command. A worker shows nothing.
+pub(crate) fn warn(error: &ImageError) {
+    let show = lock(&STATE).warn;
+    show(error);
 }
 
 /// Makes references mean the images of a recorded run.
@@ -149,8 +155,25 @@ pub(crate) fn tree_of(path: &Path) -> Result<(Arc<Tree>, u64), ImageError> {
     let tree = bind::read(path)?;
     // Only the command compares hashes, for artifacts and resumed campaigns.
     let hash = if passed().is_some() { 0 } else { bind::hash(&tree)? };
-    lock(&STATE).mounts.insert(path.to_owned(), hash);
+    let is_new = lock(&STATE).mounts.insert(path.to_owned(), hash).is_none();
+    if is_new && !path.exists() {
+        warn(&ImageError::from(Reason::EmptyMount(path.to_owned())));
+    }
     Ok((Arc::new(tree), hash))
+}
+
+/// Refuses a path for results that hosts would see through a bind mount.
+pub(crate) fn check_output(path: &Path) -> Result<(), ImageError> {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(absolute.strip_prefix(above).ok()?));
+    let Some(real) = absolute.ancestors().find_map(resolve) else { return Ok(()) };
+    let mounts = mounts();
+    let mut visible =
+        real.ancestors().take_while(|it| mounts.contains_key(*it) || !it.ends_with(bind::ARTIFACTS));
+    match visible.find(|it| mounts.contains_key(*it)) {
+        Some(mount) => Err(Reason::OutputInMount(path.to_owned(), mount.to_owned()).into()),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::error::invalid;
 use super::limits::METADATA_BYTES_MAX;
 
 pub(super) const BUFFER_BYTES: usize = 1 << 16;
+const BLOCK_BYTES: u64 = 512;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Compression {
@@ -78,14 +79,24 @@ impl<R: BufRead> Read for Zstd<R> {
     }
 }
 
-/// Fails when more than the allowance is read. The tar reader keeps long names in memory, however long they are.
-struct Metered<'a, R>(R, &'a Cell<u64>);
+struct Metered<'a> {
+    source: &'a mut dyn Read,
+    /// Reading more bytes fails. The tar reader keeps long names in memory, however long they are.
+    allowance: &'a Cell<u64>,
+    /// The number of zeros that complete the current block. `umoci insert` omits them after the last file.
+    padding: &'a Cell<usize>,
+}
 
-impl<R: Read> Read for Metered<'_, R> {
+impl Read for Metered<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        let rest = self.1.get().checked_sub(count as u64);
-        self.1.set(rest.ok_or_else(|| invalid("a tar header or the padding is too long"))?);
+        let mut count = self.source.read(buffer)?;
+        if count == 0 {
+            count = self.padding.get().min(buffer.len());
+            buffer[..count].fill(0);
+        }
+        self.padding.set(self.padding.get().saturating_sub(count));
+        let rest = self.allowance.get().checked_sub(count as u64);
+        self.allowance.set(rest.ok_or_else(|| invalid("a tar header or the padding is too long"))?);
         Ok(count)
     }
 }
@@ -95,14 +106,15 @@ pub(super) fn for_each_entry(
     reader: &mut dyn Read,
     mut visit: impl FnMut(&mut tar::Entry<'_, &mut dyn Read>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let allowance = Cell::new(METADATA_BYTES_MAX);
-    let mut metered = Metered(reader, &allowance);
+    let (allowance, padding) = (Cell::new(METADATA_BYTES_MAX), Cell::new(0));
+    let mut metered = Metered { source: reader, allowance: &allowance, padding: &padding };
     for entry in tar::Archive::new(&mut metered as &mut dyn Read).entries()? {
         let mut entry = entry?;
         allowance.set(entry.size().saturating_add(METADATA_BYTES_MAX));
         visit(&mut entry)?;
         io::copy(&mut entry, &mut io::sink())?;
         allowance.set(METADATA_BYTES_MAX);
+        padding.set((entry.size().wrapping_neg() % BLOCK_BYTES) as usize);
     }
     io::copy(&mut metered, &mut io::sink()).map(drop)
 }

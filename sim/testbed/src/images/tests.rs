@@ -256,6 +256,16 @@ fn layers_keep_metadata_and_resolve_links_inside_the_tree() {
 }
 
 #[test]
+fn layer_may_end_anywhere_after_the_bytes_of_its_last_file() {
+    let (directory, layer) = (tempfile::tempdir().unwrap(), tar(&[(Regular, "a", "text")]));
+    for length in [515, 516, 600, 1024, 1536] {
+        let result = apply(&directory.path().join(length.to_string()), &[layer[..length].to_vec()]);
+        let text = result.ok().map(|tree| flatten(&tree)["/a"].clone());
+        assert_eq!(text.as_deref(), (length >= 516).then_some("text"), "{length}");
+    }
+}
+
+#[test]
 fn layers_with_random_names_and_links_write_only_numbered_files() {
     let (mut rng, directory, mut accepted) = (Rng::new(2, "links"), tempfile::tempdir().unwrap(), 0);
     let (store, outside) = (directory.path().join("store"), directory.path().join("a"));

@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::lookup::SYSTEM_PATH;
 use super::users::{self, User};
 use crate::description::programs::containers::{self, Source, Volume};
-use crate::description::programs::{Hosts, Invalid, Place};
-use crate::images::{self, Image};
+use crate::description::programs::{Hosts, Invalid, Place, ProgramTest};
+use crate::images::{self, Image, ImageError};
 
 /// The longest time before the first health check and between two of them. Docker's default during a start period is the same.
 const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -51,12 +51,45 @@ fn find<'a>(image: &'a Image, mounts: &'a [Mount], path: &Path) -> Option<(&'a T
     Some((tree, tree.find(rest)?))
 }
 
+fn open_image(hosts: &Hosts, reference: &str, directory: &Path) -> Result<Arc<Image>, ImageError> {
+    images::open(reference, directory, hosts.service.as_ref().and_then(|it| it.build.as_deref()))
+}
+
+/// Opens all images of a test, so that one attempt names each that is missing. The first is the error, and the others are warnings.
+pub(super) fn open_images(test: &ProgramTest, directory: &Path) -> Result<(), Invalid> {
+    let (mut tried, mut first) = (BTreeSet::new(), None::<Invalid>);
+    for (place, hosts) in test.tables() {
+        let Some(reference) = hosts.image.as_deref().filter(|it| tried.insert(it.to_string())) else {
+            continue;
+        };
+        let Err(error) = open_image(hosts, reference, directory) else { continue };
+        if first.is_some() {
+            images::warn(&error);
+        } else {
+            first = Some(place.then("image").invalid(error.to_string()));
+        }
+    }
+    first.map_or(Ok(()), Err)
+}
+
+/// Like Docker, refuses to mount a directory on a file of the image, or a file on a directory.
+fn check_kinds(image: &Tree, target: &Path, files: &Tree, real: &Path) -> Result<(), String> {
+    let kind = |tree: &Tree, node: usize| if tree.entries(node).is_some() { "directory" } else { "file" };
+    let Some(wanted) = image.find(target).map(|node| kind(image, node)) else { return Ok(()) };
+    if kind(files, Tree::ROOT) == wanted {
+        return Ok(());
+    }
+    let (target, real) = (target.display(), real.display());
+    Err(format!(
+        "{target} is a {wanted} in the image, but there is no {wanted} {real}; correct one of the paths"
+    ))
+}
+
 impl Container {
     /// Returns `None` for a table without an image. Relative real paths begin in `directory`.
     pub fn new(hosts: &Hosts, place: &Place, directory: &Path) -> Result<Option<Self>, Invalid> {
         let Some(reference) = &hosts.image else { return Ok(None) };
-        let build = hosts.service.as_ref().and_then(|it| it.build.as_deref());
-        let image = images::open(reference, directory, build)
+        let image = open_image(hosts, reference, directory)
             .map_err(|error| place.then("image").invalid(error.to_string()))?;
         let (config, mut digest, mut mounts) = (&image.config, xxh3_64(image.digest.as_bytes()), Vec::new());
         for (number, mut volume) in hosts.volumes.iter().cloned().enumerate() {
@@ -66,6 +99,11 @@ impl Container {
                 *path = real.canonicalize().or_else(|_| std::path::absolute(&real)).unwrap_or(real);
                 let (files, hash) = images::tree_of(path)
                     .map_err(|error| place.then("volumes").then(number).invalid(error.to_string()))?;
+                let mut targets = hosts.volumes.iter().map(|it| &it.target).chain(&hosts.tmpfs);
+                if !targets.any(|it| volume.target.parent().is_some_and(|parent| parent.starts_with(it))) {
+                    check_kinds(&image.tree, &volume.target, &files, path)
+                        .map_err(|text| place.then("volumes").then(number).invalid(text))?;
+                }
                 (tree, digest) = (Some(files), xxh3_64_with_seed(&hash.to_le_bytes(), digest));
             }
             mounts.push(Mount { volume, tree });

@@ -66,6 +66,7 @@ impl Installation {
     /// Also returns the commands, for the test's settings. `path` is the file of the test.
     pub fn new(path: &Path, test: &ProgramTest) -> Result<(Self, Vec<Command>), Invalid> {
         let directory = path.parent().unwrap_or(Path::new("")).join(&test.directory);
+        super::container::open_images(test, &directory)?;
         let mounts =
             [lookup::system_mounts(), lookup::mounts(&test.mounts, &Place::TOP, &directory)?].concat();
         let (tables, directories, commands, mut described) = Default::default();
