@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::effect::{Effect, Refusal, RequestId, Timer};
 use super::membership::{MemberRecord, Membership};
-use super::message::{Body, Entry, Payload};
+use super::message::{Body, Entry, Message, Payload};
 #[cfg(feature = "mutants")]
 use super::mutated;
 use super::progress::{Flow, Progress};
@@ -249,6 +249,19 @@ impl Raft {
                 ReplicationCommitBeyondMatched => self.commit);
             self.send(*to, Body::Heartbeat { commit, round }, out);
         }
+    }
+
+    /// On a leader, returns a heartbeat for each member that may apply more entries than `told` says it knows of. Without it, an
+    /// idle follower learns of a commit only from the next regular heartbeat.
+    #[doc(hidden)]
+    pub fn commit_notices(&self, told: impl Fn(NodeId) -> Index) -> Vec<(NodeId, Message)> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let (term, round) = (self.hard.term, leader.reads.round());
+        let commits = leader.progress.iter().map(|(to, progress)| (*to, self.commit.min(progress.matched)));
+        commits
+            .filter(|(to, commit)| *commit > told(*to))
+            .map(|(to, commit)| (to, Message { term, body: Body::Heartbeat { commit, round } }))
+            .collect()
     }
 
     pub(super) fn heartbeat_answered(

@@ -30,7 +30,7 @@ pub enum Purpose {
 #[derive(Clone, Debug)]
 #[doc(hidden)]
 pub struct Holder {
-    /// The node's name in certificates, such as `g100/n1`.
+    /// The node's name in certificates, such as `g100/n1`. Empty if its certificate needs no name.
     pub node: String,
     /// The host name or IP address by which others connect to the node.
     pub host: String,
@@ -99,7 +99,7 @@ impl Loaded {
             defects.push(Defect::MissingUri(names::uri(Role::Client, "NAME")));
         }
         if let Some(Holder { node, host }) = holder {
-            if purpose == Purpose::Peer && !names.nodes().contains(node) {
+            if purpose == Purpose::Peer && !node.is_empty() && !names.nodes().contains(node) {
                 defects.push(Defect::MissingUri(names::uri(Role::Peer, node)));
             }
             if let (Ok(leaf), Ok(name)) =

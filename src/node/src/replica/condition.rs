@@ -37,6 +37,8 @@ pub(super) struct Condition {
     pub is_replaying: AtomicBool,
     /// Whether the controllers have recorded this group's identity, if this node has asked them.
     pub is_registered: Mutex<Option<bool>>,
+    /// Whether a leader tells its followers of each commit immediately.
+    pub announces_commits: AtomicBool,
     pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,

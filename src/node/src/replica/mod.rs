@@ -58,7 +58,8 @@ pub use node_list::NodeList;
 pub use options::{Options, Tuning};
 pub use service::RaftService;
 pub use state::APPLIED_KEY;
-pub(crate) use state::StateCopy;
+#[doc(hidden)]
+pub use state::StateCopy;
 
 use condition::Condition;
 use driver::{Answer, Driver, Event, Opened, Shared};
@@ -366,7 +367,8 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// The address of the member `node`, as far as this replica knows it.
-    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+    #[doc(hidden)]
+    pub fn address_of(&self, node: NodeId) -> Option<String> {
         self.context.membership_state.address_of(node)
     }
 
@@ -381,8 +383,15 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Whether this replica has left its group, or is about to leave it.
-    pub(crate) fn has_left(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_left(&self) -> bool {
         self.context.membership_state.has_left()
+    }
+
+    /// Whether the group has reported this replica's removal.
+    #[doc(hidden)]
+    pub fn is_removed(&self) -> bool {
+        self.context.membership_state.is_removed()
     }
 
     /// Whether the replica has stopped and accepts no more requests.
@@ -402,7 +411,8 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// The identities of this replica's group and cluster.
-    pub(crate) fn identities(&self) -> Identities {
+    #[doc(hidden)]
+    pub fn identities(&self) -> Identities {
         self.context.membership_state.identities()
     }
 
@@ -462,6 +472,12 @@ impl<M: StateMachine> Handle<M> {
     /// Resolves when entries are applied after the returned future was enabled.
     pub fn applied(&self) -> Notified<'_> {
         self.applied.notified()
+    }
+
+    /// Makes this replica tell its followers of each commit immediately while it leads, at the cost of an extra message.
+    #[doc(hidden)]
+    pub fn announce_commits(&self) {
+        self.context.condition.announces_commits.store(true, Ordering::Relaxed);
     }
 
     /// Returns a handle that reports whether this replica is the leader, and when that changes.
@@ -540,7 +556,8 @@ impl<M: StateMachine> Handle<M> {
 
     /// Returns a point-in-time copy of the applied state, or `None` if the replica has stopped or is not a member yet.
     /// The copy is up to date if this replica has just answered a linearizable query.
-    pub(crate) async fn copy_state(&self) -> Option<Result<StateCopy, StorageError>> {
+    #[doc(hidden)]
+    pub async fn copy_state(&self) -> Option<Result<StateCopy, StorageError>> {
         let (reply, copy) = oneshot::channel();
         self.events.send(Event::CopyState { reply }).await.ok()?;
         copy.await.ok()
@@ -564,7 +581,8 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state.
-    pub(crate) async fn report_unreadable(&self, error: ViewError) {
+    #[doc(hidden)]
+    pub async fn report_unreadable(&self, error: ViewError) {
         let _ = self.events.send(Event::Unreadable(error)).await;
     }
 

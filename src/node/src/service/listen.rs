@@ -7,6 +7,8 @@ mod connection;
 #[cfg(not(madsim))]
 mod counted;
 #[cfg(not(madsim))]
+mod custom;
+#[cfg(not(madsim))]
 mod direct;
 #[cfg(not(madsim))]
 mod executor;
@@ -39,6 +41,8 @@ use std::time::Duration;
 
 #[cfg(not(madsim))]
 pub(crate) use authenticator::Authenticator;
+#[cfg(not(madsim))]
+pub use custom::{ClientPorts, CustomService, Handler};
 #[cfg(not(madsim))]
 pub(super) use direct::Streams;
 #[cfg(not(madsim))]

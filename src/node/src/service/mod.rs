@@ -71,6 +71,9 @@ pub use controls::Controls;
 #[cfg(not(madsim))]
 pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
+#[doc(hidden)] // shared with eraft-etcd
+pub use listen::{ClientPorts, CustomService, Handler};
+#[cfg(not(madsim))]
 pub(crate) use measured::command_of;
 #[cfg(not(madsim))]
 #[doc(hidden)]

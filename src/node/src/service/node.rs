@@ -152,6 +152,9 @@ pub struct Asked {
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
+    /// An additional service on the node's port.
+    #[cfg(not(madsim))]
+    pub custom: Option<super::CustomService>,
     /// Set while the node is drained or about to stop, so that clients go elsewhere.
     #[cfg(not(madsim))]
     pub is_draining: Arc<AtomicBool>,
@@ -270,6 +273,7 @@ pub async fn serve_with<M: Served>(
             HealthService::of_node(handle.clone(), asked.is_draining, gateway.clone(), clock.clone());
         add_apis(router, gateway, clock.clone(), Some(&advertised), health.readiness())
             .with_unsent(shared.unsent.clone())
+            .with_custom(asked.custom)
             .add_service(for_operators(HealthServer::new(health)))
     };
     #[cfg(madsim)]

@@ -99,6 +99,17 @@ impl Watch {
         Some(*status)
     }
 
+    /// Returns the metrics in the Prometheus text format.
+    #[doc(hidden)]
+    pub async fn plain_metrics(&self) -> String {
+        plain::as_plain_text(&self.open_metrics().await)
+    }
+
+    async fn open_metrics(&self) -> String {
+        let said = self.said().await;
+        self.metrics.scrape(if let Said::Status(status) = &said { Some(&**status) } else { None })
+    }
+
     async fn said(&self) -> Said {
         let Some(ask) = self.ask.get() else { return Said::Opening };
         match tokio::time::timeout(ANSWER_MAX, ask()).await {
@@ -127,9 +138,7 @@ impl Watch {
 }
 
 async fn scrape(State(watch): State<Arc<Watch>>, headers: HeaderMap) -> Response {
-    let said = watch.said().await;
-    let status = if let Said::Status(status) = &said { Some(&**status) } else { None };
-    let text = watch.metrics.scrape(status);
+    let text = watch.open_metrics().await;
     let asks_for_open = |value: &axum::http::HeaderValue| {
         value.to_str().is_ok_and(|text| text.contains("application/openmetrics-text"))
     };

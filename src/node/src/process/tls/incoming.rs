@@ -38,7 +38,7 @@ struct Rules {
     refused: Arc<Refused>,
 }
 
-fn config(loaded: &Loaded, protocols: &[&[u8]]) -> io::Result<Arc<ServerConfig>> {
+fn config(loaded: &Loaded, protocols: &[&[u8]], accepts_tls12: bool) -> io::Result<Arc<ServerConfig>> {
     let own = loaded.own.clone().ok_or_else(|| io::Error::other("the node has no certificate"))?;
     let provider = provider();
     let verifier = match &loaded.ca {
@@ -47,8 +47,9 @@ fn config(loaded: &Loaded, protocols: &[&[u8]]) -> io::Result<Arc<ServerConfig>>
             .map_err(io::Error::other)?,
         None => WebPkiClientVerifier::no_client_auth(),
     };
+    let only_tls13 = [&TLS13];
     let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])
+        .with_protocol_versions(if accepts_tls12 { rustls::ALL_VERSIONS } else { &only_tls13 })
         .map_err(io::Error::other)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
@@ -142,12 +143,12 @@ impl Server {
 impl Rules {
     /// Returns the identity of a caller without TLS, which gets every role for which this node does not require TLS.
     fn plain(&self, from: SocketAddr) -> Caller {
-        let NodeCredentials { clients, peers, is_optional } = &self.credentials;
+        let NodeCredentials { clients, peers, is_optional, has_roles, .. } = &self.credentials;
         let mut roles = Vec::new();
-        if *is_optional || clients.is_none() {
+        if *has_roles && (*is_optional || clients.is_none()) {
             roles.extend([Role::Client, Role::Operator]);
         }
-        let needs_none = *is_optional || peers.is_none();
+        let needs_none = *has_roles && (*is_optional || peers.is_none());
         if needs_none {
             roles.push(Role::Peer);
         }
@@ -177,8 +178,12 @@ impl Rules {
             None if !is_peer && !wants_certificates => roles.extend([Role::Client, Role::Operator]),
             None => {}
         }
+        let (roles, nodes) = match self.credentials.has_roles {
+            true => (roles, Some(nodes)),
+            false => (vec![Role::Client, Role::Operator, Role::Peer], None),
+        };
         let refusals = Some(self.refused.clone() as _);
-        Caller::new(Party { name, id, roles, nodes: Some(nodes), has_tls: true, refusals })
+        Caller::new(Party { name, id, roles, nodes, has_tls: true, refusals })
             .with_certificate(has_certificate)
     }
 
@@ -198,7 +203,7 @@ impl Rules {
         };
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(refuse)?;
         let is_peer = start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEERS));
-        let NodeCredentials { clients, peers, .. } = &self.credentials;
+        let NodeCredentials { clients, peers, accepts_tls12, .. } = &self.credentials;
         let (credentials, protocols) =
             if is_peer { (peers, &[PEERS][..]) } else { (clients, CLIENT_PROTOCOLS) };
         let Some(credentials) = credentials else {
@@ -207,7 +212,8 @@ impl Rules {
             self.refused.refused(&from.to_string(), Why::Handshake, &reason);
             return Err(io::Error::other(reason));
         };
-        let stream = start.into_stream(config(&credentials.current(), protocols)?).await.map_err(refuse)?;
+        let config = config(&credentials.current(), protocols, *accepts_tls12)?;
+        let stream = start.into_stream(config).await.map_err(refuse)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names::read);
         let is_http2 = is_peer || stream.get_ref().1.alpn_protocol() == Some(CLIENTS);
         Ok((Box::new(stream), self.secured(from, is_peer, shown).with_http2(is_http2)))

@@ -21,6 +21,10 @@ pub struct NodeCredentials {
     pub(super) peers: Option<Arc<Credentials>>,
     /// Whether connections without TLS are also allowed.
     pub(super) is_optional: bool,
+    /// Whether a caller's rights depend on the URIs in its certificate.
+    pub(super) has_roles: bool,
+    /// Whether callers may use TLS 1.2, if rustls was built with it.
+    pub(super) accepts_tls12: bool,
 }
 
 impl NodeCredentials {
@@ -43,7 +47,12 @@ impl NodeCredentials {
             }
         };
         let clients = clients.map(load_clients).transpose()?;
-        Ok(Self { clients, peers, is_optional })
+        Ok(Self { clients, peers, is_optional, has_roles: true, accepts_tls12: false })
+    }
+
+    /// Gives every role to each caller that completes a handshake, and none to callers without TLS.
+    pub fn without_roles(self, accepts_tls12: bool) -> Self {
+        Self { has_roles: false, accepts_tls12, ..self }
     }
 
     /// Whether the node uses TLS for clients or for peers.
@@ -72,6 +81,7 @@ impl NodeCredentials {
     /// the current certificates. A renewal must remain valid for this name and host.
     pub fn set_holder(&self, node: &str, address: &str) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let node = if self.has_roles { node } else { "" };
         for credentials in self.distinct() {
             credentials.set_holder(Holder { node: node.to_owned(), host: host.to_owned() });
         }

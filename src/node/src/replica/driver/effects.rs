@@ -19,6 +19,9 @@ impl<M: StateMachine> Driver<M> {
             mutate!(self.context.mutants, self.execute_in_order(effects).await,
                 SnapshotLogResetFirst => mutated::install_after_log_reset(self, effects).await)?;
         }
+        for (to, notice) in self.commit_notices.due(&self.raft) {
+            self.send(to, notice);
+        }
         if self.raft.log().last().index.0 > 0 {
             self.leadership.note_entry();
         }
@@ -91,6 +94,7 @@ impl<M: StateMachine> Driver<M> {
 
     /// Sends a message that does not wait for a log write.
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
+        self.commit_notices.record(to, &message);
         if !self.peers.would_drop(to, &message, &self.raft) {
             mutate!(self.context.mutants, self.peers.send(to, message),
                 AsyncDropIsDelivery => mutated::send_or_acknowledge(self, to, message));

@@ -14,6 +14,7 @@
 mod applier;
 mod capacity;
 mod catch_up;
+mod commit_notices;
 mod compaction;
 mod consistency;
 mod context;
@@ -65,6 +66,7 @@ use eraft_storage::{BoxFuture, StorageError};
 use applier::Applier;
 use capacity::Capacity;
 use catch_up::CatchUp;
+use commit_notices::CommitNotices;
 use compaction::Compactor;
 use consistency::ConsistencyCheck;
 use context::Context;
@@ -126,6 +128,7 @@ pub(super) struct Driver<M: StateMachine> {
 
     consistency: ConsistencyCheck,
     capacity: Capacity,
+    commit_notices: CommitNotices,
     catch_up: CatchUp,
     apply_spans: ApplySpans,
 }
@@ -170,6 +173,7 @@ impl<M: StateMachine> Driver<M> {
             snapshot_sender: SnapshotSender::new(travelled),
             consistency: ConsistencyCheck::new(condition.clone()),
             capacity: Capacity::new(condition.clone()),
+            commit_notices: CommitNotices::new(condition.clone()),
             catch_up: CatchUp::new(condition),
             apply_spans,
         }

@@ -90,7 +90,7 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
     let burst = stream.burst.clone();
     let executor = Executor::default();
     let service = service_fn(|request| {
-        executor.classify_next(grpc::is_cheap_call(&request));
+        executor.classify_next(grpc::is_cheap_call(&request) || server.routes.custom_for(&request).is_some());
         server.call(request, &connection).map(Ok::<_, Infallible>)
     });
     let mut http = pin!(

@@ -93,7 +93,7 @@ async fn run(
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_MAX)
         .max_header_size(HEAD_BYTES_MAX as usize)
-        .half_close(true)
+        .half_close(shared.server.routes.allows_half_close())
         // Otherwise hyper copies a body into its own buffer, where it no longer counts as unsent.
         .writev(true)
         .serve_connection(TokioIo::new(stream), service_fn(|request| shared.call(request)));

@@ -17,6 +17,7 @@ use tonic::codegen::Service;
 use tonic::server::NamedService;
 
 use super::counted::Counter;
+use super::custom::CustomService;
 use super::grpc::{self, Calling};
 use super::guard::{Admission, Guarded, admit, unknown_method};
 use super::limit::ConnectionState;
@@ -33,6 +34,7 @@ pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
 pub struct Routes {
     grpc: Vec<GrpcRoute>,
     http: HttpApi,
+    custom: Option<CustomService>,
     /// The interval and the timeout of HTTP/2 pings.
     pub(super) keepalive: (Duration, Duration),
     /// The unsent responses, if a service checks their limit itself.
@@ -47,7 +49,7 @@ struct GrpcRoute {
 
 impl Routes {
     pub(super) fn new(keepalive: (Duration, Duration)) -> Self {
-        Self { grpc: Vec::new(), http: HttpApi::default(), keepalive, unsent: None }
+        Self { grpc: Vec::new(), http: HttpApi::default(), custom: None, keepalive, unsent: None }
     }
 
     /// Adds a server that tonic has generated. Such a server is always ready, and cheap to clone.
@@ -66,6 +68,22 @@ impl Routes {
         Self { http, ..self }
     }
 
+    /// Sets a service that takes precedence over the other routes. It limits its unsent responses itself.
+    pub fn with_custom(self, custom: Option<CustomService>) -> Self {
+        Self { custom, ..self }
+    }
+
+    /// The custom service, if it answers `request`.
+    pub(super) fn custom_for(&self, request: &Request<Incoming>) -> Option<&CustomService> {
+        self.custom.as_ref().filter(|custom| custom.answers(request))
+    }
+
+    /// Whether an HTTP/1 client may close its half of a connection before the response. A custom service may stream its response
+    /// indefinitely, and that is its only way to learn that the client has left.
+    pub(super) fn allows_half_close(&self) -> bool {
+        self.custom.is_none()
+    }
+
     /// Counts the responses of all routes in `unsent`.
     pub fn with_unsent(self, unsent: Arc<Unsent>) -> Self {
         Self { unsent: Some(unsent), ..self }
@@ -82,7 +100,7 @@ pub(super) struct Server {
 
 /// Whether an HTTP/2 request is a gRPC call. A web page cannot send this content type to another origin without a CORS
 /// preflight request, which the HTTP API rejects.
-fn is_grpc(request: &Request<Incoming>) -> bool {
+pub(super) fn is_grpc(request: &Request<Incoming>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
     matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..]))
         && !request.uri().path().starts_with("/v1/")
@@ -106,7 +124,7 @@ impl Server {
         request: Request<Incoming>,
         connection: &ConnectionState,
     ) -> impl Future<Output = Response<EitherBody<Body, axum::body::Body>>> + Send + use<> {
-        match is_grpc(&request) {
+        match is_grpc(&request) && self.routes.custom_for(&request).is_none() {
             true => Either::Left(
                 self.call_grpc(request, connection).map(|response| response.map(EitherBody::Left)),
             ),
@@ -150,14 +168,18 @@ impl Server {
         request: Request<Incoming>,
         connection: &ConnectionState,
     ) -> impl Future<Output = axum::response::Response> + Send + use<> {
+        if let Some(custom) = self.routes.custom_for(&request) {
+            return Either::Right(Either::Left(custom.call(request, connection)));
+        }
         let shutdown = is_wait(&request).then(|| self.shutdown.signal());
         let counter = self.counter(connection, request.uri().path() == TRANSACTION_PATH);
         let response = self.routes.http.call(request, connection.caller(), &|| connection.admit());
         let response = response.map(move |response| counter.http(response));
         let Some(shutdown) = shutdown else { return Either::Left(response) };
-        Either::Right(futures_util::future::select(Box::pin(response), shutdown).map(|ended| match ended {
+        let ended = futures_util::future::select(Box::pin(response), shutdown);
+        Either::Right(Either::Right(ended.map(|ended| match ended {
             Either::Left((response, _)) => response,
             Either::Right(_) => Problem::shutting_down().into_response(),
-        }))
+        })))
     }
 }

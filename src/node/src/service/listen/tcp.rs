@@ -43,9 +43,20 @@ pub struct Listener {
     tcp: TcpListener,
     authenticator: Option<Arc<dyn Authenticator>>,
     handshake_max: Duration,
+    /// The limit that this port shares with others, if any.
+    limit: Option<Arc<ConnectionLimit>>,
+}
+
+/// The process's open file limit, or the Linux default if it cannot be read.
+pub(super) fn files_max() -> u64 {
+    rlimit::Resource::NOFILE.get_soft().unwrap_or(1024)
 }
 
 impl Listener {
+    pub(super) fn new(tcp: TcpListener, limit: Option<Arc<ConnectionLimit>>) -> Self {
+        Self { tcp, authenticator: None, handshake_max: HANDSHAKE_MAX, limit }
+    }
+
     /// Sets the authenticator for incoming connections. Without one, every caller is trusted.
     pub fn with_authenticator(self, authenticator: Option<Arc<dyn Authenticator>>) -> Self {
         Self { authenticator, ..self }
@@ -54,7 +65,7 @@ impl Listener {
 
 pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
     match TcpListener::bind(address).await {
-        Ok(tcp) => Ok(Listener { tcp, authenticator: None, handshake_max: HANDSHAKE_MAX }),
+        Ok(tcp) => Ok(Listener::new(tcp, None)),
         Err(error) => Err(NodeError::Listen { address, reason: error.to_string() }),
     }
 }
@@ -86,15 +97,13 @@ pub async fn serve_router(
     streams: Option<Arc<dyn Streams>>,
     stopped: impl Future<Output = ()> + Send,
 ) {
-    // If the limit cannot be read, assume the Linux default.
-    let files_max = rlimit::Resource::NOFILE.get_soft().unwrap_or(1024);
-    let Listener { tcp, authenticator, handshake_max } = listener;
+    let Listener { tcp, authenticator, handshake_max, limit } = listener;
     let accepted = TcpIncoming::from(tcp)
         .with_nodelay(Some(true))
         .with_keepalive(Some(KEEPALIVE_INTERVAL))
         .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
         .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
-    let limit = ConnectionLimit::new(node, files_max);
+    let limit = limit.unwrap_or_else(|| ConnectionLimit::new(node, files_max()));
     let unsent = routes.unsent.clone().unwrap_or_else(|| Unsent::new(clock.clone()));
     let server = Arc::new(Server { routes, unsent, clock: clock.clone(), shutdown: Arc::default() });
     let trigger = Trigger(server.shutdown.clone());

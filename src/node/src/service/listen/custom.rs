@@ -1,0 +1,97 @@
+//! Serves the protocol of another crate with the node's connection limits, handshake deadline and TLS.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use axum::response::{IntoResponse as _, Response};
+use hyper::Request;
+use hyper::body::Incoming;
+use tokio::net::TcpListener;
+
+use super::authenticator::Authenticator;
+use super::guard::Admission;
+use super::limit::{ConnectionLimit, ConnectionState, admit_client, admit_peer};
+use super::routes::is_grpc;
+use super::tcp::{Listener, files_max, serve_router};
+use crate::service::gateway::Problem;
+use crate::service::gateway::http::{BodyRead, check_origin};
+use eraft_env::BoxFuture;
+use eraft_env::caller::Role;
+use eraft_env::timers::Clock;
+
+/// Answers HTTP/1 and HTTP/2 requests. Its futures run in their connection's task, so they must not compute for long.
+pub type Handler = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<Response> + Send + Sync>;
+
+/// A handler, with the paths that it answers and the callers that it admits.
+#[derive(Clone)]
+pub struct CustomService {
+    prefix: &'static str,
+    role: Role,
+    admission: Admission,
+    handler: Handler,
+}
+
+impl CustomService {
+    /// A service on the node's own port, for the paths that start with `prefix`. Only peers may call it.
+    pub fn for_peers(prefix: &'static str, handler: Handler) -> Self {
+        Self { prefix, role: Role::Peer, admission: admit_peer, handler }
+    }
+
+    pub(super) fn answers(&self, request: &Request<Incoming>) -> bool {
+        request.uri().path().starts_with(self.prefix)
+    }
+
+    pub(super) fn call(
+        &self,
+        request: Request<Incoming>,
+        connection: &ConnectionState,
+    ) -> BoxFuture<Response> {
+        let caller = connection.caller();
+        let admitted = check_origin(&request, caller.has_tls())
+            .and_then(|()| caller.check("this call", &[self.role]).map_err(Problem::forbidden))
+            .and_then(|()| (self.admission)(connection).map_err(Problem::too_many_connections));
+        let rejection = match admitted {
+            Ok(()) => {
+                let response = (self.handler)(request);
+                return Box::pin(async move {
+                    let mut response = response.await;
+                    // An error status does not close the connection. hyper does, if the request's body is unread.
+                    response.extensions_mut().insert(BodyRead);
+                    response
+                });
+            }
+            Err(problem) if is_grpc(&request) => tonic::Status::from(problem).into_http(),
+            Err(problem) => problem.into_response(),
+        };
+        Box::pin(std::future::ready(rejection))
+    }
+}
+
+/// Additional ports of a node's process, which share one connection limit.
+pub struct ClientPorts {
+    name: String,
+    limit: Arc<ConnectionLimit>,
+}
+
+impl ClientPorts {
+    /// `name` names the server in messages.
+    pub fn new(name: String) -> Self {
+        // The rest is for the pending connections of the node's own port.
+        Self { limit: ConnectionLimit::new(&name, files_max() - files_max() / 16), name }
+    }
+
+    /// Passes all requests on `tcp` to `handler`. Once `stopped` completes, lets requests in flight finish and returns.
+    pub fn serve<A: Authenticator, S: Future<Output = ()> + Send>(
+        &self,
+        tcp: TcpListener,
+        authenticator: Option<A>,
+        handler: Handler,
+        stopped: S,
+    ) -> impl Future<Output = ()> + Send + use<A, S> {
+        let service = CustomService { prefix: "", role: Role::Client, admission: admit_client, handler };
+        let listener = Listener::new(tcp, Some(self.limit.clone()))
+            .with_authenticator(authenticator.map(|it| Arc::new(it) as _));
+        let (routes, name) = (super::server().with_custom(Some(service)), self.name.clone());
+        async move { serve_router(routes, listener, name.as_str(), Clock::default(), None, stopped).await }
+    }
+}
