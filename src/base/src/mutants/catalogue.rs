@@ -644,4 +644,40 @@ catalogue! {
     TlsRenewalUnchecked = "tls"."renewal_unchecked", found by "recovery",
         "A node switches to a renewed certificate that its peers and clients reject.",
         seen in "this project: the mistake stayed hidden until connections were reopened";
+    EtcdProgressOvertakesEvents = "etcd"."progress_overtakes_events", found by "watch",
+        "A progress request is answered while a watch of the stream still catches up.",
+        seen in "etcd, issue 15220";
+    EtcdWatchGoesBackwards = "etcd"."watch_goes_backwards", found by "watch",
+        "A lagging member reports progress to a revision before the start of a watch.",
+        seen in "etcd, issue 15271";
+    EtcdEventRepeated = "etcd"."event_repeated", found by "watch",
+        "A watch that catches up in several steps gets the last revision of a step again.",
+        seen in "etcd, issue 17247";
+    EtcdStarvedStreamLosesEvent = "etcd"."starved_stream_loses_event", found by "watch",
+        "A watch whose stream is full skips the revision that did not fit.",
+        seen in "etcd, issue 17529";
+    EtcdCompactionDropsDeletion = "etcd"."compaction_drops_deletion", found by "watch",
+        "A compaction deletes the deletion events at its own revision.",
+        seen in "etcd, issues 18089 and 19179";
+    EtcdFutureWatchGetsOlderEvents = "etcd"."future_watch_gets_older_events", found by "watch",
+        "A watch that starts at a future revision gets the events before it.",
+        seen in "etcd, issue 20221";
+    EtcdRevisionFromLiveKeys = "etcd"."revision_from_live_keys", found by "revisions",
+        "A restarted member recomputes its revision from its keys, and so forgets the last deletions.",
+        seen in "etcd, issues 13766 and 17780";
+    EtcdTxnSplitsReplicas = "etcd"."txn_splits_replicas", found by "revisions",
+        "Only the member that replies fails a Txn that reads a compacted revision; the others apply its writes.",
+        seen in "etcd, issue 18667";
+    EtcdStaleReadAfterPause = "etcd"."stale_read_after_pause", found by "linearizability",
+        "A member that believes that it leads serves a linearizable read without confirming that.",
+        seen in "etcd, issue 20418";
+    EtcdDeposedLeaderRevokes = "etcd"."deposed_leader_revokes", found by "lease",
+        "A deposed leader still expires leases by its own timers, although they have been renewed.",
+        seen in "etcd, issue 12528";
+    EtcdDeposedLeaderRenews = "etcd"."deposed_leader_renews", found by "lease",
+        "A member that believes that it leads acknowledges a renewal without logging it.",
+        seen in "etcd, issue 15247";
+    EtcdWriteRepeatedBlindly = "etcd"."write_repeated_blindly", found by "revisions",
+        "A member repeats a write after a leader change, before it knows that the first attempt is void.",
+        seen in "Raft dissertation, section 6.3";
 }

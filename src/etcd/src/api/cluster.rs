@@ -1,0 +1,132 @@
+//! The service `Cluster`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::kv::prepare_read;
+use crate::config::Url;
+use crate::error::{Error, Result};
+use crate::member::{Member, attributes_note, voter_note};
+use crate::mvcc::read;
+use crate::proto::internal::Note;
+use crate::proto::internal::change::Kind;
+use crate::proto::internal::command::Operation;
+use crate::proto::pb;
+use eraft_proto::admin::MemberStatus;
+
+pub async fn members(member: &Member) -> Result<Vec<pb::Member>> {
+    let (known, has_tls) = (member.status().await?.members, member.config.peer_tls.is_some());
+    member
+        .inspect(move |view| {
+            let describe = |status: &MemberStatus| {
+                let attributes = read::note(view, &attributes_note(status.id))?.unwrap_or_default();
+                // A member whose disk is being replaced is awaited too, but has published its name.
+                let lacks_vote =
+                    status.role == "learner" || status.role == "awaited" && attributes.name.is_empty();
+                let is_learner = lacks_vote && read::note(view, &voter_note(&status.address))?.is_none();
+                let url = Url { has_tls, address: status.address.clone() };
+                Ok(pb::Member { id: status.id, peer_ur_ls: vec![url.to_string()], is_learner, ..attributes })
+            };
+            known.iter().map(describe).collect()
+        })
+        .await
+}
+
+pub async fn list(member: Arc<Member>, request: pb::MemberListRequest) -> Result<pb::MemberListResponse> {
+    prepare_read(&member, !request.linearizable).await?;
+    Ok(pb::MemberListResponse { header: member.header(0), members: members(&member).await? })
+}
+
+/// Returns the members as of now.
+async fn current(member: &Member) -> Result<Vec<MemberStatus>> {
+    member.barrier().await?;
+    Ok(member.status().await?.members)
+}
+
+/// Makes a change, and waits until `is_done` holds for the committed members.
+async fn change(member: &Member, kind: Kind, is_done: impl Fn(&[MemberStatus]) -> bool) -> Result<()> {
+    loop {
+        // The request is repeated, because a leader change may abandon a change that has started.
+        member.request_change(kind.clone()).await?;
+        // A status shows the members of the last entry, which may not be committed yet.
+        let mut first_seen = None;
+        for _ in 0..50 {
+            let status = member.status().await?;
+            let is_changing = status.members.iter().any(|it| it.role == "joining" || it.role == "leaving");
+            first_seen =
+                (is_done(&status.members) && !is_changing).then(|| first_seen.unwrap_or(status.log_last));
+            // A removed member gets no further entries, so it cannot see the last step.
+            if first_seen.is_some_and(|index| status.commit >= index) || member.handle.has_left() {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+async fn set_note(member: &Member, name: String, is_set: bool) -> Result<()> {
+    member.execute(Operation::Note(Note { name, member: is_set.then(Default::default) })).await.map(drop)
+}
+
+pub async fn add(member: Arc<Member>, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse> {
+    let urls: Option<Vec<Url>> = request.peer_ur_ls.iter().map(|url| url.parse().ok()).collect();
+    let url = match urls.as_deref() {
+        Some([url]) if url.has_tls == member.config.peer_tls.is_some() && !url.address.ends_with(":0") => {
+            url.clone()
+        }
+        Some([_, _, ..]) => return Err(Error::Unsupported("a member with several peer URLs".to_owned())),
+        _ => return Err(Error::MemberBadUrls),
+    };
+    let is_added = |members: &[MemberStatus]| members.iter().any(|it| it.address == url.address);
+    let adding = async {
+        if is_added(&current(&member).await?) {
+            return Err(Error::PeerUrlExists);
+        }
+        set_note(&member, voter_note(&url.address), !request.is_learner).await?;
+        change(&member, Kind::Add(url.address.clone()), is_added).await?;
+        members(&member).await
+    };
+    let members = member.in_time(adding).await?;
+    let added = members.iter().find(|it| it.peer_ur_ls == [url.to_string()]).cloned();
+    Ok(pb::MemberAddResponse { header: member.header(0), member: added, members })
+}
+
+pub async fn remove(
+    member: Arc<Member>,
+    request: pb::MemberRemoveRequest,
+) -> Result<pb::MemberRemoveResponse> {
+    let id = request.id;
+    let removing = async {
+        let removed =
+            current(&member).await?.into_iter().find(|it| it.id == id).ok_or(Error::MemberNotFound)?;
+        change(&member, Kind::Remove(id), |members| members.iter().all(|it| it.id != id)).await?;
+        if id != member.id.0 {
+            set_note(&member, voter_note(&removed.address), false).await?;
+            set_note(&member, attributes_note(id), false).await?;
+        }
+        members(&member).await
+    };
+    let mut members = member.in_time(removing).await?;
+    members.retain(|it| it.id != id);
+    Ok(pb::MemberRemoveResponse { header: member.header(0), members })
+}
+
+pub async fn promote(
+    member: Arc<Member>,
+    request: pb::MemberPromoteRequest,
+) -> Result<pb::MemberPromoteResponse> {
+    let id = request.id;
+    let promoting = async {
+        member.barrier().await?;
+        if !members(&member).await?.iter().find(|it| it.id == id).ok_or(Error::MemberNotFound)?.is_learner {
+            return Err(Error::MemberNotLearner);
+        }
+        change(&member, Kind::Promote(id), |members| {
+            members.iter().any(|it| it.id == id && it.role == "voter")
+        })
+        .await?;
+        members(&member).await
+    };
+    let members = member.in_time(promoting).await?;
+    Ok(pb::MemberPromoteResponse { header: member.header(0), members })
+}

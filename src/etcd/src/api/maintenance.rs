@@ -1,0 +1,143 @@
+//! The service `Maintenance`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use futures_util::Stream;
+use tokio::sync::mpsc;
+
+use super::cluster::members;
+use super::kv::prepare_read;
+use super::wire::Requests;
+use crate::error::{Error, Result};
+use crate::member::Member;
+use crate::mvcc::layout::{self, Span};
+use crate::mvcc::read::{self, Versions};
+use crate::proto::pb;
+use crate::proto::pb::alarm_request::AlarmAction;
+use crate::snapshot::Writer;
+use eraft_base::types::NodeId;
+use eraft_machine::view::View;
+
+const BLOB_BYTES_MAX: usize = 32 << 10;
+
+pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
+    if request.action() == AlarmAction::Activate {
+        return Err(Error::Unsupported("raising an alarm".to_owned()));
+    }
+    prepare_read(&member, false).await?;
+    // The alarm clears itself, so there is nothing to disarm.
+    let is_listed = request.action() == AlarmAction::Get && request.alarm() != pb::AlarmType::Corrupt;
+    let leader = member.local.leadership().leader.unwrap_or(member.id);
+    let alarm = pb::AlarmMember { member_id: leader.0, alarm: pb::AlarmType::Nospace.into() };
+    let alarms = (is_listed && member.is_full.load(Relaxed)).then_some(alarm).into_iter().collect();
+    Ok(pb::AlarmResponse { header: member.header(member.meta().await?.revision), alarms })
+}
+
+pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
+    let revision = member.in_time(member.meta()).await?.revision;
+    let status = member.status().await?;
+    let mut errors = Vec::new();
+    if status.leader == 0 {
+        errors.push(Error::NoLeader.to_string());
+    } else if member.is_full.load(Relaxed) {
+        errors.push(format!("memberID:{} alarm:NOSPACE", status.leader));
+    }
+    // Tools divide by the size, and compare it with the quota.
+    let size = status.bytes.max(1) as i64;
+    Ok(pb::StatusResponse {
+        header: member.header(revision),
+        version: crate::ETCD_VERSION.to_owned(),
+        db_size: size,
+        db_size_in_use: size,
+        leader: status.leader,
+        raft_index: status.commit,
+        raft_term: status.term,
+        raft_applied_index: status.applied,
+        errors,
+        is_learner: members(&member).await?.iter().any(|it| it.id == member.id.0 && it.is_learner),
+    })
+}
+
+/// LevelDB reclaims space by itself. This waits for the deletion of compacted history, so that the space is free afterwards.
+pub async fn defragment(member: Arc<Member>, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
+    prepare_read(&member, true).await?;
+    member.finish_sweep().await.map(|()| Default::default())
+}
+
+pub async fn hash_kv(member: Arc<Member>, request: pb::HashKvRequest) -> Result<pb::HashKvResponse> {
+    prepare_read(&member, true).await?;
+    let hashed = member.read(move |view| {
+        let meta = layout::meta(view)?;
+        Ok((meta, read::hash(view, &meta, request.revision)?))
+    });
+    let (meta, hash) = hashed.await?;
+    Ok(pb::HashKvResponse { header: member.header(meta.revision), hash, compact_revision: meta.floor })
+}
+
+pub async fn move_leader(
+    member: Arc<Member>,
+    request: pb::MoveLeaderRequest,
+) -> Result<pb::MoveLeaderResponse> {
+    let (status, target) = (member.status().await?, NodeId(request.target_id));
+    if status.leader != member.id.0 {
+        return Err(Error::NotLeader);
+    } else if !status.members.iter().any(|it| it.id == target.0 && it.role == "voter") {
+        return Err(Error::BadTransferee);
+    } else if target == member.id {
+        return Ok(Default::default());
+    }
+    match member.handle.transfer(target).await {
+        Ok(leader) if leader == target => Ok(Default::default()),
+        Ok(_) => Err(Error::LeaderChanged),
+        Err(error) => Err(Error::Refused(format!("cannot transfer the leadership: {error}"))),
+    }
+}
+
+/// Passes the bytes of a snapshot to its stream, and blocks while the client is slow.
+struct Blobs(mpsc::Sender<Bytes>);
+
+impl io::Write for Blobs {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let blob = Bytes::copy_from_slice(&bytes[..bytes.len().min(BLOB_BYTES_MAX)]);
+        let length = blob.len();
+        self.0.blocking_send(blob).map(|()| length).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn write_snapshot(view: &dyn View, output: Blobs) -> Result<()> {
+    let (meta, client_left) = (layout::meta(view)?, |_| Error::Stopped);
+    let mut writer = Writer::new(output).map_err(client_left)?;
+    for lease in read::leases(view)? {
+        writer.add_lease(lease.id, lease.ttl).map_err(client_left)?;
+    }
+    let mut versions = Versions::new(view, &meta, Span::ALL, meta.revision)?;
+    while let Some((_, stamp)) = versions.next()? {
+        writer.add_key(stamp.load(view)?).map_err(client_left)?;
+    }
+    writer.finish(meta.revision, false).map(drop).map_err(client_left)
+}
+
+pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = Result<pb::SnapshotResponse>> {
+    async_stream::try_stream! {
+        let pb::SnapshotRequest {} = requests.only().await?;
+        // A member without a leader must be able to save what it has, because it may be the only one left.
+        let _ = tokio::time::timeout(member.config.election_timeout, member.barrier()).await;
+        let (state, (sender, mut blobs)) = (member.copy_state().await?, mpsc::channel(16));
+        let mut estimate = state.recorded.bytes;
+        let writing = tokio::task::spawn_blocking(move || write_snapshot(&state, Blobs(sender)));
+        let mut last = blobs.recv().await.unwrap_or_default();
+        while let Some(next) = blobs.recv().await {
+            estimate = estimate.saturating_sub(last.len() as u64).max(1);
+            yield pb::SnapshotResponse { header: None, remaining_bytes: estimate, blob: std::mem::replace(&mut last, next) };
+        }
+        member.checked(writing.await.map_err(|_| Error::Stopped)?).await?;
+        yield pb::SnapshotResponse { header: None, remaining_bytes: 0, blob: last };
+    }
+}

@@ -1,0 +1,249 @@
+//! Decodes requests and encodes responses, as gRPC or as the JSON of etcd's gateway.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures_util::{Stream, StreamExt as _};
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
+use prost::Message;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use crate::error::{Error, Result};
+
+/// A gRPC message is preceded by a compression flag and its length.
+const PREFIX_BYTES: usize = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    Grpc,
+    Json,
+}
+
+/// The messages in the body of a request.
+pub struct Requests {
+    body: Body,
+    format: Format,
+    message_bytes_max: usize,
+    buffer: BytesMut,
+    scanner: Scanner,
+}
+
+/// Finds the end of a JSON object that arrives in pieces, without parsing any piece twice.
+#[derive(Default)]
+struct Scanner {
+    scanned: usize,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Scanner {
+    fn end(&mut self, input: &[u8]) -> Option<usize> {
+        while let Some(byte) = input.get(self.scanned) {
+            self.scanned += 1;
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' if self.is_in_string => self.is_escaped = true,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => {}
+                b'{' => self.depth += 1,
+                b'}' if self.depth > 1 => self.depth -= 1,
+                b'}' => return Some(std::mem::take(self).scanned),
+                _ => {}
+            }
+        }
+        None
+    }
+}
+
+/// Rewrites what protobuf's JSON mapping allows but the generated code does not: `null`, and integers such as `5.0`.
+fn normalize(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(normalize);
+        }
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < 9e15)
+            {
+                *value = (whole as i64).into();
+            }
+        }
+        _ => {}
+    }
+}
+
+fn malformed(reason: impl ToString) -> Error {
+    Error::Malformed(reason.to_string())
+}
+
+impl Requests {
+    pub fn new(body: Body, format: Format, message_bytes_max: usize) -> Self {
+        Self { body, format, message_bytes_max, buffer: BytesMut::new(), scanner: Scanner::default() }
+    }
+
+    /// Returns the next message, or `None` at the end of the body. Cancel safe.
+    pub async fn next<M: Message + Default + DeserializeOwned>(&mut self) -> Result<Option<M>> {
+        if self.format == Format::Grpc {
+            return self.next_grpc().await;
+        }
+        let Some(text) = self.next_bytes().await? else { return Ok(None) };
+        let mut value: Value = serde_json::from_slice(&text).map_err(malformed)?;
+        normalize(&mut value);
+        let message = M::deserialize(&value).map_err(malformed)?;
+        self.check_size(message.encoded_len()).map(|()| Some(message))
+    }
+
+    pub async fn next_grpc<M: Message + Default>(&mut self) -> Result<Option<M>> {
+        self.next_bytes().await?.map(|bytes| M::decode(bytes).map_err(malformed)).transpose()
+    }
+
+    /// Returns the only message. The gateway takes an empty body for an empty message.
+    pub async fn only<M: Message + Default + DeserializeOwned>(mut self) -> Result<M> {
+        let message = self.next().await?;
+        // A body that is dropped before its end would reset the stream or close the connection.
+        while self.body.frame().await.is_some_and(|frame| frame.is_ok()) {}
+        message
+            .or((self.format == Format::Json).then(M::default))
+            .ok_or_else(|| malformed("it has no message"))
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<()> {
+        if bytes > self.message_bytes_max {
+            Err(Error::MessageTooLarge(bytes, self.message_bytes_max))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn next_bytes(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            match (self.format, self.buffer.first_chunk::<PREFIX_BYTES>()) {
+                (Format::Grpc, None) => {}
+                (Format::Grpc, Some(&[0, length @ ..])) => {
+                    let length = u32::from_be_bytes(length) as usize;
+                    self.check_size(length)?;
+                    if self.buffer.len() >= PREFIX_BYTES + length {
+                        return Ok(Some(
+                            self.buffer.split_to(PREFIX_BYTES + length).freeze().slice(PREFIX_BYTES..),
+                        ));
+                    }
+                }
+                (Format::Grpc, Some(_)) => {
+                    return Err(Error::Unsupported("the compression of requests".to_owned()));
+                }
+                (Format::Json, _) => match self.scanner.end(&self.buffer) {
+                    Some(end) => return Ok(Some(self.buffer.split_to(end).freeze())),
+                    // Base64 and white space make a message longer, but not twice as long.
+                    None => self.check_size(self.buffer.len() / 2)?,
+                },
+            }
+            match self.body.frame().await {
+                Some(frame) => self
+                    .buffer
+                    .extend_from_slice(frame.map_err(malformed)?.data_ref().map_or(&[], |data| data)),
+                None if self.buffer.trim_ascii().is_empty() => return Ok(None),
+                None => return Err(malformed("the body ends before its message is complete")),
+            }
+        }
+    }
+}
+
+pub fn grpc_message(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut output = Vec::with_capacity(PREFIX_BYTES + length);
+    output.put_u8(0);
+    output.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    message.encode(&mut output).expect("a vector grows as needed");
+    output.into()
+}
+
+fn trailers(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    let _ = status.add_header(&mut trailers);
+    trailers
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::BAD_REQUEST,
+    }
+}
+
+impl Format {
+    pub fn encode(self, message: &(impl Message + serde::Serialize)) -> Bytes {
+        match self {
+            Self::Grpc => grpc_message(message),
+            Self::Json => serde_json::to_vec(message).unwrap_or_default().into(),
+        }
+    }
+
+    fn response(self, body: Body) -> Response {
+        let mut response = Response::new(body);
+        let content_type = if self == Self::Grpc { "application/grpc" } else { "application/json" };
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
+    }
+
+    /// The response that has one encoded message.
+    pub fn success(self, message: Bytes) -> Response {
+        if self == Self::Json {
+            return self.response(message.into());
+        }
+        let mut trailers = HeaderMap::with_capacity(1);
+        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+        self.response(Body::new(Full::new(message).with_trailers(std::future::ready(Some(Ok(trailers))))))
+    }
+
+    pub fn failure(self, code: Code, text: &str) -> Response {
+        if self == Self::Grpc {
+            return Status::new(code, text).into_http();
+        }
+        // Builds of etcd differ in the field that has the text, and so do clients.
+        let mut response =
+            self.response(json!({ "error": text, "code": code as i32, "message": text }).to_string().into());
+        *response.status_mut() = http_status(code);
+        response
+    }
+
+    /// The response that has the encoded `messages`, up to the first error.
+    pub fn stream(self, messages: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Response {
+        let frames = async_stream::stream! {
+            let (mut messages, mut status) = (std::pin::pin!(messages), Status::ok(""));
+            while let Some(message) = messages.next().await {
+                match message {
+                    // Some clients take each HTTP chunk for one message.
+                    Ok(message) if self == Self::Json => yield Frame::data([b"{\"result\":", &message[..], b"}\n"].concat().into()),
+                    Ok(message) => yield Frame::data(message),
+                    Err(error) => {
+                        status = Status::new(error.code(), error.to_string());
+                        break;
+                    }
+                }
+            }
+            if self == Self::Grpc {
+                yield Frame::trailers(trailers(&status));
+            } else if status.code() != Code::Ok {
+                let (code, http) = (status.code() as i32, http_status(status.code()));
+                let error = json!({
+                    "code": code, "grpc_code": code, "http_code": http.as_u16(), "http_status": http.canonical_reason(),
+                    "message": status.message(),
+                });
+                yield Frame::data(Bytes::from(format!("{}\n", json!({ "error": error }))));
+            }
+        };
+        self.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+    }
+}

@@ -1,0 +1,212 @@
+//! `eraft-etcd import`: reads a running etcd into a snapshot file.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::config::Url;
+use crate::directory::write_whole;
+use crate::proto::pb;
+use crate::proto::pb::{auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient};
+use crate::snapshot::Writer;
+use eraft_env::link::Link;
+use eraft_env::names::{await_first_lookup, one_dialable};
+use eraft_node::process::tls::{self, Files, Own};
+
+/// etcd counts the rest of the range for every page, so small values are read in long pages.
+const PAGE_KEYS_MAX: i64 = 20_000;
+const PAGE_BYTES: usize = 16 << 20;
+const CALL_MAX: Duration = Duration::from_secs(60);
+/// The TTL of a lease that has ended during the import. Its keys are deleted soon after the restore.
+const ENDED_LEASE_TTL: i64 = 1;
+
+#[derive(Debug, Default, clap::Args)]
+pub struct Import {
+    /// The snapshot file to create
+    pub file: PathBuf,
+    /// Client URLs of the etcd cluster; the first that answers is used
+    #[arg(long, value_name = "URL", value_delimiter = ',', env = "ETCDCTL_ENDPOINTS", required = true)]
+    pub endpoints: Vec<String>,
+    /// The CA of etcd's certificate
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
+    pub cacert: Option<PathBuf>,
+    /// A client certificate
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires_all = ["key", "cacert"])]
+    pub cert: Option<PathBuf>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
+    pub key: Option<PathBuf>,
+    /// A user who may read all keys, if etcd uses authentication
+    #[arg(long, value_name = "NAME:PASSWORD", env = "ETCDCTL_USER", hide_env_values = true)]
+    pub user: Option<String>,
+    /// Import although etcd uses authentication. eraft-etcd has no users, so every client can then read and write every key
+    #[arg(long)]
+    pub drop_auth: bool,
+    /// Keep the result although etcd took writes during the import. The restore then raises the revision
+    #[arg(long)]
+    pub allow_writes: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error("cannot import: {0}")]
+    Connect(String),
+    #[error("cannot import: etcd answered {}: {}", .0.code(), .0.message().escape_debug())]
+    Call(#[from] Status),
+    #[error(
+        "cannot import: etcd uses authentication, but eraft-etcd has no users or roles, so every client could read and write every \
+         key; to accept that, pass --drop-auth and --user root:PASSWORD"
+    )]
+    UsesAuth,
+    #[error(
+        "cannot import: etcd took writes during the import (revision {0} to {1}), which the file would lack; stop all writers and \
+         repeat the import, or pass --allow-writes"
+    )]
+    Written(i64, i64),
+    #[error("cannot import: {} exists; choose another file", .0.display())]
+    Exists(PathBuf),
+    #[error("cannot write the snapshot file: {0}")]
+    Io(#[from] io::Error),
+}
+
+struct Source {
+    channel: Channel,
+    token: Option<AsciiMetadataValue>,
+}
+
+impl Source {
+    async fn call<Q, A>(
+        &self,
+        message: Q,
+        call: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, Status> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        let response = tokio::time::timeout(CALL_MAX, call(self.channel.clone(), request)).await;
+        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(Response::into_inner)
+    }
+
+    /// Reads up to `limit` keys from `key` on.
+    async fn page(&self, key: Bytes, limit: i64, revision: i64) -> Result<pb::RangeResponse, Status> {
+        let request =
+            pb::RangeRequest { key, range_end: vec![0].into(), limit, revision, ..Default::default() };
+        self.call(request, async |channel, request| {
+            KvClient::new(channel).max_decoding_message_size(usize::MAX).range(request).await
+        })
+        .await
+    }
+
+    async fn revision(&self) -> Result<i64, Status> {
+        Ok(self.page(vec![0].into(), 1, 0).await?.header.unwrap_or_default().revision)
+    }
+
+    /// Logs in if etcd uses authentication, and returns whether it does.
+    async fn authenticate(&mut self, user: Option<&str>) -> Result<bool, Status> {
+        let (name, password) = user.map_or(("", ""), |user| user.split_once(':').unwrap_or((user, "")));
+        let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+        match self
+            .call(request, async |channel, request| AuthClient::new(channel).authenticate(request).await)
+            .await
+        {
+            Ok(response) => self.token = response.token.parse().ok(),
+            Err(status) if status.code() == Code::FailedPrecondition => return Ok(false),
+            // A client certificate may name the user instead.
+            Err(status) if status.code() == Code::InvalidArgument && user.is_none() => {}
+            Err(status) => return Err(status),
+        }
+        Ok(true)
+    }
+}
+
+impl Import {
+    async fn connect(&self, endpoint: &str) -> Result<Channel, String> {
+        let scheme = if self.cacert.is_some() { "https://" } else { "http://" };
+        let url = format!("{}{endpoint}", if endpoint.contains("://") { "" } else { scheme });
+        let url: Url = url.parse().map_err(|error| format!("{error}"))?;
+        let own = self.cert.clone().zip(self.key.clone()).map(|(certificate, key)| Own { certificate, key });
+        let link = match self.cacert.clone() {
+            _ if !url.has_tls => Link,
+            None => return Err(format!("{url} needs --cacert")),
+            ca => tls::client(Files { own, ca })?,
+        };
+        let address = one_dialable(&url.address).ok_or_else(|| format!("{url} has no valid port"))?;
+        await_first_lookup(address).await;
+        let dialed = tokio::time::timeout(Duration::from_secs(5), link.dial(address)).await;
+        let dialed = dialed
+            .map_or_else(|_| Err("no response".to_owned()), |dialed| dialed.map_err(|error| error.reason));
+        dialed.map_err(|reason| format!("cannot connect to {url}: {reason}"))
+    }
+
+    /// Writes the file, and returns a summary.
+    pub async fn run(self) -> Result<String, ImportError> {
+        if self.file.exists() {
+            return Err(ImportError::Exists(self.file));
+        }
+        let mut channel = Err(String::new());
+        for endpoint in &self.endpoints {
+            if channel.is_err() {
+                channel = self.connect(endpoint).await;
+            }
+        }
+        let mut source = Source { channel: channel.map_err(ImportError::Connect)?, token: None };
+        if source.authenticate(self.user.as_deref()).await? && !self.drop_auth {
+            return Err(ImportError::UsesAuth);
+        }
+        let runtime = tokio::runtime::Handle::current();
+        let writing = tokio::task::spawn_blocking(move || {
+            let mut summary = String::new();
+            write_whole(&self.file, |file| {
+                runtime.block_on(self.copy(&source, file)).map(|copied| summary = copied)
+            })
+            .map(|()| summary)
+        });
+        writing.await.map_err(io::Error::other)?
+    }
+
+    async fn copy(&self, source: &Source, file: &mut std::fs::File) -> Result<String, ImportError> {
+        let (revision, mut writer) = (source.revision().await?, Writer::new(file)?);
+        let listing = async |channel, request| {
+            LeaseClient::new(channel).max_decoding_message_size(usize::MAX).lease_leases(request).await
+        };
+        let mut leases: BTreeSet<i64> =
+            source.call(pb::LeaseLeasesRequest {}, listing).await?.leases.iter().map(|it| it.id).collect();
+        let (mut next, mut limit, mut keys) = (Some(Bytes::from_static(&[0])), 16, 0);
+        while let Some(first) = next {
+            let page = source.page(first, limit, revision).await?;
+            next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+            limit = if prost::Message::encoded_len(&page) < PAGE_BYTES {
+                PAGE_KEYS_MAX.min(2 * limit)
+            } else {
+                (limit + 1) / 2
+            };
+            keys += page.kvs.len();
+            leases.extend(page.kvs.iter().map(|kv| kv.lease).filter(|lease| *lease != 0));
+            page.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+        }
+        for &id in &leases {
+            let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+            let lease = source.call(request, async |channel, request| {
+                LeaseClient::new(channel).lease_time_to_live(request).await
+            });
+            writer.add_lease(id, lease.await?.granted_ttl.max(ENDED_LEASE_TTL))?;
+        }
+        let last = source.revision().await?;
+        if last != revision && !self.allow_writes {
+            return Err(ImportError::Written(revision, last));
+        }
+        writer.finish(revision, !self.allow_writes)?;
+        Ok(format!(
+            "saved {keys} keys and {} leases at revision {revision} in {}",
+            leases.len(),
+            self.file.display()
+        ))
+    }
+}

@@ -1,0 +1,161 @@
+//! The `eraft-etcd` command. Without a subcommand it takes etcd's flags and runs a member.
+
+mod import;
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+
+pub use self::import::{Import, ImportError};
+use crate::config::{self, Config, ConfigError};
+use crate::server::{self, Server, StopError};
+use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
+use eraft_node::process::{logging, panics, supervisor};
+
+const USAGE: &str = "\
+Serves etcd 3.5's v3 API on one Raft group of eraft.
+
+Usage:
+  eraft-etcd [FLAGS]                                  run a member
+  eraft-etcd import --endpoints URL FILE              save the keys and leases of a running etcd in a snapshot file
+  eraft-etcd snapshot restore FILE --data-dir DIR     prepare a member of a new cluster that starts from a snapshot file
+  eraft-etcd --version
+
+Each flag can also be set by a variable, such as ETCD_DATA_DIR for --data-dir. etcd's tuning flags are ignored with a warning.
+Its other flags, including every security setting that is not listed here, refuse the start.
+
+Flags:
+";
+
+/// The time for a leadership transfer at a shutdown, with the requests in flight.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(7);
+
+#[derive(Parser)]
+#[command(name = "eraft-etcd")]
+enum Command {
+    /// Save the keys and leases of a running etcd in a snapshot file, with their revisions
+    ///
+    /// Stop all writers first. Then restore the file on each new member with `eraft-etcd snapshot restore`.
+    Import(Import),
+    /// Work with snapshot files. `etcdctl snapshot save` saves one
+    #[command(subcommand)]
+    Snapshot(Snapshot),
+}
+
+#[derive(Subcommand)]
+enum Snapshot {
+    /// Prepare the data directory of a member of a new cluster that starts from a snapshot file
+    ///
+    /// Restore the same file on every member, then start them as a new cluster.
+    Restore(Restore),
+}
+
+#[derive(Args)]
+struct Restore {
+    /// A file from `etcdctl snapshot save` or `eraft-etcd import`
+    file: PathBuf,
+    /// The member's new data directory [default: NAME.etcd]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The member's name
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// Raise the revision by this much, so that clients notice lost writes [default: 1000000000, or 0 for an import]
+    #[arg(long, value_name = "N")]
+    bump_revision: Option<u32>,
+    // etcdutl takes these flags. Here the members are set at the first start, and the history is always compacted.
+    #[arg(long, hide = true, aliases = ["initial-cluster-token", "initial-advertise-peer-urls"])]
+    initial_cluster: Vec<String>,
+    #[arg(long, hide = true)]
+    mark_compacted: bool,
+}
+
+type Failure = Box<dyn std::error::Error>;
+
+pub fn main() -> ExitCode {
+    panics::exit_on_panic();
+    outlive_file_limit();
+    exit_on_signals_as_init();
+    let Err(failure) = run(std::env::args_os().collect()) else { return ExitCode::SUCCESS };
+    let _ = writeln!(std::io::stderr(), "eraft-etcd: {failure}");
+    ExitCode::from(if failure.is::<ConfigError>() { 2 } else { 1 })
+}
+
+fn say(text: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
+    // With one worker thread, a long write would delay signals and health checks.
+    let threads = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
+    let result = match arguments.get(1).and_then(|first| first.to_str()) {
+        Some("import" | "snapshot") => runtime.block_on(run_command(Command::parse_from(arguments))),
+        _ => runtime.block_on(serve(arguments.into_iter().skip(1).collect())),
+    };
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    result
+}
+
+async fn run_command(command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Import(import) => say(import.run().await?),
+        Command::Snapshot(Snapshot::Restore(restore)) => {
+            let directory = restore.data_dir.unwrap_or_else(|| format!("{}.etcd", restore.name).into());
+            let (keys, revision) = server::restore(&restore.file, &directory, restore.bump_revision)?;
+            say(format!("restored {keys} keys at revision {revision} into {}", directory.display()));
+            say(
+                "Restore the same file on the other members, then start all of them with --initial-cluster listing every member.",
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn serve(arguments: Vec<OsString>) -> Result<(), Failure> {
+    let text = |text: OsString| text.into_string().map_err(|text| format!("{text:?} is not valid UTF-8"));
+    let arguments = arguments.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
+    let has = |names: &[&str]| {
+        arguments.iter().any(|it| it.starts_with('-') && names.contains(&it.trim_start_matches('-')))
+    };
+    if has(&["h", "help"]) {
+        say(format!("{USAGE}{}", config::help().trim_end()));
+        return Ok(());
+    } else if has(&["version"]) {
+        // Scripts parse etcd's first line.
+        say(format!(
+            "etcd Version: {}\neraft-etcd Version: {}",
+            crate::ETCD_VERSION,
+            env!("CARGO_PKG_VERSION")
+        ));
+        return Ok(());
+    }
+    let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_"));
+    let variables =
+        variables.map(|(name, value)| Ok((text(name)?, text(value)?))).collect::<Result<Vec<_>, String>>()?;
+    let config = Config::parse(&arguments, &variables)?;
+    logging::start(config.log_level, config.log_format)?;
+    let _ = rlimit::increase_nofile_limit(u64::MAX);
+    let mut signals = Signals::catch()?;
+    let server = signals.end_before(Server::start(config)).await?;
+    let ready = server.ready();
+    tokio::spawn(async move {
+        ready.await;
+        supervisor::is_up("ready to serve client requests");
+    });
+    let signal = async move {
+        signals.next().await;
+        supervisor::stops();
+        signals.end_if_late(SHUTDOWN_MAX);
+    };
+    match server.run_until(signal).await {
+        // As with etcd, a service manager does not restart a removed member.
+        Err(removed @ StopError::Removed) => tracing::warn!(target: "eraft::etcd", "{removed}"),
+        result => result?,
+    }
+    Ok(())
+}

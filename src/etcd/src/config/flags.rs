@@ -1,0 +1,264 @@
+//! Reads etcd's flags and their `ETCD_*` variables, in the syntax of Go's `flag` package.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::ConfigError;
+
+/// The flags that take effect, with their defaults and descriptions. A default of `true` or `false` marks a switch.
+const USED: &[(&str, &str, &str)] = &[
+    ("name", "default", "Name of this member"),
+    ("data-dir", "", "Data directory [default: NAME.etcd]"),
+    ("listen-client-urls", "http://localhost:2379", "URLs on which to serve clients, separated by commas"),
+    ("listen-client-http-urls", "", "More client URLs; every client URL serves both gRPC and HTTP"),
+    ("advertise-client-urls", "", "Client URLs for the member list [default: --listen-client-urls]"),
+    ("listen-metrics-urls", "", "URLs that serve only /metrics, /health, /livez, /readyz and /version"),
+    (
+        "listen-peer-urls",
+        "http://localhost:2380",
+        "The one URL on which to serve other members and the eraft command",
+    ),
+    (
+        "initial-advertise-peer-urls",
+        "",
+        "The URL at which other members reach this one [default: http://localhost:2380]",
+    ),
+    (
+        "initial-cluster",
+        "",
+        "NAME=URL of every member. A new cluster starts once all of them run [default: only this member]",
+    ),
+    ("initial-cluster-state", "new", "new, or existing after `etcdctl member add`"),
+    ("initial-cluster-token", "etcd-cluster", "Name of a new cluster"),
+    ("cert-file", "", "Certificate for https client and metrics URLs"),
+    ("key-file", "", "Its private key"),
+    ("trusted-ca-file", "", "CA whose certificates clients must present"),
+    ("client-cert-auth", "false", "Require client certificates; needs --trusted-ca-file"),
+    ("peer-cert-file", "", "Certificate for https peer URLs"),
+    ("peer-key-file", "", "Its private key"),
+    (
+        "peer-trusted-ca-file",
+        "",
+        "CA of the members. Each of its certificates has full access to the cluster",
+    ),
+    ("peer-client-cert-auth", "false", "Require certificates from members, as peer TLS always does"),
+    ("tls-min-version", "TLS1.2", "TLS1.2 or TLS1.3"),
+    ("enable-grpc-gateway", "true", "Serve the JSON gateway under /v3"),
+    ("heartbeat-interval", "100", "Milliseconds between the leader's heartbeats"),
+    ("election-timeout", "1000", "Milliseconds without a heartbeat after which an election may start"),
+    (
+        "quota-backend-bytes",
+        "0",
+        "Size at which puts are refused; 0 is 2 GiB, and a negative value disables the quota",
+    ),
+    ("auto-compaction-mode", "periodic", "periodic or revision"),
+    (
+        "auto-compaction-retention",
+        "0",
+        "History to keep: hours or a duration such as 30m, or a number of revisions; 0 keeps all",
+    ),
+    ("max-request-bytes", "1572864", "Size limit of a write, up to 32 MiB"),
+    ("max-txn-ops", "128", "Limit of the operations in a transaction"),
+    (
+        "watch-progress-notify-interval",
+        "10m",
+        "Interval of progress notifications; also with the prefix experimental-",
+    ),
+    ("log-level", "info", "debug, info, warn or error"),
+    ("log-format", "console", "console or json"),
+];
+
+/// Tuning of etcd's internals, which has no effect here.
+const IGNORED: &str = "wal-dir snapshot-count max-snapshots max-wals backend-bbolt-freelist-type backend-batch-interval \
+    backend-batch-limit max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout \
+    raft-read-timeout raft-write-timeout v2-deprecation self-signed-cert-validity bcrypt-cost auth-token-ttl metrics logger \
+    log-outputs log-package-levels log-rotation-config-json feature-gates discovery-fallback proxy-failure-wait \
+    proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout experimental-corrupt-check-time \
+    experimental-compact-hash-check-time experimental-compaction-batch-limit experimental-compaction-sleep-interval \
+    experimental-downgrade-check-time experimental-warning-apply-duration experimental-bootstrap-defrag-threshold-megabytes \
+    experimental-backend-bbolt-freelist-type experimental-distributed-tracing-address \
+    experimental-distributed-tracing-service-name experimental-distributed-tracing-instance-id \
+    experimental-distributed-tracing-sampling-rate";
+const IGNORED_SWITCHES: &str = "initial-election-tick-advance socket-reuse-port socket-reuse-address strict-reconfig-check \
+    pre-vote enable-v2 enable-pprof enable-log-rotation debug unsafe-no-fsync experimental-initial-corrupt-check \
+    experimental-compact-hash-check-enabled experimental-enable-lease-checkpoint experimental-enable-lease-checkpoint-persist \
+    experimental-txn-mode-write-with-shared-buffer experimental-stop-grpc-service-on-defrag \
+    experimental-enable-distributed-tracing experimental-peer-skip-client-san-verification";
+
+const NOT_ENFORCED: &str =
+    "eraft-etcd cannot enforce this security setting; remove it if the cluster is safe without it";
+
+/// The flags that refuse the start, with the one value that does not, and the reason.
+const REFUSED: &[(&str, &str, &str)] = &[
+    (
+        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname cipher-suites \
+         client-cert-file client-key-file peer-client-cert-file peer-client-key-file",
+        "",
+        NOT_ENFORCED,
+    ),
+    ("cors host-whitelist", "*", NOT_ENFORCED),
+    ("experimental-memory-mlock", "false", NOT_ENFORCED),
+    ("tls-max-version", "TLS1.3", "eraft-etcd always offers TLS 1.3; remove the setting"),
+    (
+        "auto-tls peer-auto-tls",
+        "false",
+        "eraft-etcd does not generate certificates; pass certificate files instead",
+    ),
+    ("auth-token", "simple", "eraft-etcd has no users or tokens; use client certificates instead"),
+    (
+        "root-password root-password-file",
+        "",
+        "eraft-etcd has no users or passwords; use client certificates instead",
+    ),
+    (
+        "discovery discovery-proxy discovery-srv discovery-srv-name",
+        "",
+        "discovery is not supported; use --initial-cluster",
+    ),
+    ("proxy", "off", "the v2 proxy is not supported; connect clients to the members"),
+    ("experimental-enable-v2v3", "", "the v2 API is not supported"),
+    ("config-file", "", "configuration files are not supported; pass flags or ETCD_* variables"),
+    (
+        "force-new-cluster",
+        "false",
+        "restore a snapshot or run `eraft data recover` instead; see docs/operate/ETCD.md",
+    ),
+];
+
+#[derive(Clone, Copy)]
+enum Handling {
+    Used,
+    Ignored,
+    Refused(&'static str),
+}
+
+/// Every flag with its default.
+fn all() -> impl Iterator<Item = (&'static str, &'static str, Handling)> {
+    let ignored = |names: &'static str, default| {
+        names.split_whitespace().map(move |name| (name, default, Handling::Ignored))
+    };
+    let refused = REFUSED.iter().flat_map(|&(names, default, reason)| {
+        names.split_whitespace().map(move |name| (name, default, Handling::Refused(reason)))
+    });
+    let used = USED.iter().map(|&(name, default, _)| (name, default, Handling::Used));
+    used.chain(ignored(IGNORED, "")).chain(ignored(IGNORED_SWITCHES, "false")).chain(refused)
+}
+
+fn find(name: &str) -> Option<(&'static str, &'static str, Handling)> {
+    let name =
+        name.strip_prefix("experimental-").filter(|name| name.starts_with("watch-progress")).unwrap_or(name);
+    all().find(|(known, ..)| *known == name)
+}
+
+fn switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
+}
+
+pub fn help() -> String {
+    USED.iter().fold(String::new(), |mut help, (name, default, description)| {
+        let value = if ["true", "false"].contains(default) { "[=true|false]" } else { " VALUE" };
+        let default = if default.is_empty() { String::new() } else { format!(" [default: {default}]") };
+        let _ = writeln!(help, "  --{name}{value}\n        {description}{default}");
+        help
+    })
+}
+
+/// The values of the flags that were given.
+#[derive(Default)]
+pub struct Flags {
+    /// Each value with the flag or variable that set it.
+    given: BTreeMap<&'static str, (String, String)>,
+    pub warnings: Vec<String>,
+}
+
+impl Flags {
+    pub fn parse(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
+        let (mut flags, mut arguments) = (Self::default(), arguments.iter());
+        while let Some(argument) = arguments.next() {
+            let Some(flag) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
+                return Err(ConfigError::new(
+                    format!("{argument:?}"),
+                    "not a flag or a command; write a switch as --flag=false",
+                ));
+            };
+            let (name, value) =
+                flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+            let place = format!("--{}", name.escape_debug());
+            let Some((name, default, _)) = find(name) else {
+                let near = all()
+                    .map(|(known, ..)| (strsim::levenshtein(known, name), known))
+                    .min()
+                    .filter(|(edits, _)| *edits <= 3);
+                let hint =
+                    near.map_or("see --help".to_owned(), |(_, known)| format!("did you mean --{known}?"));
+                return Err(ConfigError::new(place, format!("unknown flag; {hint}")));
+            };
+            let is_switch = ["true", "false"].contains(&default);
+            let value =
+                value.or(is_switch.then_some("true")).or_else(|| arguments.next().map(String::as_str));
+            let value = value.ok_or_else(|| ConfigError::new(&place, "the flag needs a value"))?;
+            flags.given.insert(name, (value.to_owned(), place));
+        }
+        for (variable, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            match find(&name.to_ascii_lowercase().replace('_', "-")) {
+                Some((name, ..)) if flags.given.contains_key(name) => {
+                    return Err(ConfigError::new(
+                        variable,
+                        format!("--{name} is set too; remove one of them"),
+                    ));
+                }
+                Some((name, ..)) => drop(flags.given.insert(name, (value.clone(), variable.clone()))),
+                None => {
+                    flags.warnings.push(format!("ignoring the unknown variable {}", variable.escape_debug()))
+                }
+            }
+        }
+        for (name, default, handling) in all() {
+            let Some((value, place)) = flags.given.get_mut(name) else { continue };
+            if ["true", "false"].contains(&default) {
+                *value = switch(value)
+                    .ok_or_else(|| ConfigError::new(&*place, format!("{value:?} is not true or false")))?
+                    .to_string();
+            }
+            match handling {
+                Handling::Ignored => {
+                    flags.warnings.push(format!("ignoring {place}, which has no effect in eraft-etcd"))
+                }
+                Handling::Refused(reason) if value != default && !value.is_empty() => {
+                    return Err(ConfigError::new(&*place, reason));
+                }
+                _ => {}
+            }
+        }
+        Ok(flags)
+    }
+
+    /// The value of a flag, or its default if it is missing or empty.
+    pub fn text(&self, name: &str) -> &str {
+        let given = self.given.get(name).map(|(value, _)| value.as_str()).filter(|value| !value.is_empty());
+        given.unwrap_or_else(|| find(name).expect("the flag is in the table").1)
+    }
+
+    pub fn error(&self, name: &str, problem: impl Into<String>) -> ConfigError {
+        ConfigError::new(
+            self.given.get(name).map_or_else(|| format!("--{name}"), |(_, place)| place.clone()),
+            problem,
+        )
+    }
+
+    /// Converts the value of a flag. `expected` describes the valid values.
+    pub fn get<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        convert: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<T, ConfigError> {
+        convert(self.text(name))
+            .ok_or_else(|| self.error(name, format!("{:?} is not {expected}", self.text(name))))
+    }
+}

@@ -1,0 +1,373 @@
+//! The settings of a member.
+
+mod flags;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use self::flags::Flags;
+pub(crate) use self::flags::help;
+use eraft_base::addresses::Addresses;
+use eraft_node::process::logging::LogFormat;
+use eraft_node::process::tls::{Files, Own};
+
+/// The highest value of `--max-request-bytes`.
+pub(crate) const REQUEST_BYTES_CEILING: usize = 32 << 20;
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// An invalid or unsupported setting.
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {problem}")]
+pub struct ConfigError {
+    /// The flag or the variable.
+    pub place: String,
+    problem: String,
+}
+
+impl ConfigError {
+    fn new(place: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self { place: place.into(), problem: problem.into() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    pub has_tls: bool,
+    /// `HOST:PORT`.
+    pub address: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not a URL of the form http://HOST:PORT or https://HOST:PORT")]
+pub struct UrlError(String);
+
+impl FromStr for Url {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        let (scheme, address) = text.trim().trim_end_matches('/').split_once("://").unwrap_or_default();
+        let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
+        // Port 0 is valid for a listener.
+        let checked = address.strip_suffix(":0").map_or(address.clone(), |host| format!("{host}:1"));
+        match (scheme.to_ascii_lowercase().as_str(), Addresses::new(vec![checked])) {
+            (scheme @ ("http" | "https"), Ok(_)) => Ok(Self { has_tls: scheme == "https", address }),
+            _ => Err(UrlError(text.to_owned())),
+        }
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.has_tls { "https" } else { "http" }, self.address)
+    }
+}
+
+impl Url {
+    fn is_loopback(&self) -> bool {
+        self.address.starts_with("localhost:")
+            || self.address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+    }
+}
+
+/// The history that automatic compaction keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    Everything,
+    Period(Duration),
+    Revisions(i64),
+}
+
+/// Thresholds without flags. Simulations lower them, so that small workloads reach every path.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// A watch stream with this many unsent bytes gets no further events until it has caught up from the store.
+    pub watch_queue_bytes: usize,
+    /// A read that costs more runs outside the replica's event loop.
+    pub small_read_bytes: usize,
+    /// The events that one log entry visits to delete compacted history.
+    pub sweep_events: u32,
+    /// The size of the Raft log, beyond which a lagging member needs a snapshot.
+    pub log_bytes_max: usize,
+}
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub name: String,
+    pub data_dir: PathBuf,
+    pub client_urls: Vec<Url>,
+    pub metrics_urls: Vec<Url>,
+    pub advertised_client_urls: Vec<String>,
+    pub peer_url: Url,
+    /// The peer address of each member at the first start, by name. It includes this member.
+    pub initial_cluster: BTreeMap<String, String>,
+    pub joins: bool,
+    pub token: String,
+    pub client_tls: Option<Files>,
+    pub peer_tls: Option<Files>,
+    pub accepts_tls12: bool,
+    pub has_gateway: bool,
+    pub heartbeat: Duration,
+    pub election_timeout: Duration,
+    /// 0 if there is no quota.
+    pub quota_bytes: u64,
+    pub retention: Retention,
+    pub request_bytes_max: usize,
+    pub txn_operations_max: usize,
+    pub progress_interval: Duration,
+    pub log_level: &'static str,
+    pub log_format: LogFormat,
+    pub tuning: Tuning,
+    /// Messages about settings that have no effect.
+    pub warnings: Vec<String>,
+}
+
+fn number<T: FromStr + PartialOrd>(range: std::ops::RangeInclusive<T>) -> impl FnOnce(&str) -> Option<T> {
+    move |text| text.parse().ok().filter(|number| range.contains(number))
+}
+
+fn one_of<T: Copy>(choices: &[(&str, T)]) -> impl FnOnce(&str) -> Option<T> {
+    |text| choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, choice)| *choice)
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    humantime::parse_duration(text).ok().filter(|duration| duration.as_secs() < u64::from(u32::MAX))
+}
+
+impl Config {
+    /// Reads the flags, without the program's name, and the variables of the environment.
+    pub fn parse(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
+        let mut flags = Flags::parse(arguments, environment)?;
+        let name = flags.text("name").to_owned();
+        let client_urls =
+            [flags.urls("listen-client-urls")?, flags.urls("listen-client-http-urls")?].concat();
+        let mut advertised = flags.urls("advertise-client-urls")?;
+        if advertised.is_empty() {
+            advertised = flags.urls("listen-client-urls")?;
+        }
+        let (metrics_urls, peer_url) =
+            (flags.urls("listen-metrics-urls")?, flags.one_url("listen-peer-urls")?);
+        let peer_url = peer_url.ok_or_else(|| flags.error("listen-peer-urls", "a URL is required"))?;
+        let milliseconds =
+            |name| flags.get(name, "a number of milliseconds from 1 to 50000", number(1..=50_000));
+        let (heartbeat, election_timeout) =
+            (milliseconds("heartbeat-interval")?, milliseconds("election-timeout")?);
+        if election_timeout < 5 * heartbeat {
+            return Err(flags.error(
+                "election-timeout",
+                format!("it must be at least five heartbeat intervals, {} ms", 5 * heartbeat),
+            ));
+        }
+        let levels = ["debug", "info", "warn", "error"].map(|level| (level, level));
+        let levels = [&levels[..], &[("panic", "error"), ("fatal", "error")]].concat();
+        let progress_interval =
+            flags.get("watch-progress-notify-interval", "a duration such as 5s", duration)?;
+        Ok(Self {
+            data_dir: if flags.text("data-dir").is_empty() {
+                format!("{name}.etcd")
+            } else {
+                flags.text("data-dir").to_owned()
+            }
+            .into(),
+            advertised_client_urls: advertised.iter().map(Url::to_string).collect(),
+            initial_cluster: flags.initial_cluster(&name, peer_url.has_tls)?,
+            joins: flags.get(
+                "initial-cluster-state",
+                "new or existing",
+                one_of(&[("new", false), ("existing", true)]),
+            )?,
+            token: flags.text("initial-cluster-token").to_owned(),
+            client_tls: flags.client_tls(&client_urls, &metrics_urls)?,
+            peer_tls: flags.peer_tls(&peer_url)?,
+            accepts_tls12: flags.get(
+                "tls-min-version",
+                "TLS1.2 or TLS1.3",
+                one_of(&[("TLS1.2", true), ("TLS1.3", false)]),
+            )?,
+            has_gateway: flags.text("enable-grpc-gateway") == "true",
+            heartbeat: Duration::from_millis(heartbeat),
+            election_timeout: Duration::from_millis(election_timeout),
+            quota_bytes: match flags.get(
+                "quota-backend-bytes",
+                "a number of bytes",
+                number(i64::MIN..=i64::MAX),
+            )? {
+                0 => DEFAULT_QUOTA_BYTES,
+                bytes => bytes.max(0) as u64,
+            },
+            retention: flags.retention()?,
+            request_bytes_max: flags.get(
+                "max-request-bytes",
+                "a number of bytes up to 33554432",
+                number(1..=REQUEST_BYTES_CEILING),
+            )?,
+            txn_operations_max: flags.get("max-txn-ops", "a positive number", number(1..=usize::MAX))?,
+            progress_interval: match progress_interval {
+                Duration::ZERO => Duration::from_secs(600),
+                interval => interval.max(Duration::from_millis(100)),
+            },
+            log_level: flags.get("log-level", "debug, info, warn or error", one_of(&levels))?,
+            log_format: flags.get(
+                "log-format",
+                "console or json",
+                one_of(&[("console", LogFormat::Text), ("json", LogFormat::Json)]),
+            )?,
+            tuning: Tuning {
+                watch_queue_bytes: 2 << 20,
+                small_read_bytes: 512 << 10,
+                sweep_events: 512,
+                log_bytes_max: 64 << 20,
+            },
+            warnings: flags.warnings,
+            name,
+            client_urls,
+            metrics_urls,
+            peer_url,
+        })
+    }
+}
+
+impl Flags {
+    fn urls(&self, name: &str) -> Result<Vec<Url>, ConfigError> {
+        let urls = self.text(name).split(',').filter(|url| !url.trim().is_empty());
+        urls.map(|url| url.parse().map_err(|error: UrlError| self.error(name, error.to_string()))).collect()
+    }
+
+    fn one_url(&self, name: &str) -> Result<Option<Url>, ConfigError> {
+        let mut urls = self.urls(name)?;
+        if urls.len() > 1 {
+            return Err(self.error(
+                name,
+                "a member has only one peer URL; to listen on several addresses, use the host 0.0.0.0",
+            ));
+        }
+        Ok(urls.pop())
+    }
+
+    fn initial_cluster(
+        &mut self,
+        own_name: &str,
+        has_tls: bool,
+    ) -> Result<BTreeMap<String, String>, ConfigError> {
+        const FLAG: &str = "initial-cluster";
+        let advertised = self.one_url("initial-advertise-peer-urls")?;
+        let alone = format!(
+            "{own_name}={}",
+            advertised.clone().unwrap_or(Url { has_tls, address: "localhost:2380".to_owned() })
+        );
+        let mut members = BTreeMap::new();
+        for member in
+            Some(self.text(FLAG)).filter(|list| !list.is_empty()).unwrap_or(&alone).split(',').map(str::trim)
+        {
+            let (name, url) = member
+                .split_once('=')
+                .ok_or_else(|| self.error(FLAG, format!("{member:?} is not NAME=URL")))?;
+            let url: Url = url.parse().map_err(|error: UrlError| self.error(FLAG, error.to_string()))?;
+            if url.has_tls != has_tls {
+                return Err(self.error(
+                    FLAG,
+                    format!("{url} and --listen-peer-urls differ in their scheme; use https for all or none"),
+                ));
+            } else if members.insert(name.to_owned(), url.address).is_some() {
+                return Err(
+                    self.error(FLAG, format!("{name:?} is listed twice; a member has only one peer URL"))
+                );
+            }
+        }
+        let Some(own) = members.get(own_name) else {
+            return Err(self.error(
+                FLAG,
+                format!("it does not list this member, {own_name:?}; correct the list or --name"),
+            ));
+        };
+        if let Some(advertised) = advertised.filter(|url| url.address != *own) {
+            self.warnings.push(format!(
+                "ignoring the advertised peer URL {advertised}, because --initial-cluster has {own}"
+            ));
+        }
+        Ok(members)
+    }
+
+    fn retention(&self) -> Result<Retention, ConfigError> {
+        let is_periodic = self.get(
+            "auto-compaction-mode",
+            "periodic or revision",
+            one_of(&[("periodic", true), ("revision", false)]),
+        )?;
+        let expected =
+            if is_periodic { "a number of hours or a duration such as 30m" } else { "a number of revisions" };
+        self.get("auto-compaction-retention", expected, |text| match text.parse::<u32>() {
+            Ok(0) => Some(Retention::Everything),
+            Ok(hours) if is_periodic => Some(Retention::Period(Duration::from_secs(3600) * hours)),
+            Ok(count) => Some(Retention::Revisions(count.into())),
+            Err(_) => duration(text).filter(|_| is_periodic).map(|period| match period {
+                Duration::ZERO => Retention::Everything,
+                period => Retention::Period(period),
+            }),
+        })
+    }
+
+    /// Returns the files of the TLS flags that start with `prefix`. A flag that no https URL would use is an error.
+    fn tls(&self, prefix: &str, urls_flag: &str, has_tls: bool) -> Result<Option<Files>, ConfigError> {
+        let names = ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth"]
+            .map(|name| format!("{prefix}{name}"));
+        let [certificate, key, ca, requires_ca] =
+            names.each_ref().map(|name| Some(self.text(name)).filter(|it| !["", "false"].contains(it)));
+        match (certificate, key) {
+            _ if !has_tls => match [certificate, key, ca, requires_ca].iter().position(Option::is_some) {
+                Some(set) => Err(self.error(
+                    &names[set],
+                    format!("it would have no effect, because --{urls_flag} has no https URL"),
+                )),
+                None => Ok(None),
+            },
+            _ if requires_ca.is_some() && ca.is_none() => {
+                Err(self.error(&names[3], format!("it needs --{}", names[2])))
+            }
+            (Some(certificate), Some(key)) => Ok(Some(Files {
+                own: Some(Own { certificate: certificate.into(), key: key.into() }),
+                ca: ca.map(PathBuf::from),
+            })),
+            _ => Err(self.error(urls_flag, format!("an https URL needs --{} and --{}", names[0], names[1]))),
+        }
+    }
+
+    fn client_tls(
+        &mut self,
+        client_urls: &[Url],
+        metrics_urls: &[Url],
+    ) -> Result<Option<Files>, ConfigError> {
+        let files = self.tls(
+            "",
+            "listen-client-urls",
+            client_urls.iter().chain(metrics_urls).any(|url| url.has_tls),
+        )?;
+        for url in client_urls
+            .iter()
+            .filter(|url| !url.has_tls && files.as_ref().is_some_and(|files| files.ca.is_some()))
+        {
+            if !url.is_loopback() {
+                let problem =
+                    format!("callers of {url} would need no certificate; use https, or a loopback address");
+                return Err(self.error("trusted-ca-file", problem));
+            }
+            self.warnings.push(format!("local callers of {url} need no certificate"));
+        }
+        Ok(files)
+    }
+
+    fn peer_tls(&self, url: &Url) -> Result<Option<Files>, ConfigError> {
+        match self.tls("peer-", "listen-peer-urls", url.has_tls)? {
+            Some(Files { ca: None, .. }) => {
+                Err(self
+                    .error("peer-cert-file", "members verify each other, so it needs --peer-trusted-ca-file"))
+            }
+            files => Ok(files),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,148 @@
+//! The data directory of a member.
+//!
+//! | Entry | Contents |
+//! |---|---|
+//! | `member.json` | The member's ID and its cluster at the first start. Later starts ignore the `--initial-*` flags |
+//! | `n<ID>/` | The node's log and state |
+//! | `seed` | A restored snapshot, until the cluster has loaded it |
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
+
+use crate::snapshot::{Reader, SnapshotError, Writer};
+use eraft_node::service::node::IDENTITY_FILE;
+
+const MEMBER_FILE: &str = "member.json";
+const SEED_FILE: &str = "seed";
+
+#[derive(Debug, thiserror::Error)]
+pub enum DirectoryError {
+    #[error(
+        "it holds data of etcd, which is left untouched; start etcd on it, run `eraft-etcd import`, and restore the result into \
+         another directory"
+    )]
+    OfEtcd,
+    #[error(
+        "it holds a node's data but no file {MEMBER_FILE}; it belongs to `eraft serve`, or that file must be restored"
+    )]
+    OfOtherNode,
+    #[error("it already holds a member or a restored snapshot; move it aside, or choose another directory")]
+    InUse,
+    #[error("its file {MEMBER_FILE} is corrupt ({0}); replace this member")]
+    Corrupt(#[from] serde_json::Error),
+    #[error("cannot use the snapshot: {0}")]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Identity {
+    pub cluster: String,
+    pub id: u64,
+    /// The peer address of each member.
+    pub members: BTreeMap<u64, String>,
+    /// Whether the member was added to a running cluster, so that it must never bootstrap one.
+    pub joins: bool,
+}
+
+pub struct Directory(PathBuf);
+
+/// Creates the file `path` whole or not at all, and durably. Only its owner may read it.
+pub fn write_whole<E: From<io::Error>>(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut partial = path.as_os_str().to_owned();
+    partial.push(".part");
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+    write(&mut file).inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    file.sync_all()?;
+    fs::rename(&partial, path)?;
+    Ok(sync_parent(path)?)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?.sync_all()
+}
+
+impl Directory {
+    /// Checks that `path` holds nobody else's data. It need not exist.
+    pub fn open(path: &Path) -> Result<Self, DirectoryError> {
+        if ["member/wal", "member/snap", "proxy", "wal", "snap"].iter().any(|name| path.join(name).exists()) {
+            return Err(DirectoryError::OfEtcd);
+        }
+        let has_identity = |path: &Path| path.join(IDENTITY_FILE).exists();
+        let has_node = has_identity(path)
+            || fs::read_dir(path).into_iter().flatten().flatten().any(|it| has_identity(&it.path()));
+        if has_node && !path.join(MEMBER_FILE).exists() {
+            Err(DirectoryError::OfOtherNode)
+        } else {
+            Ok(Self(path.to_owned()))
+        }
+    }
+
+    fn create(&self) -> io::Result<()> {
+        let missing: Vec<&Path> =
+            self.0.ancestors().take_while(|path| !path.exists() && *path != Path::new("")).collect();
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        missing.into_iter().try_for_each(sync_parent)
+    }
+
+    pub fn seed(&self) -> PathBuf {
+        self.0.join(SEED_FILE)
+    }
+
+    /// Returns the member's identity, unless this is its first start.
+    pub fn identity(&self) -> Result<Option<Identity>, DirectoryError> {
+        let mut identity: Identity = match fs::read(self.0.join(MEMBER_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            text => serde_json::from_slice(&text?)?,
+        };
+        // A forced recovery renames the cluster. The node reports a file that is unreadable.
+        let of_node = fs::read(self.0.join(format!("n{}", identity.id)).join(IDENTITY_FILE)).ok();
+        if let Some(of_node) = of_node.and_then(|bytes| eraft_proto::raft::Identity::decode(&bytes[..]).ok())
+        {
+            identity.cluster = of_node.cluster_id;
+        }
+        Ok(Some(identity))
+    }
+
+    pub fn save(&self, identity: &Identity) -> Result<(), DirectoryError> {
+        self.create()?;
+        write_whole(&self.0.join(MEMBER_FILE), |file| {
+            Ok(file.write_all(&serde_json::to_vec_pretty(identity)?)?)
+        })
+    }
+
+    /// Stores `snapshot` for the first start of a new cluster. Its revision is raised by `bump`, or by default far enough for
+    /// all writes after the snapshot. Returns the number of keys and the new revision.
+    pub fn restore(&self, snapshot: &Path, bump: Option<u32>) -> Result<(usize, i64), DirectoryError> {
+        if self.0.join(MEMBER_FILE).exists() || self.seed().exists() {
+            return Err(DirectoryError::InUse);
+        }
+        let (mut reader, mut offset, mut keys, mut revision) = (Reader::open(snapshot)?, 0, 0, 0);
+        self.create()?;
+        write_whole::<DirectoryError>(&self.seed(), |file| {
+            let mut writer = Writer::new(file)?;
+            while revision == 0 {
+                let (chunk, next) = reader.chunk(offset)?;
+                if chunk.revision != 0 {
+                    let default = if chunk.is_final { 0 } else { crate::mvcc::REVISION_GAP };
+                    revision = chunk.revision + bump.map_or(default, i64::from);
+                }
+                (offset, keys) = (next, keys + chunk.kvs.len());
+                chunk.leases.iter().try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
+                chunk.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+            }
+            Ok(writer.finish(revision, true).map(drop)?)
+        })?;
+        Ok((keys, revision))
+    }
+}

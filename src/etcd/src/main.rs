@@ -1,0 +1,5 @@
+//! The `eraft-etcd` binary.
+
+fn main() -> std::process::ExitCode {
+    eraft_etcd::cli::main()
+}

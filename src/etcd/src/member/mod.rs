@@ -1,0 +1,169 @@
+//! One member of a cluster: the operations on which the API's handlers build.
+
+mod leader;
+mod leases;
+mod reads;
+mod replica;
+mod upkeep;
+mod watches;
+mod writes;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+
+pub use self::leader::PEER_PREFIX;
+pub use self::replica::{Local, Machine};
+pub use self::upkeep::{Seed, attributes_note, voter_note};
+pub use self::watches::StreamId;
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::proto::internal::{Proposal, Verdict};
+use crate::proto::pb;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
+use eraft_node::replica::Handle;
+use eraft_proto::admin::Status;
+
+/// The number of large reads that run at the same time.
+const LARGE_READS_MAX: usize = 2;
+
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// An event that happens once.
+#[derive(Default)]
+pub struct Latch {
+    is_set: AtomicBool,
+    notify: Notify,
+}
+
+impl Latch {
+    pub fn set(&self) {
+        self.is_set.store(true, std::sync::atomic::Ordering::SeqCst);
+        self.notify.notify_waiters();
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(std::sync::atomic::Ordering::SeqCst)
+    }
+
+    pub async fn wait(&self) {
+        let notified = self.notify.notified();
+        if !self.is_set() {
+            notified.await;
+        }
+    }
+}
+
+pub struct Member {
+    pub id: NodeId,
+    pub config: Config,
+    pub handle: Handle<Machine>,
+    pub local: Arc<Local>,
+    /// Set once the member has caught up with its cluster. Requests wait for it, so that a restart shows no old state.
+    pub ready: Latch,
+    pub stopping: Latch,
+    /// Whether the leader refused writes for lack of space at the last linearizable read.
+    pub is_full: AtomicBool,
+    env: Env,
+    cluster_id: OnceLock<u64>,
+    last_sequence: AtomicU64,
+    proposals: mpsc::UnboundedSender<(Proposal, oneshot::Sender<Verdict>)>,
+    barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
+    connection: leader::Connection,
+    large_reads: Arc<Semaphore>,
+}
+
+impl Member {
+    /// Returns the member, and its background tasks.
+    pub fn start(
+        id: NodeId,
+        config: Config,
+        (handle, local, env): (Handle<Machine>, Arc<Local>, Env),
+        seed: Option<Seed>,
+    ) -> (Arc<Self>, JoinSet<()>) {
+        let ((proposals, to_forward), (barriers, to_confirm)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        handle.announce_commits();
+        let member = Arc::new(Self {
+            id,
+            config,
+            handle,
+            local,
+            ready: Latch::default(),
+            stopping: Latch::default(),
+            is_full: AtomicBool::default(),
+            env,
+            cluster_id: OnceLock::new(),
+            last_sequence: AtomicU64::default(),
+            proposals,
+            barriers,
+            connection: leader::Connection::default(),
+            large_reads: Arc::new(Semaphore::new(LARGE_READS_MAX)),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(member.clone().forward(to_forward));
+        tasks.spawn(member.clone().confirm_reads(to_confirm));
+        tasks.spawn(member.clone().keep_up(seed));
+        (member, tasks)
+    }
+
+    /// The header of a response.
+    pub fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
+        let (cluster_id, raft_term) =
+            (self.cluster_id.get().copied().unwrap_or_default(), self.local.leadership().term);
+        Some(pb::ResponseHeader { cluster_id, member_id: self.id.0, revision, raft_term })
+    }
+
+    /// Completes a header that has only its revision.
+    pub fn fill(&self, header: &mut Option<pb::ResponseHeader>) {
+        *header = self.header(header.map_or(0, |header| header.revision));
+    }
+
+    /// Returns a number that this process has not used.
+    pub fn next_sequence(&self) -> u64 {
+        self.last_sequence.fetch_add(1, Relaxed) + 1
+    }
+
+    pub async fn status(&self) -> Result<Status> {
+        self.handle.status().await.ok_or(Error::Stopped)
+    }
+
+    /// Runs a client's request once the member is ready, with etcd's timeout.
+    pub async fn in_time<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
+        let request = async {
+            self.ready.wait().await;
+            request.await
+        };
+        let timeout = Duration::from_secs(5) + 2 * self.config.election_timeout;
+        tokio::time::timeout(timeout, request).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    /// Returns an error unless a leader is known within `patience`.
+    pub async fn require_leader(&self, patience: Duration) -> Result<()> {
+        tokio::time::timeout(patience, self.local.leader_after(0))
+            .await
+            .map(drop)
+            .map_err(|_| Error::NoLeader)
+    }
+
+    /// Waits until the member has had no leader for three election timeouts, as etcd does before it ends streams.
+    pub async fn leader_lost(&self) {
+        loop {
+            self.local.leadership_when(|now| now.leader.is_none().then_some(())).await;
+            if self.require_leader(3 * self.config.election_timeout).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits before a request that the leader of `term` has not taken is repeated.
+    async fn pause(&self, term: u64) {
+        let _ = tokio::time::timeout(Duration::from_millis(20), self.local.leader_after(term)).await;
+    }
+}

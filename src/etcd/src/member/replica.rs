@@ -1,0 +1,186 @@
+//! Connects the pure state machine to the node, and keeps what the member learns from its own replica.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{Notify, oneshot};
+
+use super::leases::Timers;
+use super::lock;
+use super::watches::Hub;
+use crate::config::Tuning;
+use crate::error::Result;
+use crate::mvcc::{self, Reply};
+use eraft_base::mutants::{Mutants, mutate};
+use eraft_base::types::{Index, NodeId, Position, ShardId};
+use eraft_env::observe::{Event, Observer};
+use eraft_machine::StateMachine;
+use eraft_machine::view::{Batch, View, ViewError};
+use eraft_node::service::{Action, Refusal, Served};
+use eraft_proto::admin::Status;
+use eraft_proto::kv::{done, request};
+
+/// The leader that a replica follows, or is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    pub term: u64,
+    pub leader: Option<NodeId>,
+}
+
+/// The state that the replica's event loop shares with request handlers.
+pub struct Local {
+    /// Identifies this process's commands.
+    pub origin: u64,
+    /// The proposals that wait for their reply, by sequence number.
+    pub waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Reply>>>>,
+    pub watches: Mutex<Hub>,
+    pub leases: Mutex<Timers>,
+    leadership: Mutex<Leadership>,
+    leadership_changed: Notify,
+    pub leader_changes: AtomicU64,
+    /// The applied index. It falls if the state is rebuilt.
+    pub applied: AtomicU64,
+    pub highest_applied: AtomicU64,
+    /// The number of times that the state was replaced, so that entries were skipped or repeated.
+    pub replacements: AtomicU64,
+    #[cfg(feature = "mutants")]
+    has_applied: std::sync::atomic::AtomicBool,
+}
+
+impl Local {
+    pub fn new(origin: u64, tuning: Tuning) -> Self {
+        Self {
+            origin,
+            waiting: Mutex::default(),
+            watches: Mutex::new(Hub::new(tuning.watch_queue_bytes)),
+            leases: Mutex::default(),
+            leadership: Mutex::default(),
+            leadership_changed: Notify::new(),
+            leader_changes: AtomicU64::default(),
+            applied: AtomicU64::default(),
+            highest_applied: AtomicU64::default(),
+            replacements: AtomicU64::default(),
+            #[cfg(feature = "mutants")]
+            has_applied: Default::default(),
+        }
+    }
+
+    pub fn leadership(&self) -> Leadership {
+        *lock(&self.leadership)
+    }
+
+    /// Waits until `select` returns a value for the current leadership.
+    pub async fn leadership_when<T>(&self, select: impl Fn(Leadership) -> Option<T>) -> T {
+        loop {
+            let changed = pin!(self.leadership_changed.notified());
+            match select(self.leadership()) {
+                Some(selected) => return selected,
+                None => changed.await,
+            }
+        }
+    }
+
+    /// Waits until a leader is known whose term is later than `term`. Returns the leader and its term.
+    pub async fn leader_after(&self, term: u64) -> (NodeId, u64) {
+        self.leadership_when(|now| Some((now.leader?, now.term)).filter(|_| now.term > term)).await
+    }
+
+    fn set_applied(&self, index: Index) {
+        self.applied.store(index.0, Relaxed);
+        self.highest_applied.fetch_max(index.0, Relaxed);
+    }
+}
+
+impl Observer for Local {
+    fn observe(&self, _: NodeId, event: &Event<'_>) {
+        match event {
+            Event::Stepped { raft, .. } => {
+                let now = Leadership { term: raft.hard().term.0, leader: raft.leader() };
+                if std::mem::replace(&mut *lock(&self.leadership), now) != now {
+                    if now.leader.is_some() {
+                        self.leader_changes.fetch_add(1, Relaxed);
+                        lock(&self.leases).restart_in(now.term);
+                    }
+                    self.leadership_changed.notify_waiters();
+                }
+            }
+            Event::Applied { entry, .. } => self.set_applied(entry.index),
+            Event::Opened { applied, .. } | Event::SnapshotInstalled { applied, .. } => {
+                self.replacements.fetch_add(1, Relaxed);
+                self.set_applied(applied.index);
+                lock(&self.watches).state_replaced();
+                *lock(&self.leases) = Timers::default();
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A function that runs on the applied state, in the replica's event loop.
+pub type Query = Arc<dyn Fn(&dyn View) -> Box<dyn Any + Send> + Send + Sync>;
+
+/// The state machine as the node sees it.
+#[derive(Clone)]
+pub struct Machine(pub Arc<Local>);
+
+impl StateMachine for Machine {
+    type Reply = ();
+    type Query = Option<Query>;
+    /// `None` while the state is older than one that this process has shown.
+    type Answer = Option<Box<dyn Any + Send>>;
+
+    fn apply(
+        &self,
+        view: &dyn View,
+        at: Position,
+        entry: &[u8],
+    ) -> std::result::Result<(Batch, ()), ViewError> {
+        let local = &self.0;
+        let applied = mutate!(Mutants::of_process(), mvcc::apply(view, at, entry, local.origin),
+            EtcdRevisionFromLiveKeys if !local.has_applied.swap(true, Relaxed) =>
+                mvcc::apply_with_guessed_revision(view, at, entry, local.origin))?;
+        if let Some((id, lease)) = applied.lease {
+            lock(&local.leases).set(id, lease);
+        }
+        lock(&local.watches).publish(view, &applied)?;
+        // The proposer's next read runs in this loop too, so it sees the batch.
+        if let Some((sequence, reply)) = applied.reply
+            && let Some(proposer) = lock(&local.waiting).remove(&sequence)
+        {
+            let _ = proposer.send(reply);
+        }
+        Ok((applied.batch, ()))
+    }
+
+    fn read(&self, view: &dyn View, query: &Option<Query>) -> std::result::Result<Self::Answer, ViewError> {
+        let is_current = self.0.applied.load(Relaxed) == self.0.highest_applied.load(Relaxed);
+        Ok(query.as_ref().filter(|_| is_current).map(|query| query(view)))
+    }
+}
+
+fn not_served() -> Refusal {
+    Refusal::not_served("this is the peer port of eraft-etcd; use an etcd client and a client URL")
+}
+
+impl Served for Machine {
+    fn take(&self, _: request::Operation, _: Option<ShardId>) -> Action<Option<Query>> {
+        Action::Refused(not_served())
+    }
+
+    fn told((): ()) -> std::result::Result<done::Result, Refusal> {
+        Err(not_served())
+    }
+
+    fn answered(_: Self::Answer, _: Index) -> std::result::Result<(done::Result, u64), Refusal> {
+        Err(not_served())
+    }
+
+    fn status_query() -> Option<Query> {
+        None
+    }
+
+    fn add_status(_: Self::Answer, _: &mut Status) {}
+}

@@ -1,0 +1,89 @@
+//! Shortens the history: compaction, the loading of a snapshot, and forced recovery.
+
+use super::views::Cursor;
+use super::{Edit, layout};
+use crate::error::{Error, Result};
+use crate::proto::internal::{EventId, Load, Stamp};
+use eraft_base::mutants::{Mutants, mutate};
+
+/// The gap in revisions after writes may have been lost. A client that has seen them then gets a compaction error, and never
+/// sees one revision with two contents.
+pub const REVISION_GAP: i64 = 1_000_000_000;
+
+/// One sweep reads about this many bytes at most.
+const SWEEP_BYTES_MAX: usize = 4 << 20;
+
+impl Edit<'_> {
+    /// Raises the floor. [`Self::sweep`] deletes the history below it later.
+    pub(super) fn compact(&mut self, floor: i64) -> Result<()> {
+        if floor <= self.meta.floor {
+            return Err(Error::Compacted);
+        } else if floor > self.meta.revision {
+            return Err(Error::FutureRevision);
+        }
+        // The deletions at the previous floor were kept for watches.
+        let revision = self.meta.sweep.map_or(self.meta.floor, |sweep| sweep.revision.min(self.meta.floor));
+        let ordinal = self.meta.sweep.filter(|_| revision < self.meta.floor).map_or(0, |sweep| sweep.ordinal);
+        (self.meta.floor, self.meta.sweep) = (floor, Some(EventId { revision, ordinal }));
+        Ok(())
+    }
+
+    /// Deletes the versions that the next `events` up to the floor have replaced.
+    pub(super) fn sweep(&mut self, events: u32) -> Result<()> {
+        let Some(first) = self.meta.sweep.take() else { return Ok(()) };
+        let (view, floor) = (self.view.base, self.meta.floor);
+        let (mut cursor, mut visited, mut bytes) = (Cursor::new(view, layout::events_from(first)), 0, 0);
+        while let Some((stored, value)) = cursor.next()? {
+            let id = layout::event_id(&stored)?;
+            if id.revision > floor {
+                break;
+            } else if visited == events || bytes >= SWEEP_BYTES_MAX {
+                self.meta.sweep = Some(id);
+                break;
+            }
+            (visited, bytes) = (visited + 1, bytes + value.len());
+            let (kv, is_transient) = layout::record(&stored, value)?;
+            let replaced = layout::history(&kv.key, id.revision);
+            if let Some(stamp) = layout::get::<Stamp>(view, &replaced)? {
+                self.view.delete(replaced);
+                self.view.delete(layout::event(stamp.event()));
+            }
+            if is_transient
+                && mutate!(Mutants::of_process(), id.revision < floor, EtcdCompactionDropsDeletion => true)
+            {
+                self.view.delete(stored);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn load(&mut self, load: Load) {
+        let Some(chunk) =
+            load.chunk.filter(|_| load.offset == self.meta.loaded_offset && !self.meta.is_loaded)
+        else {
+            return;
+        };
+        for lease in chunk.leases {
+            self.view.put(layout::lease(lease.id), &lease);
+        }
+        // A chunk has more bytes than keys, so the ordinals are unique.
+        for (ordinal, kv) in (load.offset..).zip(chunk.kvs) {
+            let (create_revision, mod_revision) = (kv.create_revision, kv.mod_revision);
+            let stamp =
+                Stamp { create_revision, mod_revision, ordinal, version: kv.version, lease: kv.lease };
+            self.insert(&stamp, kv.key, kv.value);
+        }
+        self.meta.loaded_offset = load.next_offset;
+        if chunk.revision != 0 {
+            (self.meta.revision, self.meta.floor, self.meta.is_loaded) =
+                (chunk.revision, chunk.revision, true);
+            // A snapshot lacks the deletions of its last revision.
+            self.meta.first_event = chunk.revision + 1;
+        }
+    }
+
+    pub(super) fn recover(&mut self) -> Result<()> {
+        self.meta.revision += REVISION_GAP;
+        self.compact(self.meta.revision)
+    }
+}

@@ -1,0 +1,292 @@
+//! Starts and stops a member.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::api::{self, Api};
+use crate::config::{Config, Url};
+use crate::directory::{Directory, DirectoryError, Identity};
+use crate::member::{Local, Machine, Member, PEER_PREFIX, Seed};
+use crate::snapshot::Reader;
+use eraft_env::link::Link;
+use eraft_env::names::{await_first_lookup, one_dialable};
+use eraft_env::observe::Both;
+use eraft_node::process::tls::{self, Files, NodeCredentials, Refused};
+use eraft_node::process::{self, NodeBuilder, NodeParts, RunError, RunningNode};
+use eraft_node::replica::Service;
+use eraft_node::service::{ClientPorts, CustomService};
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::{Status, StatusRequest};
+
+/// The start of every cluster's name. It keeps `eraft serve` off the data.
+const CLUSTER_PREFIX: &str = "etcd:";
+/// Follows the token in the name of a restored cluster, with the snapshot's checksum. Only members with the same snapshot can
+/// therefore bootstrap together, and none serves before it is loaded.
+const RESTORED: &str = "+snapshot-";
+/// The time for the requests in flight at a shutdown.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("cannot use the data directory {}: {error}", path.display())]
+    Directory { path: PathBuf, error: DirectoryError },
+    #[error("cannot listen on {url}: {reason}")]
+    Listen { url: Url, reason: String },
+    #[error("cannot join the cluster at {0}: it is not a cluster of eraft-etcd")]
+    ForeignCluster(String),
+    #[error("cannot join a cluster: {0}; for a new cluster, pass --initial-cluster-state new")]
+    CannotJoin(&'static str),
+    #[error(transparent)]
+    Node(#[from] process::StartError),
+}
+
+/// The reason why a member has stopped by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum StopError {
+    #[error(
+        "this member has been removed from its cluster; to add it again, delete its data directory and run `etcdctl member add`"
+    )]
+    Removed,
+    #[error(transparent)]
+    Node(#[from] RunError),
+}
+
+/// Prepares `data_dir` for a new cluster that starts with the contents of `snapshot`. Returns its keys and its revision.
+pub fn restore(snapshot: &Path, data_dir: &Path, bump: Option<u32>) -> Result<(usize, i64), StartError> {
+    Directory::open(data_dir)
+        .and_then(|directory| directory.restore(snapshot, bump))
+        .map_err(in_directory(data_dir))
+}
+
+fn in_directory(path: &Path) -> impl Fn(DirectoryError) -> StartError + Copy {
+    |error| StartError::Directory { path: path.to_owned(), error }
+}
+
+async fn bind(url: &Url) -> Result<(TcpListener, SocketAddr), StartError> {
+    let failed = |reason| StartError::Listen { url: url.clone(), reason };
+    let address = match url.address.strip_prefix("localhost:") {
+        Some(port) => format!("127.0.0.1:{port}"),
+        None => url.address.clone(),
+    };
+    let address = eraft_client::look_up(&address)
+        .await
+        .or_else(|reason| address.parse().map_err(|_| failed(reason)))?;
+    let listener = TcpListener::bind(address).await.map_err(|error| failed(error.to_string()))?;
+    let address = listener.local_addr().map_err(|error| failed(error.to_string()))?;
+    Ok((listener, address))
+}
+
+fn credentials(
+    config: &Config,
+    files: &Option<Files>,
+    is_for_peers: bool,
+) -> Result<NodeCredentials, StartError> {
+    let loaded = NodeCredentials::load(files.clone(), files.clone().filter(|_| is_for_peers), false);
+    Ok(loaded.map_err(process::StartError::Tls)?.without_roles(config.accepts_tls12))
+}
+
+/// Determines the identity of a member at its first start.
+async fn first_identity(config: &Config, directory: &Directory, link: &Link) -> Result<Identity, StartError> {
+    let has_seed = directory.seed().exists();
+    if config.joins && !has_seed {
+        return join(config, link).await;
+    }
+    let mut cluster = format!("{CLUSTER_PREFIX}{}", config.token.replace('+', "%2B"));
+    if has_seed {
+        let seed =
+            Reader::open(&directory.seed()).map_err(|error| in_directory(&config.data_dir)(error.into()))?;
+        cluster =
+            seed.checksum[..4].iter().fold(cluster + RESTORED, |name, byte| format!("{name}{byte:02x}"));
+    }
+    let id = config.initial_cluster.keys().take_while(|name| **name != config.name).count() as u64 + 1;
+    let identity = Identity {
+        cluster,
+        id,
+        members: (1..).zip(config.initial_cluster.values().cloned()).collect(),
+        joins: false,
+    };
+    Ok(identity)
+}
+
+async fn status_at(address: &str, link: &Link) -> Result<Status, String> {
+    let address = one_dialable(address).ok_or("the address is invalid")?;
+    await_first_lookup(address).await;
+    let asking = async {
+        let channel = link.dial(address).await.map_err(|error| error.reason)?;
+        let status = AdminClient::new(channel).get_status(StatusRequest {}).await;
+        status.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    };
+    tokio::time::timeout(Duration::from_secs(2), asking)
+        .await
+        .unwrap_or_else(|_| Err("no response".to_owned()))
+}
+
+/// Asks the other members until one of them lists this member's address.
+async fn join(config: &Config, link: &Link) -> Result<Identity, StartError> {
+    let own = &config.initial_cluster[&config.name];
+    if config.initial_cluster.len() == 1 {
+        return Err(StartError::CannotJoin("--initial-cluster lists no other member"));
+    }
+    for round in 0_u64.. {
+        for address in config.initial_cluster.values().filter(|address| *address != own) {
+            let problem = match status_at(address, link).await {
+                Ok(status) if !status.cluster_id.starts_with(CLUSTER_PREFIX) => {
+                    return Err(StartError::ForeignCluster(address.clone()));
+                }
+                Ok(status) => match status.members.iter().find(|member| member.address == *own) {
+                    Some(member) => {
+                        let (id, members) = (
+                            member.id,
+                            status.members.iter().map(|it| (it.id, it.address.clone())).collect(),
+                        );
+                        return Ok(Identity { cluster: status.cluster_id, id, members, joins: true });
+                    }
+                    None => format!("it has no member at {own}; run `etcdctl member add` first"),
+                },
+                Err(reason) => format!("{reason}; it must be a running member of eraft-etcd, not of etcd"),
+            };
+            if round % 10 == 0 {
+                tracing::warn!(target: "eraft::etcd", "waiting to join the cluster at {address}: {problem}");
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    unreachable!("the loop ends only by returning")
+}
+
+/// A running member. Dropping it stops the member without waiting.
+pub struct Server {
+    node: RunningNode<Machine>,
+    member: Arc<Member>,
+    listeners: JoinSet<()>,
+    _background: JoinSet<()>,
+    /// The addresses of the client URLs, with the ports that were chosen for port 0.
+    pub client_addresses: Vec<SocketAddr>,
+}
+
+impl Server {
+    /// Opens the data and the ports. Requests wait until the cluster has a leader.
+    pub async fn start(config: Config) -> Result<Self, StartError> {
+        for warning in &config.warnings {
+            tracing::warn!(target: "eraft::etcd", "{warning}");
+        }
+        let directory = Directory::open(&config.data_dir).map_err(in_directory(&config.data_dir))?;
+        let for_clients = config
+            .client_tls
+            .is_some()
+            .then(|| credentials(&config, &config.client_tls, false))
+            .transpose()?;
+        let for_peers = credentials(&config, &config.peer_tls, true)?;
+        let mut ports = Vec::new();
+        for (url, has_api) in config
+            .client_urls
+            .iter()
+            .map(|url| (url, true))
+            .chain(config.metrics_urls.iter().map(|url| (url, false)))
+        {
+            ports.push((bind(url).await?, url.has_tls, has_api));
+        }
+        // The node binds its port itself, but cannot choose a free one.
+        let (_, peer_address) = bind(&config.peer_url).await?;
+        let identity = match directory.identity().map_err(in_directory(&config.data_dir))? {
+            Some(identity) => identity,
+            None => {
+                let identity = first_identity(&config, &directory, &for_peers.link()).await?;
+                directory.save(&identity).map_err(in_directory(&config.data_dir))?;
+                identity
+            }
+        };
+
+        let random = process::surroundings("etcd").map_err(process::StartError::Random)?.draws;
+        let local = Arc::new(Local::new(
+            random.own_site("origin", identity.id).next().between(1, u64::MAX),
+            config.tuning,
+        ));
+        let (for_handler, env) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+        let (machine, handler, env_slot) =
+            (Machine(local.clone()), api::peer_handler(for_handler.clone()), env.clone());
+        let serve = move |mut parts: NodeParts<Machine>| {
+            parts.asked.joins = identity.joins;
+            parts.asked.custom = Some(CustomService::for_peers(PEER_PREFIX, handler));
+            parts.observer = Arc::new(Both(parts.observer, machine.0.clone()));
+            let _ = env_slot.set(parts.surroundings.clone());
+            parts.serve(machine)
+        };
+        let starting =
+            NodeBuilder::for_service(identity.cluster.clone(), Service::Kv, config.data_dir.clone(), serve)
+                .member(identity.id, identity.members.iter().map(|(id, address)| format!("{id}={address}")))
+                .listen(peer_address)
+                .credentials(for_peers)
+                .heartbeat(config.heartbeat)
+                .election_timeout(config.election_timeout..=2 * config.election_timeout)
+                .quota(config.quota_bytes)
+                .replica_options(|options| options.log_bytes_max = config.tuning.log_bytes_max)
+                .locate()
+                .await?;
+        let node_metrics = starting.watch.clone();
+        let node = starting.start(axum::Router::new(), async {}).await?;
+        let env = env.get().cloned().expect("the node has started");
+        let seed = identity.cluster.contains(RESTORED).then(|| Seed(directory.seed()));
+        let shared_limit = ClientPorts::new(config.name.clone());
+        let (member, background) =
+            Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
+        let _ = for_handler.set(Arc::downgrade(&member));
+
+        let tls = for_clients.map(|credentials| {
+            tls::Server::with_credentials(credentials, Refused::new(node_metrics.metrics.clone()))
+        });
+        let (api, mut listeners, mut client_addresses) =
+            (Api::new(member.clone(), node_metrics), JoinSet::new(), Vec::new());
+        for ((listener, address), has_tls, has_api) in ports {
+            let what = if has_api { "clients" } else { "metrics" };
+            tracing::info!(target: "eraft::etcd", "listening for {what} on {}", Url { has_tls, address: address.to_string() });
+            client_addresses.extend(has_api.then_some(address));
+            let member = member.clone();
+            let stopping = async move { member.stopping.wait().await };
+            listeners.spawn(shared_limit.serve(
+                listener,
+                tls.clone().filter(|_| has_tls),
+                api.handler(has_api),
+                stopping,
+            ));
+        }
+        Ok(Self { node, member, listeners, _background: background, client_addresses })
+    }
+
+    /// The address of the peer port, at which the `eraft` command reaches the node.
+    pub fn peer_address(&self) -> SocketAddr {
+        self.node.listen_address()
+    }
+
+    /// Waits until the member has caught up with its cluster and serves requests.
+    pub fn ready(&self) -> impl Future<Output = ()> + Send + use<> {
+        let member = self.member.clone();
+        async move { member.ready.wait().await }
+    }
+
+    /// Runs the member until it fails or is removed, or until `signal` resolves and it has shut down gracefully.
+    pub async fn run_until(mut self, signal: impl Future) -> Result<(), StopError> {
+        let removed = async {
+            while !self.member.handle.is_removed() {
+                tokio::time::sleep(self.member.config.election_timeout).await;
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = self.node.stopped() => result.map_err(StopError::from),
+            _ = signal => Ok(()),
+            () = removed => Err(StopError::Removed),
+        };
+        self.member.stopping.set();
+        let _ =
+            tokio::time::timeout(DRAIN_MAX, async { while self.listeners.join_next().await.is_some() {} })
+                .await;
+        let stopped = self.node.shutdown().await;
+        result.and(stopped.map_err(StopError::from))
+    }
+}

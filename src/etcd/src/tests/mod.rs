@@ -1,0 +1,7 @@
+//! Tests of whole members, which run in the test's process and listen on loopback.
+
+mod cluster;
+mod differential;
+mod operations;
+mod requests;
+mod security;
