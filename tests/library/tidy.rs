@@ -223,7 +223,7 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
         "HashSet",
         "println!",
     ];
-    for directory in ["src/base", "src/raft", "src/machine"] {
+    for directory in ["src/base", "src/raft", "src/machine", "src/etcd/src/mvcc"] {
         ban(&code_below(directory), &banned, "a pure module is a function of its inputs", nowhere);
     }
 }
@@ -287,6 +287,7 @@ fn is_real_only(file: &str) -> bool {
         "src/cli/",
         "src/env/src/resolver.rs",
         "src/env/src/system.rs",
+        "src/etcd/",
         "src/node/src/process/",
         "src/ops/src/backup",
         "src/ops/src/import",

@@ -26,13 +26,16 @@ pub async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), future).await.expect("it finishes")
 }
 
+/// The signal that stops a member, and its task.
+type Running = (oneshot::Sender<()>, JoinHandle<Result<(), StopError>>);
+
 pub struct Cluster {
     pub directory: tempfile::TempDir,
     /// The client port and the peer port of each member. Member 0 is named `m0`, and gets the ID 1.
     pub ports: Vec<(u16, u16)>,
     /// Further flags of every member. They override those of [`Self::config`].
     pub flags: String,
-    running: BTreeMap<usize, (oneshot::Sender<()>, JoinHandle<Result<(), StopError>>)>,
+    running: BTreeMap<usize, Running>,
 }
 
 impl Cluster {
