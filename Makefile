@@ -13,7 +13,7 @@ demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:a
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
-.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check
+.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check etcd-suites
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -143,6 +143,9 @@ bench-search: ## compare guided and random search on the hard bugs that it was n
 compatibility: ## run SQLite, LMDB, redb, fjall, quinn, smol and 100,000 call sequences on the simulated kernel
 	@scripts/compatibility
 
+etcd-suites: ## run the test suites of the Python clients aetcd and etcd3gw against eraft-etcd; needs etcdctl
+	@scripts/etcd-suites
+
 torture: setup ## kill, pause and partition real processes: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture run $(or $(TORTURE),scenarios/swarm/kv.toml) --minutes $(or $(MINUTES),1) --eraft target/release/eraft-planted
@@ -171,7 +174,7 @@ clippy-real:
 	cargo clippy -p eraft --all-targets -- -D warnings
 
 clippy-sim:
-	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --exclude 'eraft-testbed*' --exclude eraft-sim-production --all-targets -- -D warnings
+	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-etcd --exclude eraft-torture --exclude 'eraft-testbed*' --exclude eraft-sim-production --all-targets -- -D warnings
 
 docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib
@@ -240,8 +243,8 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
-	  cargo zigbuild --release --locked --target $(DIST_TARGET).2.28 -p eraft
-	version=$$(cargo pkgid | sed 's/.*[#@]//') && for name in eraft eraft-check eraft-testbed; do \
+	  cargo zigbuild --release --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
+	version=$$(cargo pkgid | sed 's/.*[#@]//') && for name in eraft eraft-check eraft-etcd eraft-testbed; do \
 	  tar -czf target/dist/$$name-$$version-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE \
 	    -C target/$(DIST_TARGET)/release $$name || exit; done
 	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
