@@ -142,3 +142,27 @@ impl Reader {
         Ok((Chunk::decode(Bytes::from(chunk)).map_err(|_| SnapshotError::Corrupt)?, next))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_has_etcds_framing_and_any_damage_is_refused() {
+        let mut writer = Writer::new(Vec::new()).unwrap();
+        writer.add_lease(5, 2).unwrap();
+        writer.add_key(KeyValue { key: "k".into(), ..KeyValue::default() }).unwrap();
+        let (bytes, file) = (writer.finish(9, false).unwrap(), tempfile::NamedTempFile::new().unwrap());
+        assert!(bytes.starts_with(
+            b"eraft-etcd snapshot 1\n\0\0\0\x0d\x0a\x04\x08\x05\x10\x02\x12\x03\x0a\x01k\x18\x09\0"
+        ));
+        assert_eq!(bytes.len(), 512 + 32);
+        let open = |bytes: &[u8]| std::fs::write(&file, bytes).map(|()| Reader::open(file.path())).unwrap();
+        assert_eq!(open(&bytes).unwrap().chunk(0).unwrap().0.revision, 9);
+        for at in (0..bytes.len()).step_by(7) {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            assert!(open(&flipped).is_err() && open(&bytes[..at]).is_err(), "{at}");
+        }
+    }
+}

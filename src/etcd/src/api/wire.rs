@@ -247,3 +247,49 @@ impl Format {
         self.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::proto::pb;
+
+    /// Decodes `input` from pieces of `size` bytes, up to the first error.
+    fn decode(format: Format, input: &[u8], size: usize) -> Vec<Result<pb::AuthenticateRequest>> {
+        let pieces: Vec<_> = input.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec())).collect();
+        let (mut requests, mut found) =
+            (Requests::new(Body::from_stream(futures_util::stream::iter(pieces)), format, 200), Vec::new());
+        while found.last().is_none_or(Result::is_ok)
+            && let Some(next) = requests.next().now_or_never().expect("the body is complete").transpose()
+        {
+            found.push(next);
+        }
+        found
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn requests_decode_however_they_are_split(
+            names in vec(r#"[{}"\\a é]{0,6}"#, 0..4), size in 1..20_usize, damage in any::<(prop::sample::Index, u8)>(),
+        ) {
+            let messages: Vec<_> = names.into_iter().map(|name| pb::AuthenticateRequest { name, password: "}".to_owned() }).collect();
+            for format in [Format::Grpc, Format::Json] {
+                let mut input: Vec<u8> = messages.iter().flat_map(|message| format.encode(message)).collect();
+                prop_assert_eq!(decode(format, &input, size), messages.iter().cloned().map(Ok).collect::<Vec<_>>());
+                input.insert(damage.0.index(input.len() + 1), damage.1);
+                prop_assert_eq!(decode(format, &input, size), decode(format, &input, 1));
+            }
+        }
+    }
+
+    #[test]
+    fn requests_refuse_a_large_message_before_its_end() {
+        assert_eq!(decode(Format::Grpc, &[0, 0, 0, 0, 201], 5), [Err(Error::MessageTooLarge(201, 200))]);
+        assert_eq!(decode(Format::Json, &[b'{'; 500], 402), [Err(Error::MessageTooLarge(201, 200))]);
+    }
+}

@@ -1,1 +1,106 @@
+use proptest::prelude::*;
 
+use super::*;
+
+/// Parses a line of words, in which `ETCD_NAME=value` is a variable.
+fn parse(line: &str) -> std::result::Result<Config, ConfigError> {
+    let (variables, arguments): (Vec<_>, Vec<_>) =
+        line.split_whitespace().map(str::to_owned).partition(|word| word.starts_with("ETCD_"));
+    let variables = variables
+        .iter()
+        .filter_map(|it| it.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    Config::parse(&arguments, &variables.collect::<Vec<_>>())
+}
+
+const CLIENT_TLS: &str = "--listen-client-urls https://10.0.0.1:2379 --cert-file c --key-file k";
+const PEER_TLS: &str = "--listen-peer-urls https://10.0.0.1:2380 --peer-cert-file c --peer-key-file k";
+
+#[test]
+fn config_takes_the_flags_of_kubeadm() {
+    let config = parse(
+        "--advertise-client-urls=https://10.0.0.1:2379 --cert-file=s.crt --client-cert-auth=true --data-dir=/var/lib/etcd \
+         --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://10.0.0.1:2380 \
+         --initial-cluster=cp=https://10.0.0.1:2380 --key-file=s.key --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 \
+         --listen-metrics-urls=http://127.0.0.1:2381 --listen-peer-urls=https://10.0.0.1:2380 --name=cp --peer-cert-file=p.crt \
+         --peer-client-cert-auth=true --peer-key-file=p.key --peer-trusted-ca-file=ca.crt --snapshot-count=10000 \
+         --trusted-ca-file=ca.crt --experimental-watch-progress-notify-interval=5s",
+    );
+    let config = config.unwrap();
+    assert_eq!(
+        (config.client_urls.len(), config.progress_interval, config.warnings.len()),
+        (2, Duration::from_secs(5), 2)
+    );
+    assert!(
+        [config.client_tls, config.peer_tls]
+            .iter()
+            .all(|files| files.as_ref().is_some_and(|files| files.ca.is_some()))
+    );
+}
+
+#[test]
+fn config_takes_go_syntax_and_variables() {
+    let config = parse("-name a -enable-v2 -enable-grpc-gateway=0 ETCD_AUTO_COMPACTION_RETENTION=2 ETCD_DATA_DIR= ETCD_PORT=1").unwrap();
+    assert_eq!((config.data_dir, config.has_gateway), ("a.etcd".into(), false));
+    assert_eq!(config.retention, Retention::Period(Duration::from_secs(7200)));
+    assert_eq!(config.initial_cluster["a"], "localhost:2380");
+    assert!(config.warnings[0].contains("ETCD_PORT") && config.warnings[1].contains("--enable-v2"));
+}
+
+#[test]
+fn config_refuses_security_settings_that_it_cannot_enforce() {
+    for (line, place) in [
+        ("ETCD_ROOT_PASSWORD=secret", "ETCD_ROOT_PASSWORD"),
+        ("--client-crl-file f", "--client-crl-file"),
+        ("--peer-cert-allowed-cn a", "--peer-cert-allowed-cn"),
+        ("ETCD_AUTO_TLS=1", "ETCD_AUTO_TLS"),
+        ("--cipher-suites a", "--cipher-suites"),
+        ("--host-whitelist a", "--host-whitelist"),
+        ("--auth-token jwt", "--auth-token"),
+        ("--client-cert-auth", "--client-cert-auth"),
+        ("--peer-trusted-ca-file ca", "--peer-trusted-ca-file"),
+        ("--listen-client-urls https://a:1", "--listen-client-urls"),
+        (&format!("{CLIENT_TLS} --client-cert-auth"), "--client-cert-auth"),
+        (
+            &format!("{CLIENT_TLS} --trusted-ca-file ca --listen-client-http-urls http://0.0.0.0:1"),
+            "--trusted-ca-file",
+        ),
+        (PEER_TLS, "--peer-cert-file"),
+        (
+            &format!("{PEER_TLS} --peer-trusted-ca-file ca --initial-cluster default=http://a:1"),
+            "--initial-cluster",
+        ),
+    ] {
+        assert_eq!(parse(line).map(drop).map_err(|error| error.place), Err(place.to_owned()), "{line}");
+    }
+    parse("--auto-tls=false --cors * --auth-token simple ETCD_ROOT_PASSWORD= --proxy off")
+        .expect("the defaults are harmless");
+}
+
+#[test]
+fn config_errors_name_the_flag_and_the_fix() {
+    for (line, message) in [
+        ("--data-dr x", "--data-dr: unknown flag; did you mean --data-dir?"),
+        ("--name a ETCD_NAME=a", "ETCD_NAME: --name is set too; remove one of them"),
+        ("--name", "--name: the flag needs a value"),
+        (
+            "ETCD_ELECTION_TIMEOUT=1s",
+            "ETCD_ELECTION_TIMEOUT: \"1s\" is not a number of milliseconds from 1 to 50000",
+        ),
+    ] {
+        assert_eq!(parse(line).unwrap_err().to_string(), message);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 300, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn config_blames_a_flag_for_any_value(flag in any::<prop::sample::Index>(), value in "[-0-9a=,:/hm\\[\\]é]{0,12}|[0-9]{9,20}h?|http://.{0,6}") {
+        let help = help();
+        let flags: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  --")?.split([' ', '[']).next()).collect();
+        if let Err(error) = Config::parse(&[format!("--{}={value}", flag.get(&flags))], &[]) {
+            prop_assert!(flags.contains(&error.place.trim_start_matches('-')), "{error}");
+        }
+    }
+}

@@ -282,7 +282,7 @@ impl Hub {
             let (changes, mut next) = read::changes(view, meta, watch.next, bytes_max)?;
             let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
             for change in changes.iter().filter(|change| watch.matches(change)) {
-                if bytes >= bytes_max && change.mod_revision > last {
+                if bytes > bytes_max && change.mod_revision > last {
                     next = change.mod_revision;
                     break;
                 }

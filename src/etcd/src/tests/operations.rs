@@ -1,1 +1,130 @@
+//! The procedures of `docs/operate/ETCD.md`.
 
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use tonic::Code;
+
+use super::cluster::{Cluster, free_port, soon};
+use super::requests::{QUICK, next};
+use crate::cli::{Import, ImportError};
+use crate::directory::DirectoryError;
+use crate::mvcc::REVISION_GAP;
+use crate::proto::pb::{
+    self, cluster_client::ClusterClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+};
+use crate::server::{StartError, StopError, restore};
+
+/// A cluster whose keys fill several chunks of a snapshot, and the lease of one of them.
+async fn source() -> (Cluster, i64) {
+    let cluster = Cluster::started(1, "").await;
+    let lease = cluster.grant(0, 600).await;
+    for (key, bytes, lease) in [("a", 1, 0), ("a", 600_000, 0), ("b", 1, lease)] {
+        cluster.put(0, key, bytes, lease).await.unwrap();
+    }
+    for number in 0..20 {
+        cluster.put(0, &format!("key {number}"), 1, 0).await.unwrap();
+    }
+    (cluster, lease)
+}
+
+#[tokio::test]
+async fn import_keeps_revisions_and_leases() {
+    let ((source, lease), mut cluster) = (source().await, Cluster::new(2, QUICK));
+    let file = source.directory.path().join("imported");
+    let import =
+        || Import { file: file.clone(), endpoints: vec![source.client_url(0)], ..Import::default() }.run();
+    import().await.unwrap();
+    assert!(matches!(import().await, Err(ImportError::Exists(_))));
+    (0..2).for_each(|member| drop(restore(&file, &cluster.data_dir(member), None).unwrap()));
+    cluster.start_all().await;
+    let (keys, revision) = source.contents(0).await;
+    assert!(cluster.contents(1).await == (keys, revision));
+    assert_eq!(next(&mut cluster.watch(0, revision).await).await.compact_revision, revision + 1);
+    let mut responses = cluster.watch(0, revision + 1).await;
+    LeaseClient::new(cluster.channel(1)).lease_revoke(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
+    assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().key, "b");
+}
+
+#[tokio::test]
+async fn restored_snapshot_has_the_keys_at_a_much_later_revision() {
+    let ((source, _), mut cluster) = (source().await, Cluster::new(1, ""));
+    let blobs = MaintenanceClient::new(source.channel(0))
+        .snapshot(pb::SnapshotRequest {})
+        .await
+        .unwrap()
+        .into_inner();
+    let file = source.directory.path().join("saved");
+    std::fs::write(&file, blobs.map_ok(|response| response.blob.to_vec()).try_concat().await.unwrap())
+        .unwrap();
+    restore(&file, &cluster.data_dir(0), None).unwrap();
+    let (keys, revision) = source.contents(0).await;
+    for _ in 0..2 {
+        cluster.start_all().await;
+        assert!(cluster.contents(0).await == (keys.clone(), revision + REVISION_GAP));
+        cluster.stop(0).await;
+    }
+    let again = restore(&file, &cluster.data_dir(0), None);
+    assert!(matches!(again, Err(StartError::Directory { error: DirectoryError::InUse, .. })));
+}
+
+#[tokio::test]
+async fn data_directory_of_etcd_is_refused_untouched() {
+    let mut cluster = Cluster::new(1, "");
+    std::fs::create_dir_all(cluster.data_dir(0).join("member/wal")).unwrap();
+    let started = cluster.start(0, cluster.config(0, "")).await;
+    assert!(matches!(started, Err(StartError::Directory { error: DirectoryError::OfEtcd, .. })));
+    assert_eq!(std::fs::read_dir(cluster.data_dir(0)).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn added_members_get_the_data_and_replace_the_first() {
+    let mut cluster = Cluster::started(1, QUICK).await;
+    cluster.put(0, "key", 1, 0).await.unwrap();
+    let mut members = ClusterClient::new(cluster.channel(0));
+    for (member, is_learner) in [(1, true), (2, false)] {
+        cluster.ports.push((free_port(), free_port()));
+        let request = pb::MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(member)], is_learner };
+        let added = members.member_add(request.clone()).await.unwrap().into_inner().member.unwrap();
+        assert_eq!((added.id, added.is_learner), (member as u64 + 1, is_learner));
+        assert_eq!(
+            members.member_add(request).await.unwrap_err().message(),
+            "etcdserver: Peer URLs already exists"
+        );
+        let early = members.member_promote(pb::MemberPromoteRequest { id: added.id }).await;
+        assert_eq!(early.unwrap_err().code(), Code::FailedPrecondition);
+        cluster
+            .start(
+                member,
+                cluster.config(member, "--initial-cluster-state existing --initial-cluster-token other"),
+            )
+            .await
+            .unwrap();
+        assert_eq!(cluster.contents(member).await.1, 2);
+    }
+    // Only a voter can take over, so this succeeds once the ordinary addition has been promoted.
+    let mut maintenance = MaintenanceClient::new(cluster.channel(0));
+    soon(async {
+        while maintenance.move_leader(pb::MoveLeaderRequest { target_id: 3 }).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    let mut members = ClusterClient::new(cluster.channel(1));
+    soon(async { while members.member_promote(pb::MemberPromoteRequest { id: 2 }).await.is_err() {} }).await;
+    let left = members.member_remove(pb::MemberRemoveRequest { id: 1 }).await.unwrap().into_inner().members;
+    assert_eq!(
+        left.iter().map(|it| (it.name.as_str(), it.is_learner)).collect::<Vec<_>>(),
+        [("m1", false), ("m2", false)]
+    );
+    assert!(matches!(cluster.stopped(0).await, Err(StopError::Removed)));
+
+    // kubeadm's upgrade lists only the local member.
+    cluster.stop(1).await;
+    cluster
+        .start(1, cluster.config(1, &format!("--initial-cluster m1={}", cluster.peer_url(1))))
+        .await
+        .unwrap();
+    assert_eq!(cluster.put(1, "key", 1, 0).await.unwrap(), 3);
+    assert_eq!(cluster.contents(2).await.1, 3);
+}

@@ -1,1 +1,176 @@
+//! The behavior of requests that depends on time, on limits or on other members.
 
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tonic::{Code, Request, Status, Streaming};
+
+use super::cluster::{Cluster, soon};
+use crate::proto::pb::watch_request::RequestUnion;
+use crate::proto::pb::{self, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
+use crate::proto::{EventType, KeyValue};
+
+pub const QUICK: &str = "--heartbeat-interval 50 --election-timeout 300";
+
+impl Cluster {
+    /// Returns the revision.
+    pub async fn put(&self, member: usize, key: &str, bytes: usize, lease: i64) -> Result<i64, Status> {
+        let request = pb::PutRequest {
+            key: key.to_owned().into(),
+            value: vec![b'v'; bytes].into(),
+            lease,
+            ..Default::default()
+        };
+        Ok(KvClient::new(self.channel(member)).put(request).await?.into_inner().header.unwrap().revision)
+    }
+
+    /// Returns all keys and the revision.
+    pub async fn contents(&self, member: usize) -> (Vec<KeyValue>, i64) {
+        let request =
+            pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() };
+        let response =
+            KvClient::new(self.channel(member)).max_decoding_message_size(usize::MAX).range(request).await;
+        let response = response.expect("a range").into_inner();
+        (response.kvs, response.header.unwrap().revision)
+    }
+
+    pub async fn grant(&self, member: usize, ttl: i64) -> i64 {
+        LeaseClient::new(self.channel(member))
+            .lease_grant(pb::LeaseGrantRequest { ttl, id: 0 })
+            .await
+            .expect("a lease")
+            .get_ref()
+            .id
+    }
+
+    /// Watches all keys on a stream that requires a leader.
+    pub async fn watch(&self, member: usize, start_revision: i64) -> Streaming<pb::WatchResponse> {
+        let create = pb::WatchCreateRequest {
+            range_end: vec![0].into(),
+            start_revision,
+            progress_notify: true,
+            ..Default::default()
+        };
+        let mut request = Request::new(futures_util::stream::iter([pb::WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        }]));
+        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        self.contents(member).await;
+        let mut responses =
+            WatchClient::new(self.channel(member)).watch(request).await.expect("a stream").into_inner();
+        assert!(next(&mut responses).await.created);
+        responses
+    }
+
+    async fn page(&self, member: usize, path: &str) -> String {
+        let (mut stream, mut page) =
+            (TcpStream::connect(("127.0.0.1", self.ports[member].0)).await.unwrap(), String::new());
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        soon(stream.read_to_string(&mut page)).await.unwrap();
+        page
+    }
+
+    async fn until_page_has(&self, member: usize, path: &str, text: &str) {
+        soon(async {
+            while !self.page(member, path).await.contains(text) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        })
+        .await;
+    }
+}
+
+pub async fn next(responses: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse {
+    soon(responses.message()).await.expect("no error").expect("a response")
+}
+
+#[tokio::test]
+async fn lease_expires_after_a_restart() {
+    let mut cluster = Cluster::started(1, QUICK).await;
+    let revision = cluster.put(0, "key", 1, cluster.grant(0, 2).await).await.unwrap();
+    cluster.stop(0).await;
+    cluster.start_all().await;
+    assert_eq!(next(&mut cluster.watch(0, revision + 1).await).await.events[0].r#type(), EventType::Delete);
+}
+
+#[tokio::test]
+async fn slow_watcher_and_large_range_get_everything() {
+    let mut cluster = Cluster::new(1, "--watch-progress-notify-interval 100ms");
+    let mut config = cluster.config(0, "");
+    config.tuning.watch_queue_bytes = 1;
+    cluster.start(0, config).await.unwrap();
+    let mut responses = cluster.watch(0, 0).await;
+    let keys: Vec<String> = (0..60).map(|number| format!("key {number}")).collect();
+    futures_util::future::try_join_all(keys.iter().map(|key| cluster.put(0, key, 100_000, 0))).await.unwrap();
+    let mut seen = Vec::new();
+    loop {
+        let response = next(&mut responses).await;
+        let is_progress = response.events.is_empty();
+        seen.extend(response.events.into_iter().filter_map(|event| event.kv));
+        assert_eq!(response.header.unwrap().revision, seen.len() as i64 + 1);
+        if is_progress && seen.len() == keys.len() {
+            break;
+        }
+    }
+    seen.sort_by(|one, other| one.key.cmp(&other.key));
+    assert!(cluster.contents(0).await.0 == seen);
+}
+
+#[tokio::test]
+async fn json_watch_ends_when_its_client_disconnects() {
+    let cluster = Cluster::started(1, "").await;
+    let (mut stream, body) =
+        (TcpStream::connect(("127.0.0.1", cluster.ports[0].0)).await.unwrap(), r#"{"create_request":{}}"#);
+    stream
+        .write_all(
+            format!("POST /v3/watch HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+        )
+        .await
+        .unwrap();
+    cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_watcher_total 1\n").await;
+    stream.shutdown().await.unwrap();
+    cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_watcher_total 0\n").await;
+}
+
+#[tokio::test]
+async fn member_without_a_leader_ends_streams_and_is_live_but_not_ready() {
+    let mut cluster = Cluster::started(2, QUICK).await;
+    let mut responses = cluster.watch(0, 0).await;
+    assert!(cluster.page(0, "/health").await.ends_with(r#"{"health":"true","reason":""}"#));
+    cluster.stop(1).await;
+    let error = soon(responses.next()).await.expect("an error").unwrap_err();
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: no leader"));
+    assert!(
+        cluster.page(0, "/readyz").await.starts_with("HTTP/1.0 503")
+            && cluster.page(0, "/livez").await.ends_with("ok\n")
+    );
+    assert!(cluster.page(0, "/metrics").await.contains("\netcd_server_has_leader 0\n"));
+}
+
+#[tokio::test]
+async fn quota_refuses_puts_on_every_member_until_a_compaction() {
+    let cluster = Cluster::started(2, &format!("{QUICK} --quota-backend-bytes 100000")).await;
+    for _ in 0..2 {
+        cluster.put(0, "key", 60_000, 0).await.unwrap();
+    }
+    for member in 0..2 {
+        cluster.until_page_has(member, "/health", "ALARM NOSPACE").await;
+        let error = cluster.put(member, "other", 1, 0).await.unwrap_err();
+        assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
+    }
+    KvClient::new(cluster.channel(1))
+        .compact(pb::CompactionRequest { revision: 3, physical: false })
+        .await
+        .unwrap();
+    cluster.until_page_has(1, "/health", r#""health":"true""#).await;
+    assert_eq!(cluster.put(1, "other", 1, 0).await.unwrap(), 4);
+}
+
+#[tokio::test]
+async fn automatic_compaction_raises_the_floor() {
+    let cluster = Cluster::started(1, "--auto-compaction-retention 100ms").await;
+    cluster.put(0, "key", 1, 0).await.unwrap();
+    cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_compact_revision 2\n").await;
+}

@@ -1,1 +1,113 @@
+//! TLS, in which only the issuer of a certificate matters.
 
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
+use tonic::Code;
+
+use super::cluster::Cluster;
+use super::requests::QUICK;
+use crate::proto::internal::{Question, leader_client::LeaderClient};
+use crate::proto::pb::{self, kv_client::KvClient};
+use eraft_env::caller::Role;
+use eraft_env::link::Link;
+use eraft_node::process::tls::issue::{self, Subject};
+use eraft_node::process::tls::{self, Files, Own};
+use eraft_proto::admin::{StatusRequest, admin_client::AdminClient};
+
+/// Creates a CA named `name`, and a certificate from it.
+fn issue(directory: &Path, name: &str) -> (Own, std::path::PathBuf) {
+    let (valid, hosts) = (Duration::from_secs(86_400 * 30), vec!["127.0.0.1".to_owned()]);
+    // The role makes the certificate valid for a server. Its name is no member's, and it names no client.
+    let roles = vec![(Role::Peer, "other".to_owned())];
+    let authority = issue::authority(valid).unwrap();
+    let pair =
+        issue::certificate(&authority, &Subject { name: name.to_owned(), roles, hosts }, valid).unwrap();
+    let write = |extension, text| {
+        let path = directory.join(name).with_extension(extension);
+        std::fs::write(&path, text).map(|()| path).unwrap()
+    };
+    (
+        Own { certificate: write("crt", pair.certificate), key: write("key", pair.key) },
+        write("ca", authority.certificate),
+    )
+}
+
+fn flags(prefix: &str, (own, ca): &(Own, std::path::PathBuf)) -> String {
+    let [certificate, key, ca] = [&own.certificate, &own.key, ca].map(|path| path.display());
+    format!("--{prefix}cert-file {certificate} --{prefix}key-file {key} --{prefix}trusted-ca-file {ca}")
+}
+
+#[tokio::test]
+async fn tls_ports_admit_only_certificates_of_their_own_ca() {
+    let mut cluster = Cluster::new(2, QUICK);
+    let [clients, peers] = ["clients", "peers"].map(|name| issue(cluster.directory.path(), name));
+    let secure = |url: String| url.replace("http", "https");
+    for member in 0..2 {
+        let (client, peer) = (secure(cluster.client_url(member)), secure(cluster.peer_url(member)));
+        let all = format!("m0={},m1={}", secure(cluster.peer_url(0)), secure(cluster.peer_url(1)));
+        let urls = format!("--listen-client-urls {client} --listen-peer-urls {peer} --initial-cluster {all}");
+        let config =
+            cluster.config(member, &format!("{urls} {} {}", flags("", &clients), flags("peer-", &peers)));
+        cluster.start(member, config).await.unwrap();
+    }
+    let link = |own: Option<&Own>, ca: &Path| {
+        tls::client(Files { own: own.cloned(), ca: Some(ca.to_owned()) }).unwrap()
+    };
+    let dial = async |link: Link, port| {
+        link.dial(([127, 0, 0, 1], port).into()).await.map_err(|_| Code::Unavailable)
+    };
+    let put = async |link, member: usize| {
+        let request = pb::PutRequest { key: "key".into(), ..Default::default() };
+        KvClient::new(dial(link, cluster.ports[member].0).await?)
+            .put(request)
+            .await
+            .map(drop)
+            .map_err(|status| status.code())
+    };
+    for member in 0..2 {
+        assert_eq!(put(link(Some(&clients.0), &clients.1), member).await, Ok(()));
+    }
+    assert_eq!(put(Link, 0).await, Err(Code::PermissionDenied));
+    assert_eq!(put(link(None, &clients.1), 0).await, Err(Code::Unavailable));
+    assert_eq!(put(link(Some(&peers.0), &clients.1), 0).await, Err(Code::Unavailable));
+
+    let on_peer_port = async |link| {
+        let channel = dial(link, cluster.ports[0].1).await?;
+        let status = AdminClient::new(channel.clone()).get_status(StatusRequest {}).await.err();
+        let answer = LeaderClient::new(channel).ask(Question::default()).await.err();
+        Ok([status, answer].map(|error| error.map(|status| status.code())))
+    };
+    assert_eq!(on_peer_port(link(Some(&peers.0), &peers.1)).await, Ok([None; 2]));
+    assert_eq!(on_peer_port(Link).await, Ok([Some(Code::PermissionDenied); 2]));
+    assert_eq!(on_peer_port(link(None, &peers.1)).await, Err(Code::Unavailable));
+    assert_eq!(on_peer_port(link(Some(&clients.0), &peers.1)).await, Err(Code::Unavailable));
+}
+
+#[tokio::test]
+async fn tls_min_version_decides_about_tls12() {
+    for (version, is_accepted) in [("TLS1.2", true), ("TLS1.3", false)] {
+        let mut cluster = Cluster::new(1, "");
+        let (own, ca) = issue(cluster.directory.path(), "server");
+        let (url, [certificate, key]) =
+            (cluster.client_url(0).replace("http", "https"), [own.certificate.display(), own.key.display()]);
+        cluster.flags = format!(
+            "--listen-client-urls {url} --cert-file {certificate} --key-file {key} --tls-min-version {version}"
+        );
+        cluster.start_all().await;
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+        let config = ClientConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
+            .with_root_certificates(roots);
+        let stream = TcpStream::connect(("127.0.0.1", cluster.ports[0].0)).await.unwrap();
+        let connected = TlsConnector::from(Arc::new(config.with_no_client_auth()))
+            .connect("127.0.0.1".try_into().unwrap(), stream)
+            .await;
+        assert_eq!(connected.is_ok(), is_accepted, "{version}");
+    }
+}
