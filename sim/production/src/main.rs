@@ -4,7 +4,7 @@
 //! # Faults
 //!
 //! The operator's machine has faults too, and half of the runs interrupt every command after 50 or 300 ms.
-//! `members` and `recovery` have all faults. The other scenarios write a log, whose queue all hosts share, so
+//! `members`, `recovery` and `etcd` have all faults. The other scenarios write a log, whose queue all hosts share, so
 //! they have no disk errors and no crashes during a sync. In `transactions`, wall clocks jump but no clock
 //! drifts, so that any early expiry is a violation.
 //!
@@ -33,12 +33,14 @@
 //! - The second cluster's members never change.
 //! - Each request of the `api` scenario gets its documented answer, and a silent connection is closed within
 //!   12 s.
+//! - The header of `etcd/mod.rs` lists the oracles of the `etcd` scenario.
 
 mod api;
 mod backups;
 mod callers;
 mod command;
 mod coordination;
+mod etcd;
 mod http;
 mod imports;
 mod lists;
@@ -62,16 +64,17 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 5] = [
+const SCENARIOS: [(&str, Scenario); 6] = [
     ("members", members::test),
     ("sharded", sharded::test),
     ("transactions", sharded::transactions_test),
     ("recovery", recovery::test),
     ("api", api::test),
+    ("etcd", etcd::test),
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 8] = [
+const MUTANTS: [(MutantId, Scenario); 20] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
@@ -80,6 +83,18 @@ const MUTANTS: [(MutantId, Scenario); 8] = [
     (MutantId::BackupSplitsTransaction, sharded::transactions_test),
     (MutantId::FencingLaterEpochIgnored, recovery::test),
     (MutantId::ListenerNoHandshakeDeadline, api::test),
+    (MutantId::EtcdProgressOvertakesEvents, etcd::test),
+    (MutantId::EtcdWatchGoesBackwards, etcd::test),
+    (MutantId::EtcdEventRepeated, etcd::test),
+    (MutantId::EtcdStarvedStreamLosesEvent, etcd::test),
+    (MutantId::EtcdCompactionDropsDeletion, etcd::test),
+    (MutantId::EtcdFutureWatchGetsOlderEvents, etcd::test),
+    (MutantId::EtcdRevisionFromLiveKeys, etcd::test),
+    (MutantId::EtcdTxnSplitsReplicas, etcd::test),
+    (MutantId::EtcdStaleReadAfterPause, etcd::test),
+    (MutantId::EtcdDeposedLeaderRevokes, etcd::test),
+    (MutantId::EtcdDeposedLeaderRenews, etcd::test),
+    (MutantId::EtcdWriteRepeatedBlindly, etcd::test),
 ];
 
 /// The addresses of `port` on the hosts `nodes`, as a list for a flag.

@@ -269,6 +269,12 @@ impl Server {
         async move { member.ready.wait().await }
     }
 
+    /// Returns a function that tells whether the member believes that it is the leader.
+    pub fn leads(&self) -> impl Fn() -> bool + use<> {
+        let (id, local) = (self.member.id, self.member.local.clone());
+        move || local.leadership().leader == Some(id)
+    }
+
     /// Runs the member until it fails or is removed, or until `signal` resolves and it has shut down gracefully.
     pub async fn run_until(mut self, signal: impl Future) -> Result<(), StopError> {
         let removed = async {

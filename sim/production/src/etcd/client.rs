@@ -1,0 +1,249 @@
+//! The client, which performs the operations and records what it sees.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use eraft::env::caller::Role;
+use eraft::env::link::Link;
+use eraft_etcd::proto::pb;
+use eraft_etcd::proto::pb::kv_client::KvClient;
+use eraft_etcd::proto::pb::maintenance_client::MaintenanceClient;
+use eraft_etcd::proto::pb::request_op::Request;
+use eraft_etcd::proto::pb::response_op::Response;
+use eraft_testbed::{Call, Error, NodeId, reachable};
+use futures_util::future::join_all;
+use tokio::sync::OnceCell;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::leases::Lease;
+use super::model::{self, History};
+use super::operations::{Operation, Operations, Revisions, read_everything};
+use super::watches::{self, Stream, Watcher};
+use super::{CLIENT_PORT, audit, host};
+use crate::{callers, security};
+
+const REQUEST_MAX: Duration = Duration::from_secs(2);
+
+/// The errors after which a request has certainly had no effect. etcd's clients recognize them by their text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    Compacted,
+    FutureRevision,
+    LeaseNotFound,
+}
+
+impl Refusal {
+    fn of(status: &Status) -> Option<Self> {
+        match status.message() {
+            "etcdserver: mvcc: required revision has been compacted" => Some(Self::Compacted),
+            "etcdserver: mvcc: required revision is a future revision" => Some(Self::FutureRevision),
+            "etcdserver: requested lease not found" => Some(Self::LeaseNotFound),
+            _ => None,
+        }
+    }
+}
+
+/// A Put, DeleteRange, Range or Txn that has been sent.
+#[derive(Debug)]
+pub struct Sent {
+    pub member: NodeId,
+    pub request: Request,
+    /// The highest revision that any member had shown, and the highest acknowledged compaction, when the request was sent.
+    pub known: (i64, i64),
+    /// `None` if the outcome is unknown.
+    pub outcome: Option<Result<Response, Refusal>>,
+    /// The highest compaction that had been sent when the outcome arrived.
+    pub floor_max: i64,
+}
+
+#[derive(Default)]
+pub struct Record {
+    /// The revisions that the witness has seen.
+    pub history: History,
+    pub requests: Vec<Sent>,
+    pub streams: Vec<Stream>,
+    pub leases: BTreeMap<i64, Lease>,
+    /// The highest revision that any member has shown.
+    pub latest: i64,
+    /// The highest compaction that has been acknowledged, and the highest that has been sent.
+    pub floor: i64,
+    pub floor_max: i64,
+}
+
+impl Record {
+    pub fn saw(&mut self, header: Option<pb::ResponseHeader>) -> i64 {
+        let revision = header.unwrap_or_default().revision;
+        self.latest = self.latest.max(revision);
+        revision
+    }
+}
+
+pub struct Client {
+    pub members: Vec<NodeId>,
+    pub has_tls: bool,
+    pub record: RefCell<Record>,
+    /// The number of operations in progress.
+    pub busy: Cell<usize>,
+    link: Link,
+    channels: RefCell<BTreeMap<NodeId, Rc<OnceCell<Channel>>>>,
+}
+
+pub async fn run(host: eraft_testbed::Client<Operations>) -> Result<(), Error> {
+    let has_tls = host.setting(security::SETTING.0, security::SETTING.1);
+    let (members, link) = (host.members().to_vec(), security::environment(Role::Client, has_tls)?.link);
+    let (record, busy, channels) = Default::default();
+    let client = Rc::new(Client { members, has_tls, record, busy, link, channels });
+    tokio::task::spawn_local(watches::witness(client.clone()));
+    let (is_calm, audited) = (Cell::new(false), OnceCell::new());
+    let send = async move |call: Call<Operations>| {
+        // A connection from the fault phase may lead to a host that has lost power.
+        if call.is_final && !is_calm.replace(true) {
+            client.channels.borrow_mut().clear();
+        }
+        let is_final = call.is_final;
+        client.busy.set(client.busy.get() + 1);
+        let result = client.perform(call).await;
+        client.busy.set(client.busy.get() - 1);
+        if is_final && result.is_ok() {
+            audited.get_or_init(async || audit::run(&client).await.unwrap_or_else(host::violate)).await;
+        }
+        result
+    };
+    host.run(send).await
+}
+
+pub fn header_of(response: &mut Response) -> &mut Option<pb::ResponseHeader> {
+    match response {
+        Response::ResponseRange(response) => &mut response.header,
+        Response::ResponsePut(response) => &mut response.header,
+        Response::ResponseDeleteRange(response) => &mut response.header,
+        Response::ResponseTxn(response) => &mut response.header,
+    }
+}
+
+impl Client {
+    async fn perform(
+        &self,
+        Call { id, op, node: member, is_final, .. }: Call<Operations>,
+    ) -> Result<(), Error> {
+        let revisions = self.revisions();
+        match op {
+            Operation::Request(op) => {
+                let mut request = op.request.ok_or("the operation is empty")?;
+                revisions.resolve_in(&mut request);
+                self.send(member, request).await.map(drop)
+            }
+            // The other operations take long, or tolerate errors.
+            _ if is_final => self.send(member, read_everything()).await.map(drop),
+            Operation::PutAndRead(put) => {
+                let range = pb::RangeRequest { key: put.key.clone(), ..Default::default() };
+                self.send(member, Request::RequestPut(put)).await.map(drop)?;
+                join_all(self.members.iter().map(|it| self.send(*it, Request::RequestRange(range.clone()))))
+                    .await;
+                Ok(())
+            }
+            Operation::Compact { before, physical } => self.compact(member, before, physical).await,
+            Operation::Lease(holder) => holder.hold(self, member, id as i64).await,
+            Operation::Watch(mut watcher) => {
+                revisions.resolve(&mut watcher.request.start_revision);
+                watcher.follow(self, member).await;
+                Ok(())
+            }
+            Operation::MoveLeader => {
+                // Members are numbered in the order of their names, and only the leader accepts the request.
+                let target_id = self.members.iter().filter(|other| **other <= member).count() as u64;
+                let ask = async |channel| {
+                    MaintenanceClient::new(channel).move_leader(pb::MoveLeaderRequest { target_id }).await
+                };
+                join_all(self.members.iter().map(|it| self.call(*it, &ask))).await;
+                Ok(())
+            }
+        }
+    }
+
+    fn revisions(&self) -> Revisions {
+        let record = self.record.borrow();
+        Revisions { latest: record.latest, floor: record.floor }
+    }
+
+    /// The members in turn, from `first` on.
+    pub fn members_from(&self, first: NodeId) -> impl Iterator<Item = NodeId> {
+        self.members.iter().copied().cycle().skip_while(move |member| *member != first)
+    }
+
+    /// The connection that all calls of `member` share.
+    pub async fn channel(&self, member: NodeId) -> Result<Channel, Error> {
+        let cell = self.channels.borrow_mut().entry(member).or_default().clone();
+        let address = format!("n{member}:{CLIENT_PORT}");
+        cell.get_or_try_init(|| callers::channel(&self.link, &address)).await.cloned()
+    }
+
+    /// Makes a call with a timeout. After the outer error, its outcome is unknown.
+    pub async fn call<T>(
+        &self,
+        member: NodeId,
+        call: impl AsyncFnOnce(Channel) -> Result<T, Status>,
+    ) -> Result<Result<T, Refusal>, Error> {
+        let attempt = async {
+            match call(self.channel(member).await?).await {
+                Ok(response) => Ok(Ok(response)),
+                Err(status) => Refusal::of(&status).map(Err).ok_or_else(|| Error::from(status)),
+            }
+        };
+        let result = tokio::time::timeout(REQUEST_MAX, attempt).await;
+        result.inspect_err(|_| _ = self.channels.borrow_mut().remove(&member))?
+    }
+
+    /// Sends a request once, and records it with its outcome.
+    pub async fn send(&self, member: NodeId, request: Request) -> Result<Result<(), Refusal>, Error> {
+        let Revisions { latest, floor } = self.revisions();
+        let index = self.record.borrow().requests.len();
+        let sent =
+            Sent { member, request: request.clone(), known: (latest, floor), outcome: None, floor_max: 0 };
+        self.record.borrow_mut().requests.push(sent);
+        let call = async move |channel| {
+            let mut kv = KvClient::new(channel);
+            Ok(match request {
+                Request::RequestRange(range) => Response::ResponseRange(kv.range(range).await?.into_inner()),
+                Request::RequestPut(put) => Response::ResponsePut(kv.put(put).await?.into_inner()),
+                Request::RequestDeleteRange(delete) => {
+                    Response::ResponseDeleteRange(kv.delete_range(delete).await?.into_inner())
+                }
+                Request::RequestTxn(txn) => Response::ResponseTxn(kv.txn(txn).await?.into_inner()),
+            })
+        };
+        let mut outcome = self.call(member, call).await?;
+        let record = &mut *self.record.borrow_mut();
+        if let Ok(header) = outcome.as_mut().map(header_of) {
+            *header = model::header(record.saw(*header));
+        }
+        let (result, sent) =
+            (outcome.as_ref().map(drop).map_err(|refusal| *refusal), &mut record.requests[index]);
+        (sent.outcome, sent.floor_max) = (Some(outcome), record.floor_max);
+        Ok(result)
+    }
+
+    /// The witness must never need a compacted revision, so this compacts only those that it has seen.
+    async fn compact(&self, member: NodeId, before: i64, physical: bool) -> Result<(), Error> {
+        let revision = (self.record.borrow().history.last() - before).max(1);
+        let (floor, floor_max) = (self.revisions().floor, self.record.borrow().floor_max);
+        self.record.borrow_mut().floor_max = floor_max.max(revision);
+        let request = pb::CompactionRequest { revision, physical };
+        match self.call(member, async |channel| KvClient::new(channel).compact(request).await).await? {
+            Ok(_) if revision > floor => reachable!("etcd compacts its history"),
+            Err(Refusal::Compacted) => return Ok(()),
+            outcome => {
+                let message =
+                    format!("Compact({revision}) at n{member} after Compact({floor}) returns {outcome:?}");
+                host::violate(("linearizability", message));
+            }
+        }
+        let floor = self.revisions().floor.max(revision);
+        self.record.borrow_mut().floor = floor;
+        Watcher::of_everything(revision, 200, true).follow(self, member).await;
+        Ok(())
+    }
+}

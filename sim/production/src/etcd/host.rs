@@ -1,0 +1,89 @@
+//! The host of a member.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use eraft::env::caller::Role;
+use eraft_etcd::config::Config;
+use eraft_etcd::server::Server;
+use eraft_testbed::{Error, Node, reachable};
+use tokio::time::{Instant, sleep};
+
+use super::{CLIENT_PORT, Violation, now};
+use crate::{PORT, lock, security};
+
+/// The interval at which a host reports its role and measures its clock.
+const SAMPLE: Duration = Duration::from_millis(40);
+
+/// The client has no handle of its own with which it could fail the run.
+static REPORTER: Mutex<Option<Node>> = Mutex::new(None);
+/// The periods in which the clock of a member ran fast, each with the time that it gained.
+static GAINS: Mutex<Vec<(Duration, Duration, Duration)>> = Mutex::new(Vec::new());
+
+pub fn violate((oracle, message): Violation) {
+    let node = lock(&REPORTER).clone();
+    node.expect("a member has started").violate(oracle, message);
+}
+
+/// An upper bound of the time that the clock of any member has gained between `from` and `to`.
+pub fn clock_gain(from: Duration, to: Duration) -> Duration {
+    let gains = lock(&GAINS);
+    // A member may crash before its next sample.
+    SAMPLE
+        + gains.iter().filter(|(start, end, _)| *start <= to && from <= *end).map(|it| it.2).sum::<Duration>()
+}
+
+fn config(node: &Node) -> Result<Config, Error> {
+    let (name, has_tls) = (format!("n{}", node.id()), node.setting(security::SETTING.0, security::SETTING.1));
+    let scheme = if has_tls { "https" } else { "http" };
+    let members: Vec<_> = node.members().iter().map(|id| format!("n{id}={scheme}://n{id}:{PORT}")).collect();
+    let mut flags = format!(
+        "--name {name} --data-dir {} --initial-cluster {} --listen-peer-urls {scheme}://0.0.0.0:{PORT} \
+         --listen-client-urls {scheme}://0.0.0.0:{CLIENT_PORT} --advertise-client-urls {scheme}://{name}:{CLIENT_PORT} \
+         --heartbeat-interval 60 --election-timeout 300 --watch-progress-notify-interval 200ms",
+        node.data_dir().display(),
+        members.join(","),
+    );
+    if has_tls {
+        security::files(Role::Peer, std::slice::from_ref(&name), vec![name.clone()])?;
+        for prefix in ["--", "--peer-"] {
+            flags += &format!(
+                " {prefix}cert-file /tmp/own.crt {prefix}key-file /tmp/own.key {prefix}trusted-ca-file /tmp/ca.crt"
+            );
+        }
+    }
+    let mut config = Config::parse(&flags.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &[])?;
+    let tuning = &mut config.tuning;
+    tuning.watch_queue_bytes = node.setting("watch_queue_bytes", [tuning.watch_queue_bytes, 64, 4 << 10]);
+    tuning.small_read_bytes = node.setting("small_read_bytes", [tuning.small_read_bytes, 16 << 10]);
+    tuning.sweep_events = node.setting("sweep_events", [tuning.sweep_events, 3]);
+    tuning.log_bytes_max = node.setting("log_bytes_max", [tuning.log_bytes_max, 1 << 10]);
+    Ok(config)
+}
+
+pub async fn serve(node: Node) -> Result<(), Error> {
+    lock(&REPORTER).get_or_insert_with(|| node.clone());
+    loop {
+        let server = Server::start(config(&node)?).await?;
+        let leads = server.leads();
+        tokio::select! {
+            biased;
+            () = observe(&node, leads) => {}
+            result = server.run_until(node.next_action()) => result?,
+        }
+        reachable!("an etcd member shuts down gracefully");
+    }
+}
+
+/// Labels the leader, which faults prefer, and measures the host's clock. It never returns.
+async fn observe(node: &Node, leads: impl Fn() -> bool) {
+    loop {
+        node.label(if leads() { "leader" } else { "follower" });
+        let (start, own_start) = (now(), Instant::now());
+        sleep(SAMPLE).await;
+        let (own, end) = (own_start.elapsed(), now());
+        if let Some(gain) = own.checked_sub(end - start).filter(|gain| !gain.is_zero()) {
+            lock(&GAINS).push((start, end, gain));
+        }
+    }
+}
