@@ -73,9 +73,13 @@ impl Recover {
                 .json(&json!({ "cluster_id": cluster_id, "last": last.index.0, "recovery_epoch": epoch }));
         }
         let (number, address) = (id.0, address.as_deref().unwrap_or("HOST:PORT"));
+        let flags = match cluster_id.starts_with("etcd:") {
+            true => "its original flags".to_owned(),
+            false => format!("--id {number} --cluster {number}={address} --cluster-id {cluster_id}"),
+        };
         output.line(&format!(
-            "OK: {id} is the only member of cluster {cluster_id:?}, at recovery epoch {epoch} and log entry {last}; start it with \
-             --id {number} --cluster {number}={address} --cluster-id {cluster_id}, then add members with empty directories"
+            "OK: {id} is the only member of cluster {cluster_id:?}, at recovery epoch {epoch} and log {last}; start it with {flags}, \
+             then add members with empty directories"
         ))
     }
 }

@@ -52,6 +52,18 @@ pub struct Identity {
     pub joins: bool,
 }
 
+impl Identity {
+    /// Explains why changed flags have no effect.
+    pub fn advice(&self) -> String {
+        let members = self.members.values().map(String::as_str).collect::<Vec<_>>().join(", ");
+        format!(
+            "the --initial-* flags count only at the first start, which had the cluster {:?} and the members {members}; if that was \
+             wrong and the cluster has never served a client, delete the data directory and start again",
+            self.cluster
+        )
+    }
+}
+
 pub struct Directory(PathBuf);
 
 /// Creates the file `path` whole or not at all, and durably. Only its owner may read it.
@@ -121,28 +133,30 @@ impl Directory {
         })
     }
 
-    /// Stores `snapshot` for the first start of a new cluster. Its revision is raised by `bump`, or by default far enough for
-    /// all writes after the snapshot. Returns the number of keys and the new revision.
-    pub fn restore(&self, snapshot: &Path, bump: Option<u32>) -> Result<(usize, i64), DirectoryError> {
+    /// Stores `snapshot` for the first start of a new cluster, and returns its number of keys. `bump` raises the revision by exactly
+    /// that much. Without it, the revision is raised as far as necessary when the cluster loads the snapshot.
+    pub fn restore(&self, snapshot: &Path, bump: Option<u32>) -> Result<usize, DirectoryError> {
         if self.0.join(MEMBER_FILE).exists() || self.seed().exists() {
             return Err(DirectoryError::InUse);
         }
-        let (mut reader, mut offset, mut keys, mut revision) = (Reader::open(snapshot)?, 0, 0, 0);
+        let (mut reader, mut offset, mut keys) = (Reader::open(snapshot)?, 0, 0);
         self.create()?;
         write_whole::<DirectoryError>(&self.seed(), |file| {
             let mut writer = Writer::new(file)?;
-            while revision == 0 {
+            loop {
                 let (chunk, next) = reader.chunk(offset)?;
-                if chunk.revision != 0 {
-                    let default = if chunk.is_final { 0 } else { crate::mvcc::REVISION_GAP };
-                    revision = chunk.revision + bump.map_or(default, i64::from);
-                }
                 (offset, keys) = (next, keys + chunk.kvs.len());
                 chunk.leases.iter().try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
                 chunk.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+                if chunk.revision != 0 {
+                    writer.finish(
+                        chunk.revision + i64::from(bump.unwrap_or(0)),
+                        chunk.is_final || bump.is_some(),
+                    )?;
+                    return Ok(());
+                }
             }
-            Ok(writer.finish(revision, true).map(drop)?)
         })?;
-        Ok((keys, revision))
+        Ok(keys)
     }
 }

@@ -45,6 +45,7 @@ errors! {
     NotLeader = FailedPrecondition "etcdserver: not leader",
     NoLeader = Unavailable "etcdserver: no leader",
     LeaderChanged = Unavailable "etcdserver: leader changed",
+    Unhealthy = Unavailable "etcdserver: unhealthy cluster",
     Stopped = Unavailable "etcdserver: server stopped",
     Timeout = Unavailable "etcdserver: request timed out",
     MessageTooLarge(usize, usize) = ResourceExhausted "grpc: received message larger than max ({0} vs. {1})",

@@ -1,5 +1,6 @@
 //! Starts and stops a member.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -9,9 +10,9 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::api::{self, Api};
-use crate::config::{Config, Url};
+use crate::config::{Config, ConfigError, Initial, Url};
 use crate::directory::{Directory, DirectoryError, Identity};
-use crate::member::{Local, Machine, Member, PEER_PREFIX, Seed};
+use crate::member::{Local, Machine, Member, PEER_PREFIX};
 use crate::snapshot::Reader;
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable};
@@ -42,6 +43,8 @@ pub enum StartError {
     #[error("cannot join a cluster: {0}; for a new cluster, pass --initial-cluster-state new")]
     CannotJoin(&'static str),
     #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
     Node(#[from] process::StartError),
 }
 
@@ -56,11 +59,22 @@ pub enum StopError {
     Node(#[from] RunError),
 }
 
-/// Prepares `data_dir` for a new cluster that starts with the contents of `snapshot`. Returns its keys and its revision.
-pub fn restore(snapshot: &Path, data_dir: &Path, bump: Option<u32>) -> Result<(usize, i64), StartError> {
-    Directory::open(data_dir)
-        .and_then(|directory| directory.restore(snapshot, bump))
-        .map_err(in_directory(data_dir))
+/// Prepares `data_dir` for a new cluster that starts with the contents of `snapshot`, and returns its number of keys. `member` has the
+/// member's name and its cluster, unless they are left to the first start.
+pub fn restore(
+    snapshot: &Path,
+    data_dir: &Path,
+    bump: Option<u32>,
+    member: Option<(&str, &Initial)>,
+) -> Result<usize, StartError> {
+    let restored = Directory::open(data_dir).and_then(|directory| {
+        let keys = directory.restore(snapshot, bump)?;
+        member
+            .into_iter()
+            .try_for_each(|(name, initial)| directory.save(&new_identity(name, initial, &directory)?))?;
+        Ok(keys)
+    });
+    restored.map_err(in_directory(data_dir))
 }
 
 fn in_directory(path: &Path) -> impl Fn(DirectoryError) -> StartError + Copy {
@@ -90,26 +104,39 @@ fn credentials(
     Ok(loaded.map_err(process::StartError::Tls)?.without_roles(config.accepts_tls12))
 }
 
-/// Determines the identity of a member at its first start.
-async fn first_identity(config: &Config, directory: &Directory, link: &Link) -> Result<Identity, StartError> {
-    let has_seed = directory.seed().exists();
-    if config.joins && !has_seed {
-        return join(config, link).await;
+/// The identity of a member of a new cluster.
+fn new_identity(name: &str, initial: &Initial, directory: &Directory) -> Result<Identity, DirectoryError> {
+    let mut cluster = format!("{CLUSTER_PREFIX}{}", initial.token.replace('+', "%2B"));
+    if directory.seed().exists() {
+        let checksum = Reader::open(&directory.seed())?.checksum;
+        cluster = checksum[..4].iter().fold(cluster + RESTORED, |name, byte| format!("{name}{byte:02x}"));
     }
-    let mut cluster = format!("{CLUSTER_PREFIX}{}", config.token.replace('+', "%2B"));
-    if has_seed {
-        let seed =
-            Reader::open(&directory.seed()).map_err(|error| in_directory(&config.data_dir)(error.into()))?;
-        cluster =
-            seed.checksum[..4].iter().fold(cluster + RESTORED, |name, byte| format!("{name}{byte:02x}"));
-    }
-    let id = config.initial_cluster.keys().take_while(|name| **name != config.name).count() as u64 + 1;
-    let identity = Identity {
+    let id = initial.members.keys().take_while(|other| *other != name).count() as u64 + 1;
+    Ok(Identity {
         cluster,
         id,
-        members: (1..).zip(config.initial_cluster.values().cloned()).collect(),
+        members: (1..).zip(initial.members.values().cloned()).collect(),
         joins: false,
+    })
+}
+
+/// Returns the saved identity, or determines and saves it at the first start.
+async fn identity(config: &Config, directory: &Directory, link: &Link) -> Result<Identity, StartError> {
+    let failed = in_directory(&config.data_dir);
+    if let Some(saved) = directory.identity().map_err(failed)? {
+        let given = config.initial.as_ref().ok().filter(|initial| initial.is_explicit);
+        let given = given.map(|initial| initial.members.values().collect::<BTreeSet<_>>());
+        if given.is_some_and(|given| given != saved.members.values().collect()) {
+            tracing::warn!(target: "eraft::etcd", "{}", saved.advice());
+        }
+        return Ok(saved);
+    }
+    let initial = config.initial.as_ref().map_err(ConfigError::clone)?;
+    let identity = match initial.joins && !directory.seed().exists() {
+        true => join(&initial.members[&config.name], initial, link).await?,
+        false => new_identity(&config.name, initial, directory).map_err(failed)?,
     };
+    directory.save(&identity).map_err(failed)?;
     Ok(identity)
 }
 
@@ -127,13 +154,12 @@ async fn status_at(address: &str, link: &Link) -> Result<Status, String> {
 }
 
 /// Asks the other members until one of them lists this member's address.
-async fn join(config: &Config, link: &Link) -> Result<Identity, StartError> {
-    let own = &config.initial_cluster[&config.name];
-    if config.initial_cluster.len() == 1 {
+async fn join(own: &String, initial: &Initial, link: &Link) -> Result<Identity, StartError> {
+    if initial.members.len() == 1 {
         return Err(StartError::CannotJoin("--initial-cluster lists no other member"));
     }
     for round in 0_u64.. {
-        for address in config.initial_cluster.values().filter(|address| *address != own) {
+        for address in initial.members.values().filter(|address| *address != own) {
             let problem = match status_at(address, link).await {
                 Ok(status) if !status.cluster_id.starts_with(CLUSTER_PREFIX) => {
                     return Err(StartError::ForeignCluster(address.clone()));
@@ -193,14 +219,7 @@ impl Server {
         }
         // The node binds its port itself, but cannot choose a free one.
         let (_, peer_address) = bind(&config.peer_url).await?;
-        let identity = match directory.identity().map_err(in_directory(&config.data_dir))? {
-            Some(identity) => identity,
-            None => {
-                let identity = first_identity(&config, &directory, &for_peers.link()).await?;
-                directory.save(&identity).map_err(in_directory(&config.data_dir))?;
-                identity
-            }
-        };
+        let identity = identity(&config, &directory, &for_peers.link()).await?;
 
         let random = process::surroundings("etcd").map_err(process::StartError::Random)?.draws;
         let local = Arc::new(Local::new(
@@ -231,11 +250,20 @@ impl Server {
         let node_metrics = starting.watch.clone();
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
-        let seed = identity.cluster.contains(RESTORED).then(|| Seed(directory.seed()));
-        let shared_limit = ClientPorts::new(config.name.clone());
-        let (member, background) =
+        let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
+        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter);
+        let (member, mut background) =
             Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
         let _ = for_handler.set(Arc::downgrade(&member));
+        let (waiting, advice) = (member.clone(), identity.advice());
+        background.spawn(async move {
+            if tokio::time::timeout(5 * waiting.config.election_timeout, waiting.local.leader_after(0))
+                .await
+                .is_err()
+            {
+                tracing::warn!(target: "eraft::etcd", "there is no leader yet; {advice}");
+            }
+        });
 
         let tls = for_clients.map(|credentials| {
             tls::Server::with_credentials(credentials, Refused::new(node_metrics.metrics.clone()))

@@ -1,7 +1,6 @@
 //! The service `Cluster`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::kv::prepare_read;
 use crate::config::Url;
@@ -43,27 +42,6 @@ async fn current(member: &Member) -> Result<Vec<MemberStatus>> {
     Ok(member.status().await?.members)
 }
 
-/// Makes a change, and waits until `is_done` holds for the committed members.
-async fn change(member: &Member, kind: Kind, is_done: impl Fn(&[MemberStatus]) -> bool) -> Result<()> {
-    loop {
-        // The request is repeated, because a leader change may abandon a change that has started.
-        member.request_change(kind.clone()).await?;
-        // A status shows the members of the last entry, which may not be committed yet.
-        let mut first_seen = None;
-        for _ in 0..50 {
-            let status = member.status().await?;
-            let is_changing = status.members.iter().any(|it| it.role == "joining" || it.role == "leaving");
-            first_seen =
-                (is_done(&status.members) && !is_changing).then(|| first_seen.unwrap_or(status.log_last));
-            // A removed member gets no further entries, so it cannot see the last step.
-            if first_seen.is_some_and(|index| status.commit >= index) || member.handle.has_left() {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-}
-
 async fn set_note(member: &Member, name: String, is_set: bool) -> Result<()> {
     member.execute(Operation::Note(Note { name, member: is_set.then(Default::default) })).await.map(drop)
 }
@@ -77,13 +55,14 @@ pub async fn add(member: Arc<Member>, request: pb::MemberAddRequest) -> Result<p
         Some([_, _, ..]) => return Err(Error::Unsupported("a member with several peer URLs".to_owned())),
         _ => return Err(Error::MemberBadUrls),
     };
-    let is_added = |members: &[MemberStatus]| members.iter().any(|it| it.address == url.address);
+
     let adding = async {
-        if is_added(&current(&member).await?) {
+        if current(&member).await?.iter().any(|it| it.address == url.address) {
             return Err(Error::PeerUrlExists);
         }
         set_note(&member, voter_note(&url.address), !request.is_learner).await?;
-        change(&member, Kind::Add(url.address.clone()), is_added).await?;
+        member.request_change(Kind::Add(url.address.clone())).await?;
+        member.barrier().await?;
         members(&member).await
     };
     let members = member.in_time(adding).await?;
@@ -99,7 +78,7 @@ pub async fn remove(
     let removing = async {
         let removed =
             current(&member).await?.into_iter().find(|it| it.id == id).ok_or(Error::MemberNotFound)?;
-        change(&member, Kind::Remove(id), |members| members.iter().all(|it| it.id != id)).await?;
+        member.request_change(Kind::Remove(id)).await?;
         if id != member.id.0 {
             set_note(&member, voter_note(&removed.address), false).await?;
             set_note(&member, attributes_note(id), false).await?;
@@ -121,10 +100,8 @@ pub async fn promote(
         if !members(&member).await?.iter().find(|it| it.id == id).ok_or(Error::MemberNotFound)?.is_learner {
             return Err(Error::MemberNotLearner);
         }
-        change(&member, Kind::Promote(id), |members| {
-            members.iter().any(|it| it.id == id && it.role == "voter")
-        })
-        .await?;
+        member.request_change(Kind::Promote(id)).await?;
+        member.barrier().await?;
         members(&member).await
     };
     let members = member.in_time(promoting).await?;

@@ -37,7 +37,9 @@ pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb:
 }
 
 pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
-    let revision = member.in_time(member.meta()).await?.revision;
+    // A member that waits for its cluster reports its status too.
+    let meta = tokio::time::timeout(member.config.election_timeout, member.meta()).await;
+    let revision = meta.ok().transpose()?.unwrap_or_default().revision;
     let status = member.status().await?;
     let mut errors = Vec::new();
     if status.leader == 0 {
@@ -130,6 +132,9 @@ pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = R
         // A member without a leader must be able to save what it has, because it may be the only one left.
         let _ = tokio::time::timeout(member.config.election_timeout, member.barrier()).await;
         let (state, (sender, mut blobs)) = (member.copy_state().await?, mpsc::channel(16));
+        if member.seed.is_some() && !layout::meta(&state)?.is_loaded {
+            Err(Error::Refused("this member has not loaded its restored snapshot yet".to_owned()))?;
+        }
         let mut estimate = state.recorded.bytes;
         let writing = tokio::task::spawn_blocking(move || write_snapshot(&state, Blobs(sender)));
         let mut last = blobs.recv().await.unwrap_or_default();

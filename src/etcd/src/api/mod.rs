@@ -1,5 +1,6 @@
 //! Routes the requests on a member's ports to their handlers.
 
+pub mod authority;
 mod cluster;
 mod kv;
 mod lease;
@@ -263,7 +264,7 @@ impl Call {
         S: Stream<Item = Result<A>> + Send + 'static,
     {
         let member = self.api.member.clone();
-        let requests = match member.in_time(self.begin()).await {
+        let requests = match self.begin().await {
             Ok(requests) => requests,
             Err(error) => return self.fail(&error),
         };

@@ -7,6 +7,7 @@ use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::GRPC_OVERHEAD_BYTES;
+use super::kv::prepare_read;
 use super::wire::Requests;
 use crate::error::Result;
 use crate::member::{Member, StreamId, lock};
@@ -24,6 +25,7 @@ impl Drop for Registration {
 
 pub fn watch(member: Arc<Member>, mut requests: Requests) -> impl Stream<Item = Result<pb::WatchResponse>> {
     async_stream::try_stream! {
+        prepare_read(&member, true).await?;
         let (stream, wake) = lock(&member.local.watches).open();
         let _registration = Registration(member.clone(), stream);
         let period = member.config.progress_interval;

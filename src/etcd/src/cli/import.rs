@@ -34,13 +34,13 @@ pub struct Import {
     #[arg(long, value_name = "URL", value_delimiter = ',', env = "ETCDCTL_ENDPOINTS", required = true)]
     pub endpoints: Vec<String>,
     /// The CA of etcd's certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT", alias = "tls-ca")]
     pub cacert: Option<PathBuf>,
     /// A client certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires_all = ["key", "cacert"])]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", alias = "tls-cert", requires_all = ["key", "cacert"])]
     pub cert: Option<PathBuf>,
     /// Its private key
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", alias = "tls-key", requires = "cert")]
     pub key: Option<PathBuf>,
     /// A user who may read all keys, if etcd uses authentication
     #[arg(long, value_name = "NAME:PASSWORD", env = "ETCDCTL_USER", hide_env_values = true)]
@@ -57,7 +57,11 @@ pub struct Import {
 pub enum ImportError {
     #[error("cannot import: {0}")]
     Connect(String),
-    #[error("cannot import: etcd answered {}: {}", .0.code(), .0.message().escape_debug())]
+    #[error(
+        "cannot import: a call to etcd failed ({:?}: {}); check that the URL has the right scheme, and pass --user if etcd uses \
+         authentication",
+        .0.code(), .0.message().escape_debug()
+    )]
     Call(#[from] Status),
     #[error(
         "cannot import: etcd uses authentication, but eraft-etcd has no users or roles, so every client could read and write every \

@@ -11,8 +11,8 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::import::{Import, ImportError};
-use crate::config::{self, Config, ConfigError};
-use crate::server::{self, Server, StopError};
+use crate::config::{self, Config, ConfigError, Initial};
+use crate::server::{self, Server, StartError, StopError};
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
 use eraft_node::process::{logging, panics, supervisor};
 
@@ -25,7 +25,7 @@ Usage:
   eraft-etcd snapshot restore FILE --data-dir DIR     prepare a member of a new cluster that starts from a snapshot file
   eraft-etcd --version
 
-Each flag can also be set by a variable, such as ETCD_DATA_DIR for --data-dir. etcd's tuning flags are ignored with a warning.
+Each flag of a member can also be set by a variable, such as ETCD_DATA_DIR for --data-dir. etcd's tuning flags are ignored with a warning.
 Its other flags, including every security setting that is not listed here, refuse the start.
 
 Flags:
@@ -59,17 +59,24 @@ struct Restore {
     /// A file from `etcdctl snapshot save` or `eraft-etcd import`
     file: PathBuf,
     /// The member's new data directory [default: NAME.etcd]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "ETCD_DATA_DIR")]
     data_dir: Option<PathBuf>,
     /// The member's name
-    #[arg(long, default_value = "default")]
+    #[arg(long, default_value = "default", env = "ETCD_NAME")]
     name: String,
-    /// Raise the revision by this much, so that clients notice lost writes [default: 1000000000, or 0 for an import]
+    /// NAME=URL of every member. Without this flag, the flags of the first start decide
+    #[arg(long, value_name = "MEMBERS")]
+    initial_cluster: Option<String>,
+    /// The name of the new cluster
+    #[arg(long, value_name = "TOKEN", requires = "initial_cluster")]
+    initial_cluster_token: Option<String>,
+    /// The member's peer URL, as in --initial-cluster
+    #[arg(long, value_name = "URL")]
+    initial_advertise_peer_urls: Option<String>,
+    /// Raise the revision by exactly this much [default: beyond all lost writes, or not at all for an import]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u32>,
-    // etcdutl takes these flags. Here the members are set at the first start, and the history is always compacted.
-    #[arg(long, hide = true, aliases = ["initial-cluster-token", "initial-advertise-peer-urls"])]
-    initial_cluster: Vec<String>,
+    // etcdutl takes this flag. Here the history is always compacted.
     #[arg(long, hide = true)]
     mark_compacted: bool,
 }
@@ -82,7 +89,9 @@ pub fn main() -> ExitCode {
     exit_on_signals_as_init();
     let Err(failure) = run(std::env::args_os().collect()) else { return ExitCode::SUCCESS };
     let _ = writeln!(std::io::stderr(), "eraft-etcd: {failure}");
-    ExitCode::from(if failure.is::<ConfigError>() { 2 } else { 1 })
+    let is_usage =
+        failure.is::<ConfigError>() || matches!(failure.downcast_ref(), Some(StartError::Config(_)));
+    ExitCode::from(if is_usage { 2 } else { 1 })
 }
 
 fn say(text: impl std::fmt::Display) {
@@ -106,11 +115,21 @@ async fn run_command(command: Command) -> Result<(), Failure> {
         Command::Import(import) => say(import.run().await?),
         Command::Snapshot(Snapshot::Restore(restore)) => {
             let directory = restore.data_dir.unwrap_or_else(|| format!("{}.etcd", restore.name).into());
-            let (keys, revision) = server::restore(&restore.file, &directory, restore.bump_revision)?;
-            say(format!("restored {keys} keys at revision {revision} into {}", directory.display()));
-            say(
-                "Restore the same file on the other members, then start all of them with --initial-cluster listing every member.",
-            );
+            let flags = [
+                ("name", Some(restore.name.clone())),
+                ("initial-cluster", restore.initial_cluster),
+                ("initial-cluster-token", restore.initial_cluster_token),
+                ("initial-advertise-peer-urls", restore.initial_advertise_peer_urls),
+            ];
+            let initial = Initial::of_restore(
+                &flags.map(|(name, value)| format!("--{name}={}", value.unwrap_or_default())),
+            )?;
+            let member = initial.is_explicit.then_some((restore.name.as_str(), &initial));
+            let keys = server::restore(&restore.file, &directory, restore.bump_revision, member)?;
+            say(format!("restored {keys} keys into {}", directory.display()));
+            let flags =
+                if initial.is_explicit { "" } else { ", with --initial-cluster listing every member" };
+            say(format!("Restore the same file on the other members, then start all of them{flags}."));
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ pub(crate) const REQUEST_BYTES_CEILING: usize = 32 << 20;
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// An invalid or unsupported setting.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{place}: {problem}")]
 pub struct ConfigError {
     /// The flag or the variable.
@@ -72,6 +72,24 @@ impl Url {
     }
 }
 
+/// The cluster of a member at its first start.
+#[derive(Clone, Debug)]
+pub struct Initial {
+    /// The peer address of each member, by name. It includes this member.
+    pub members: BTreeMap<String, String>,
+    /// Whether a flag has set any of the addresses.
+    pub is_explicit: bool,
+    pub joins: bool,
+    pub token: String,
+}
+
+impl Initial {
+    /// Reads the flags of `snapshot restore`, which has no listener whose scheme the URLs must have.
+    pub fn of_restore(arguments: &[String]) -> Result<Self, ConfigError> {
+        Flags::parse(arguments, &[])?.initial(None)
+    }
+}
+
 /// The history that automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
@@ -101,10 +119,8 @@ pub struct Config {
     pub metrics_urls: Vec<Url>,
     pub advertised_client_urls: Vec<String>,
     pub peer_url: Url,
-    /// The peer address of each member at the first start, by name. It includes this member.
-    pub initial_cluster: BTreeMap<String, String>,
-    pub joins: bool,
-    pub token: String,
+    /// Only the first start needs valid `--initial-*` flags.
+    pub initial: Result<Initial, ConfigError>,
     pub client_tls: Option<Files>,
     pub peer_tls: Option<Files>,
     pub accepts_tls12: bool,
@@ -172,13 +188,7 @@ impl Config {
             }
             .into(),
             advertised_client_urls: advertised.iter().map(Url::to_string).collect(),
-            initial_cluster: flags.initial_cluster(&name, peer_url.has_tls)?,
-            joins: flags.get(
-                "initial-cluster-state",
-                "new or existing",
-                one_of(&[("new", false), ("existing", true)]),
-            )?,
-            token: flags.text("initial-cluster-token").to_owned(),
+            initial: flags.initial(Some(peer_url.has_tls)),
             client_tls: flags.client_tls(&client_urls, &metrics_urls)?,
             peer_tls: flags.peer_tls(&peer_url)?,
             accepts_tls12: flags.get(
@@ -246,16 +256,15 @@ impl Flags {
         Ok(urls.pop())
     }
 
-    fn initial_cluster(
-        &mut self,
-        own_name: &str,
-        has_tls: bool,
-    ) -> Result<BTreeMap<String, String>, ConfigError> {
+    fn initial(&mut self, has_tls: Option<bool>) -> Result<Initial, ConfigError> {
         const FLAG: &str = "initial-cluster";
-        let advertised = self.one_url("initial-advertise-peer-urls")?;
+        let (own_name, advertised) = (self.text("name"), self.one_url("initial-advertise-peer-urls")?);
+        let is_explicit = advertised.is_some() || !self.text(FLAG).is_empty();
         let alone = format!(
             "{own_name}={}",
-            advertised.clone().unwrap_or(Url { has_tls, address: "localhost:2380".to_owned() })
+            advertised
+                .clone()
+                .unwrap_or(Url { has_tls: has_tls == Some(true), address: "localhost:2380".to_owned() })
         );
         let mut members = BTreeMap::new();
         for member in
@@ -265,7 +274,7 @@ impl Flags {
                 .split_once('=')
                 .ok_or_else(|| self.error(FLAG, format!("{member:?} is not NAME=URL")))?;
             let url: Url = url.parse().map_err(|error: UrlError| self.error(FLAG, error.to_string()))?;
-            if url.has_tls != has_tls {
+            if has_tls == Some(!url.has_tls) {
                 return Err(self.error(
                     FLAG,
                     format!("{url} and --listen-peer-urls differ in their scheme; use https for all or none"),
@@ -287,7 +296,12 @@ impl Flags {
                 "ignoring the advertised peer URL {advertised}, because --initial-cluster has {own}"
             ));
         }
-        Ok(members)
+        let joins = self.get(
+            "initial-cluster-state",
+            "new or existing",
+            one_of(&[("new", false), ("existing", true)]),
+        )?;
+        Ok(Initial { members, is_explicit, joins, token: self.text("initial-cluster-token").to_owned() })
     }
 
     fn retention(&self) -> Result<Retention, ConfigError> {

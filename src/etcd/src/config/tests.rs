@@ -10,7 +10,8 @@ fn parse(line: &str) -> std::result::Result<Config, ConfigError> {
         .iter()
         .filter_map(|it| it.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    Config::parse(&arguments, &variables.collect::<Vec<_>>())
+    let config = Config::parse(&arguments, &variables.collect::<Vec<_>>())?;
+    config.initial.clone().map(|_| config)
 }
 
 const CLIENT_TLS: &str = "--listen-client-urls https://10.0.0.1:2379 --cert-file c --key-file k";
@@ -43,7 +44,7 @@ fn config_takes_go_syntax_and_variables() {
     let config = parse("-name a -enable-v2 -enable-grpc-gateway=0 ETCD_AUTO_COMPACTION_RETENTION=2 ETCD_DATA_DIR= ETCD_PORT=1").unwrap();
     assert_eq!((config.data_dir, config.has_gateway), ("a.etcd".into(), false));
     assert_eq!(config.retention, Retention::Period(Duration::from_secs(7200)));
-    assert_eq!(config.initial_cluster["a"], "localhost:2380");
+    assert_eq!(config.initial.unwrap().members["a"], "localhost:2380");
     assert!(config.warnings[0].contains("ETCD_PORT") && config.warnings[1].contains("--enable-v2"));
 }
 

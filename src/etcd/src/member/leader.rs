@@ -1,25 +1,18 @@
 //! The requests that only the leader can serve: proposals, read indexes and membership changes.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
 use tonic::transport::Channel;
 
 use super::Member;
-use crate::proto::internal::change::Kind;
 use crate::proto::internal::leader_client::LeaderClient;
 use crate::proto::internal::{Answer, Proposal, Question, Verdict};
 use eraft_base::types::NodeId;
 use eraft_env::names::one_dialable;
 use eraft_env::timers::Moment;
-use eraft_node::replica::members::{Change, ChangeError};
-use eraft_node::replica::{Decision, Denial};
+use eraft_node::replica::Decision;
 
 /// The start of the paths of the service `Leader`.
 pub const PEER_PREFIX: &str = "/eraft.etcd.v1.";
-
-/// A learner may be promoted once it lacks at most this many entries.
-const LEARNER_LAG_MAX: u64 = 1_000;
 
 /// The connection to the leader of a term.
 #[derive(Default)]
@@ -116,34 +109,8 @@ impl Member {
         }
         match self.handle.propose(proposal.command, self.admission_deadline()).await {
             Decision::Done(..) | Decision::Unknown(_) => Verdict::Accepted,
-            Decision::Refused(Denial::Overloaded) => Verdict::Overloaded,
-            Decision::Refused(_) => Verdict::Retry,
-        }
-    }
 
-    pub(super) async fn change_members(&self, kind: Kind) -> Answer {
-        let change = match kind {
-            Kind::Add(address) => Change { add: Some(address), ..Change::default() },
-            Kind::Remove(id) => Change { remove: BTreeSet::from([NodeId(id)]), ..Change::default() },
-            Kind::Promote(id) => {
-                let Some(status) = self.handle.status().await.filter(|status| status.leader == self.id.0)
-                else {
-                    return Verdict::Retry.into();
-                };
-                let learner = status.members.iter().find(|member| member.id == id && member.answers);
-                if learner.is_none_or(|learner| {
-                    learner.matched == 0 || learner.matched + LEARNER_LAG_MAX < status.commit
-                }) {
-                    return Verdict::LearnerBehind.into();
-                }
-                Change { promote: BTreeSet::from([NodeId(id)]), ..Change::default() }
-            }
-        };
-        match self.handle.change_members(change).await {
-            Ok(_) => Verdict::Accepted.into(),
-            Err(ChangeError::Refused(reason)) => Answer { reason, ..Verdict::Refused.into() },
-            // Repeating a change is harmless.
-            Err(_) => Verdict::Retry.into(),
+            Decision::Refused(_) => Verdict::Retry,
         }
     }
 }

@@ -2,12 +2,14 @@
 
 mod leader;
 mod leases;
+mod membership;
 mod reads;
 mod replica;
 mod upkeep;
 mod watches;
 mod writes;
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -17,7 +19,7 @@ use tokio::task::JoinSet;
 
 pub use self::leader::PEER_PREFIX;
 pub use self::replica::{Local, Machine};
-pub use self::upkeep::{Seed, attributes_note, voter_note};
+pub use self::upkeep::{attributes_note, voter_note};
 pub use self::watches::StreamId;
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -70,6 +72,8 @@ pub struct Member {
     pub stopping: Latch,
     /// Whether the leader refused writes for lack of space at the last linearizable read.
     pub is_full: AtomicBool,
+    /// The snapshot from which the cluster was created. A member deletes the file once the cluster has loaded it.
+    pub seed: Option<PathBuf>,
     env: Env,
     cluster_id: OnceLock<u64>,
     last_sequence: AtomicU64,
@@ -85,7 +89,7 @@ impl Member {
         id: NodeId,
         config: Config,
         (handle, local, env): (Handle<Machine>, Arc<Local>, Env),
-        seed: Option<Seed>,
+        seed: Option<PathBuf>,
     ) -> (Arc<Self>, JoinSet<()>) {
         let ((proposals, to_forward), (barriers, to_confirm)) =
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
@@ -98,6 +102,7 @@ impl Member {
             ready: Latch::default(),
             stopping: Latch::default(),
             is_full: AtomicBool::default(),
+            seed,
             env,
             cluster_id: OnceLock::new(),
             last_sequence: AtomicU64::default(),
@@ -109,7 +114,7 @@ impl Member {
         let mut tasks = JoinSet::new();
         tasks.spawn(member.clone().forward(to_forward));
         tasks.spawn(member.clone().confirm_reads(to_confirm));
-        tasks.spawn(member.clone().keep_up(seed));
+        tasks.spawn(member.clone().keep_up());
         (member, tasks)
     }
 

@@ -23,9 +23,6 @@ use eraft_base::mutants::{Mutants, mutate};
 const TICK: Duration = Duration::from_millis(100);
 const EXPIRIES_PER_ROUND: usize = 512;
 
-/// The snapshot from which the cluster was created. A member deletes its file once the cluster has loaded it.
-pub struct Seed(pub PathBuf);
-
 /// The name of the note that has the name and the client URLs of a member.
 pub fn attributes_note(id: u64) -> String {
     format!("member/{id}")
@@ -37,8 +34,8 @@ pub fn voter_note(address: &str) -> String {
 }
 
 impl Member {
-    pub(super) async fn keep_up(self: Arc<Self>, seed: Option<Seed>) {
-        while let Err(error) = self.become_ready(seed.as_ref()).await {
+    pub(super) async fn keep_up(self: Arc<Self>) {
+        while let Err(error) = self.become_ready().await {
             tracing::warn!(target: "eraft::etcd", "not ready to serve clients: {error}");
             sleep(self.config.election_timeout).await;
         }
@@ -65,10 +62,10 @@ impl Member {
         self.inspect(|view| Ok(layout::meta(view)?)).await
     }
 
-    async fn become_ready(self: &Arc<Self>, seed: Option<&Seed>) -> Result<()> {
+    async fn become_ready(&self) -> Result<()> {
         self.barrier().await?;
         self.cluster_id.get_or_init(|| self.handle.identities().of_group().id);
-        if let Some(Seed(path)) = seed {
+        if let Some(path) = &self.seed {
             while !self.meta().await?.is_loaded {
                 if self.handle.leadership().term().is_some() {
                     self.load(path.clone()).await?;
@@ -99,8 +96,14 @@ impl Member {
         while !meta.is_loaded {
             let offset = meta.loaded_offset;
             let (chunk, next_offset) = reader.chunk(offset).map_err(failed)?;
-            (meta, _) =
-                self.execute(Operation::Load(Load { offset, next_offset, chunk: Some(chunk) })).await?;
+            (meta, _) = self
+                .execute(Operation::Load(Load {
+                    offset,
+                    next_offset,
+                    chunk: Some(chunk),
+                    time_ms: self.env.clock.wall_ms(),
+                }))
+                .await?;
         }
         Ok(())
     }

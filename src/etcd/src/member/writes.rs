@@ -70,7 +70,7 @@ impl Member {
                 reply = &mut reply => reply.ok(),
                 verdict = refusal => match verdict {
                     Verdict::NoSpace => Some(Err(Error::NoSpace)),
-                    Verdict::Overloaded => Some(Err(Error::TooManyRequests)),
+
                     _ => {
                         self.pause(term).await;
                         None
@@ -147,7 +147,7 @@ impl Member {
         }
     }
 
-    /// Starts a membership change at the leader. The caller sets the timeout.
+    /// Makes a membership change through the leader. The caller sets the timeout.
     pub async fn request_change(&self, kind: Kind) -> Result<()> {
         loop {
             let (leader, change) =
@@ -158,6 +158,7 @@ impl Member {
             match verdict {
                 Some(Verdict::Accepted) => return Ok(()),
                 Some(Verdict::LearnerBehind) => return Err(Error::LearnerBehind),
+                Some(Verdict::Unhealthy) => return Err(Error::Unhealthy),
                 Some(Verdict::Refused) => return Err(Error::Refused(answer.reason)),
                 _ => self.pause(leader.1).await,
             }

@@ -6,9 +6,13 @@ use crate::error::{Error, Result};
 use crate::proto::internal::{EventId, Load, Stamp};
 use eraft_base::mutants::{Mutants, mutate};
 
-/// The gap in revisions after writes may have been lost. A client that has seen them then gets a compaction error, and never
-/// sees one revision with two contents.
-pub const REVISION_GAP: i64 = 1_000_000_000;
+/// Returns a revision above all that a lost continuation of the store at `revision` has used. Its clients then get a compaction
+/// error, and never see one revision with two contents. The clock separates several continuations of one snapshot.
+fn after_lost_writes(revision: i64, time_ms: u64) -> i64 {
+    const GAP: i64 = 1_000_000_000;
+    const REVISIONS_PER_MS: i64 = 100;
+    (revision + GAP).max(time_ms.min(1 << 46) as i64 * REVISIONS_PER_MS)
+}
 
 /// One sweep reads about this many bytes at most.
 const SWEEP_BYTES_MAX: usize = 4 << 20;
@@ -75,15 +79,16 @@ impl Edit<'_> {
         }
         self.meta.loaded_offset = load.next_offset;
         if chunk.revision != 0 {
-            (self.meta.revision, self.meta.floor, self.meta.is_loaded) =
-                (chunk.revision, chunk.revision, true);
+            let revision =
+                if chunk.is_final { chunk.revision } else { after_lost_writes(chunk.revision, load.time_ms) };
+            (self.meta.revision, self.meta.floor, self.meta.is_loaded) = (revision, revision, true);
             // A snapshot lacks the deletions of its last revision.
-            self.meta.first_event = chunk.revision + 1;
+            self.meta.first_event = revision + 1;
         }
     }
 
-    pub(super) fn recover(&mut self) -> Result<()> {
-        self.meta.revision += REVISION_GAP;
+    pub(super) fn recover(&mut self, time_ms: u64) -> Result<()> {
+        self.meta.revision = after_lost_writes(self.meta.revision, time_ms);
         self.compact(self.meta.revision)
     }
 }

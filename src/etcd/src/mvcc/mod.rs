@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
-pub use self::history::REVISION_GAP;
 pub use self::txn::branch;
 use self::views::Overlay;
 use crate::error::{Error, Result};
@@ -84,8 +83,9 @@ pub fn apply(
     let before = edit.meta;
     let mut result = match command.operation {
         Some(operation) if command.term == at.term.0 => edit.run(operation, at),
-        None if Recovery::decode(entry).is_some() => edit.recover().map(|()| Reply::Void),
-        _ => Ok(Reply::Void),
+        _ => Recovery::decode(entry)
+            .map_or(Ok(()), |recovery| edit.recover(recovery.time_ms))
+            .map(|()| Reply::Void),
     };
     match result {
         Err(Error::Storage(error)) => return Err(error),

@@ -198,8 +198,11 @@ fn load_takes_each_chunk_once_and_in_order() {
         ..Default::default()
     };
     let mut load = |offset, key, revision| {
-        let chunk = Some(Chunk { kvs: vec![kv(key)], revision, ..Chunk::default() });
-        !store.run(Operation::Load(Load { offset, next_offset: offset + 10, chunk })).batch.is_empty()
+        let chunk = Some(Chunk { kvs: vec![kv(key)], revision, is_final: true, ..Chunk::default() });
+        !store
+            .run(Operation::Load(Load { offset, next_offset: offset + 10, chunk, time_ms: 0 }))
+            .batch
+            .is_empty()
     };
     let taken = [load(10, "b", 9), load(0, "a", 0), load(0, "a", 0), load(10, "b", 9), load(20, "c", 9)];
     assert_eq!(taken, [false, true, false, true, false]);
@@ -212,10 +215,7 @@ fn forced_recovery_raises_the_revision_and_compacts() {
     let mut store = Store::default();
     store.run(Operation::Put(put(b"key", 0)));
     store.apply(&Recovery { nonce: 1, time_ms: 2 }.encode());
-    assert_eq!(
-        (store.meta().revision, store.range(b"key", &[], 3)),
-        (2 + REVISION_GAP, Err(Error::Compacted))
-    );
+    assert_eq!((store.meta().revision, store.range(b"key", &[], 3)), (1_000_000_002, Err(Error::Compacted)));
     assert_eq!(store.range(b"key", &[], 0).unwrap().len(), 1);
 }
 

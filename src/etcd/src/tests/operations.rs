@@ -8,8 +8,8 @@ use tonic::Code;
 use super::cluster::{Cluster, free_port, soon};
 use super::requests::{QUICK, next};
 use crate::cli::{Import, ImportError};
+use crate::config::Initial;
 use crate::directory::DirectoryError;
-use crate::mvcc::REVISION_GAP;
 use crate::proto::pb::{
     self, cluster_client::ClusterClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
@@ -36,7 +36,15 @@ async fn import_keeps_revisions_and_leases() {
         || Import { file: file.clone(), endpoints: vec![source.client_url(0)], ..Import::default() }.run();
     import().await.unwrap();
     assert!(matches!(import().await, Err(ImportError::Exists(_))));
-    (0..2).for_each(|member| drop(restore(&file, &cluster.data_dir(member), None).unwrap()));
+    // As with etcdutl, the members may be given only to the restore.
+    for member in 0..2 {
+        let (name, all) =
+            (format!("m{member}"), format!("m0={},m1={}", cluster.peer_url(0), cluster.peer_url(1)));
+        let initial =
+            Initial::of_restore(&[format!("--name={name}"), format!("--initial-cluster={all}")]).unwrap();
+        restore(&file, &cluster.data_dir(member), None, Some((&name, &initial))).unwrap();
+    }
+    cluster.flags += " --initial-cluster=";
     cluster.start_all().await;
     let (keys, revision) = source.contents(0).await;
     assert!(cluster.contents(1).await == (keys, revision));
@@ -47,24 +55,23 @@ async fn import_keeps_revisions_and_leases() {
 }
 
 #[tokio::test]
-async fn restored_snapshot_has_the_keys_at_a_much_later_revision() {
+async fn each_restore_of_a_snapshot_has_its_keys_at_a_later_revision() {
     let ((source, _), mut cluster) = (source().await, Cluster::new(1, ""));
-    let blobs = MaintenanceClient::new(source.channel(0))
-        .snapshot(pb::SnapshotRequest {})
-        .await
-        .unwrap()
-        .into_inner();
-    let file = source.directory.path().join("saved");
-    std::fs::write(&file, blobs.map_ok(|response| response.blob.to_vec()).try_concat().await.unwrap())
-        .unwrap();
-    restore(&file, &cluster.data_dir(0), None).unwrap();
-    let (keys, revision) = source.contents(0).await;
+    let file = save(&source).await;
+    let (keys, mut seen) = source.contents(0).await;
     for _ in 0..2 {
+        let _ = std::fs::remove_dir_all(cluster.data_dir(0));
+        restore(&file, &cluster.data_dir(0), None, None).unwrap();
         cluster.start_all().await;
-        assert!(cluster.contents(0).await == (keys.clone(), revision + REVISION_GAP));
+        let (restored, revision) = cluster.contents(0).await;
+        assert!(restored == keys && revision > seen + 100, "{revision} after {seen}");
+        cluster.stop(0).await;
+        cluster.start_all().await;
+        seen = cluster.put(0, "lost", 1, 0).await.unwrap();
+        assert_eq!(seen, revision + 1);
         cluster.stop(0).await;
     }
-    let again = restore(&file, &cluster.data_dir(0), None);
+    let again = restore(&file, &cluster.data_dir(0), None, None);
     assert!(matches!(again, Err(StartError::Directory { error: DirectoryError::InUse, .. })));
 }
 
@@ -110,7 +117,6 @@ async fn added_members_get_the_data_and_replace_the_first() {
         }
     })
     .await;
-    let mut members = ClusterClient::new(cluster.channel(1));
     soon(async { while members.member_promote(pb::MemberPromoteRequest { id: 2 }).await.is_err() {} }).await;
     let left = members.member_remove(pb::MemberRemoveRequest { id: 1 }).await.unwrap().into_inner().members;
     assert_eq!(
@@ -119,12 +125,40 @@ async fn added_members_get_the_data_and_replace_the_first() {
     );
     assert!(matches!(cluster.stopped(0).await, Err(StopError::Removed)));
 
-    // kubeadm's upgrade lists only the local member.
+    // Later starts ignore the list.
     cluster.stop(1).await;
     cluster
-        .start(1, cluster.config(1, &format!("--initial-cluster m1={}", cluster.peer_url(1))))
+        .start(1, cluster.config(1, &format!("--initial-cluster other={}", cluster.peer_url(1))))
         .await
         .unwrap();
     assert_eq!(cluster.put(1, "key", 1, 0).await.unwrap(), 3);
     assert_eq!(cluster.contents(2).await.1, 3);
+}
+
+#[tokio::test]
+async fn removal_that_loses_the_quorum_is_refused_and_a_survivor_saves_its_state() {
+    let mut cluster = Cluster::started(3, QUICK).await;
+    cluster.put(0, "key", 1, 0).await.unwrap();
+    cluster.stop(2).await;
+    let refusal =
+        ClusterClient::new(cluster.channel(0)).member_remove(pb::MemberRemoveRequest { id: 2 }).await;
+    assert_eq!(refusal.unwrap_err().message(), "etcdserver: unhealthy cluster");
+    for member in 0..2 {
+        cluster.stop(member).await;
+    }
+    cluster.start(0, cluster.config(0, "")).await.unwrap();
+    assert_eq!(restore(&save(&cluster).await, &cluster.data_dir(3), None, None).unwrap(), 1);
+}
+
+/// Saves a snapshot of the first member.
+async fn save(cluster: &Cluster) -> std::path::PathBuf {
+    let blobs = MaintenanceClient::new(cluster.channel(0))
+        .snapshot(pb::SnapshotRequest {})
+        .await
+        .unwrap()
+        .into_inner();
+    let file = cluster.directory.path().join("saved");
+    std::fs::write(&file, blobs.map_ok(|response| response.blob.to_vec()).try_concat().await.unwrap())
+        .unwrap();
+    file
 }

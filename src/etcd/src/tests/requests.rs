@@ -174,3 +174,15 @@ async fn automatic_compaction_raises_the_floor() {
     cluster.put(0, "key", 1, 0).await.unwrap();
     cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_compact_revision 2\n").await;
 }
+
+#[tokio::test]
+async fn invalid_authority_of_old_go_clients_is_accepted() {
+    let cluster = Cluster::started(1, "").await;
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.ports[0].0)).await.unwrap();
+    let request = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x10\x01\x05\0\0\0\x01\x82\x86\x44\x08/version\x41\x02#a";
+    stream.write_all(request).await.unwrap();
+    let mut received = Vec::new();
+    while !received.windows(10).any(|bytes| bytes == b"etcdserver") {
+        assert_ne!(soon(stream.read_buf(&mut received)).await.unwrap(), 0);
+    }
+}

@@ -102,7 +102,9 @@ async fn tls_min_version_decides_about_tls12() {
         cluster.start_all().await;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-        let config = ClientConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
+        let config = ClientConfig::builder_with_provider(eraft_tls::provider())
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .unwrap()
             .with_root_certificates(roots);
         let stream = TcpStream::connect(("127.0.0.1", cluster.ports[0].0)).await.unwrap();
         let connected = TlsConnector::from(Arc::new(config.with_no_client_auth()))

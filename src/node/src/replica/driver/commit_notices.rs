@@ -45,3 +45,41 @@ impl CommitNotices {
         }
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use eraft_base::types::Term;
+    use eraft_raft::{Base, Config, Effect, HardState, Input, Log, Membership, Timer};
+
+    #[test]
+    fn commit_notice_goes_once_to_each_member_that_has_the_entry() {
+        let base = Base { position: Default::default(), membership: Membership::of([1, 2, 3].map(NodeId)) };
+        let (config, log) = (Config::new(NodeId(1)), Log::new(base));
+        let mut raft = Raft::new(config, HardState::default(), log, Index(0), &mut Vec::new());
+        let from =
+            |node, body| Input::Message { from: NodeId(node), message: Message { term: Term(1), body } };
+        let step = |raft: &mut Raft, input| {
+            let mut effects = Vec::new();
+            raft.step(input, &mut effects);
+            while let Some(effect) = effects.pop() {
+                if let Effect::Persist(persist) = effect {
+                    raft.step(Input::Persisted(persist.id), &mut effects);
+                }
+            }
+        };
+        step(&mut raft, Input::Timeout(Timer::Election));
+        step(&mut raft, from(2, Body::PreVoteReply { granted: true }));
+        step(&mut raft, from(2, Body::VoteReply { granted: true }));
+        let mut notices = CommitNotices::new(Arc::default());
+        for member in [2, 3] {
+            step(&mut raft, from(member, Body::AppendAccepted { matched: Index(1) }));
+            assert_eq!(notices.due(&raft).is_empty(), !notices.is_enabled());
+            notices.condition.announces_commits.store(true, Ordering::Relaxed);
+            let notice = Message { term: Term(1), body: Body::Heartbeat { commit: Index(1), round: 0 } };
+            assert_eq!(notices.due(&raft), [(NodeId(member), notice.clone())]);
+            notices.record(NodeId(member), &notice);
+        }
+        assert_eq!(notices.due(&raft), []);
+    }
+}

@@ -85,6 +85,10 @@ fn is_http1(first: &[u8; HTTP2.len()]) -> bool {
 
 async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Server>, mut shutdown: Signal) {
     let (interval, timeout) = server.routes.keepalive;
+    let stream = match server.routes.custom.as_ref().and_then(|custom| custom.http2_filter) {
+        Some(filter) => Rewind::new(filter(Box::new(stream))),
+        None => stream,
+    };
     // `Paced` also hides vectored I/O, with which h2 makes a separate system call for every message of 256 bytes or more.
     let stream = Paced::new(stream);
     let burst = stream.burst.clone();

@@ -18,9 +18,13 @@ use crate::service::gateway::http::{BodyRead, check_origin};
 use eraft_env::BoxFuture;
 use eraft_env::caller::Role;
 use eraft_env::timers::Clock;
+use eraft_env::wire::BoxWire;
 
 /// Answers HTTP/1 and HTTP/2 requests. Its futures run in their connection's task, so they must not compute for long.
 pub type Handler = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<Response> + Send + Sync>;
+
+/// Wraps the stream of an HTTP/2 connection, from its preface on.
+type Filter = fn(BoxWire) -> BoxWire;
 
 /// A handler, with the paths that it answers and the callers that it admits.
 #[derive(Clone)]
@@ -29,12 +33,13 @@ pub struct CustomService {
     role: Role,
     admission: Admission,
     handler: Handler,
+    pub(super) http2_filter: Option<Filter>,
 }
 
 impl CustomService {
     /// A service on the node's own port, for the paths that start with `prefix`. Only peers may call it.
     pub fn for_peers(prefix: &'static str, handler: Handler) -> Self {
-        Self { prefix, role: Role::Peer, admission: admit_peer, handler }
+        Self { prefix, role: Role::Peer, admission: admit_peer, handler, http2_filter: None }
     }
 
     pub(super) fn answers(&self, request: &Request<Incoming>) -> bool {
@@ -48,7 +53,12 @@ impl CustomService {
     ) -> BoxFuture<Response> {
         let caller = connection.caller();
         let admitted = check_origin(&request, caller.has_tls())
-            .and_then(|()| caller.check("this call", &[self.role]).map_err(Problem::forbidden))
+            .and_then(|()| {
+                // The usual advice names flags of the `eraft` command, which these callers do not use.
+                let reason =
+                    |reason| if caller.has_tls() { reason } else { "this port requires TLS".to_owned() };
+                caller.check("this call", &[self.role]).map_err(|usual| Problem::forbidden(reason(usual)))
+            })
             .and_then(|()| (self.admission)(connection).map_err(Problem::too_many_connections));
         let rejection = match admitted {
             Ok(()) => {
@@ -71,13 +81,14 @@ impl CustomService {
 pub struct ClientPorts {
     name: String,
     limit: Arc<ConnectionLimit>,
+    http2_filter: Filter,
 }
 
 impl ClientPorts {
     /// `name` names the server in messages.
-    pub fn new(name: String) -> Self {
+    pub fn new(name: String, http2_filter: Filter) -> Self {
         // The rest is for the pending connections of the node's own port.
-        Self { limit: ConnectionLimit::new(&name, files_max() - files_max() / 16), name }
+        Self { limit: ConnectionLimit::new(&name, files_max() - files_max() / 16), name, http2_filter }
     }
 
     /// Passes all requests on `tcp` to `handler`. Once `stopped` completes, lets requests in flight finish and returns.
@@ -88,7 +99,13 @@ impl ClientPorts {
         handler: Handler,
         stopped: S,
     ) -> impl Future<Output = ()> + Send + use<A, S> {
-        let service = CustomService { prefix: "", role: Role::Client, admission: admit_client, handler };
+        let service = CustomService {
+            prefix: "",
+            role: Role::Client,
+            admission: admit_client,
+            handler,
+            http2_filter: Some(self.http2_filter),
+        };
         let listener = Listener::new(tcp, Some(self.limit.clone()))
             .with_authenticator(authenticator.map(|it| Arc::new(it) as _));
         let (routes, name) = (super::server().with_custom(Some(service)), self.name.clone());

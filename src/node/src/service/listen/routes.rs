@@ -34,7 +34,7 @@ pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
 pub struct Routes {
     grpc: Vec<GrpcRoute>,
     http: HttpApi,
-    custom: Option<CustomService>,
+    pub(super) custom: Option<CustomService>,
     /// The interval and the timeout of HTTP/2 pings.
     pub(super) keepalive: (Duration, Duration),
     /// The unsent responses, if a service checks their limit itself.

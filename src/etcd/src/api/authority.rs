@@ -1,0 +1,198 @@
+//! Lets the Go clients of etcd 3.5.0 connect, such as that of CoreDNS 1.8.
+//!
+//! They send `:authority: #initially=[…]`, which is no valid authority, and the h2 crate resets such a stream. This filter renames
+//! the field to `user-agent`. That changes one byte of its HPACK encoding, and the names have the same length, so both sides'
+//! dynamic tables stay equal. A connection whose first request has no such field is not examined further.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use eraft_env::wire::BoxWire;
+
+const PREFACE_BYTES: usize = 24;
+const FRAME_HEADER_BYTES: usize = 9;
+/// The server does not allow larger frames.
+const FRAME_BYTES_MAX: usize = 16 << 10;
+const HEADERS: u8 = 1;
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+/// Literal fields that enter the dynamic table, with names from the static table.
+const AUTHORITY: u8 = 0x40 | 1;
+const USER_AGENT: u8 = 0x40 | 58;
+
+pub fn filter(stream: BoxWire) -> BoxWire {
+    Box::new(Filter { stream, buffer: BytesMut::new(), examined: PREFACE_BYTES, is_needed: None })
+}
+
+struct Filter {
+    stream: BoxWire,
+    buffer: BytesMut,
+    /// The number of bytes that may pass, from the start of the buffer. They need not have arrived.
+    examined: usize,
+    /// Unknown before the first request.
+    is_needed: Option<bool>,
+}
+
+/// Reads an HPACK integer whose first byte has `bits` of it.
+fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
+    let mut next = || block.get(*at).map(|byte| usize::from(*byte)).inspect(|_| *at += 1);
+    let mask = (1 << bits) - 1;
+    let mut value = next()? & mask;
+    if value < mask {
+        return Some(value);
+    }
+    for shift in [0, 7, 14] {
+        let byte = next()?;
+        value += (byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Returns the position of the invalid field in a header block.
+fn find(block: &[u8], mut at: usize) -> Option<usize> {
+    loop {
+        let (start, first) = (at, *block.get(at)?);
+        let (bits, has_value) = match first {
+            0x80.. => (7, false),
+            0x40.. => (6, true),
+            0x20.. => (5, false),
+            _ => (4, true),
+        };
+        let has_name = integer(block, &mut at, bits)? == 0;
+        for _ in 0..if has_value { 1 + usize::from(has_name) } else { 0 } {
+            let (is_huffman, length) = (*block.get(at)? >= 0x80, integer(block, &mut at, 7)?);
+            // The Huffman code of `#` is 0xffa.
+            match (first, is_huffman, block.get(at..at + length)?) {
+                (AUTHORITY, true, [0xff, 0xa0..=0xaf, ..]) | (AUTHORITY, false, [b'#', ..]) => {
+                    return Some(start);
+                }
+                _ => at += length,
+            }
+        }
+    }
+}
+
+impl Filter {
+    /// Examines the frames in the buffer, as far as they have arrived.
+    fn examine(&mut self) {
+        while self.is_needed != Some(false)
+            && let Some(&[a, b, c, kind, flags, ..]) =
+                self.buffer.get(self.examined..self.examined + FRAME_HEADER_BYTES)
+        {
+            let (start, length) =
+                (self.examined + FRAME_HEADER_BYTES, u32::from_be_bytes([0, a, b, c]) as usize);
+            if kind == HEADERS && length <= FRAME_BYTES_MAX {
+                let Some(block) = self.buffer.get_mut(start..start + length) else { return };
+                let found =
+                    find(block, usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0));
+                found.into_iter().for_each(|at| block[at] = USER_AGENT);
+                self.is_needed.get_or_insert(found.is_some());
+            }
+            self.examined = start + length;
+        }
+    }
+}
+
+impl AsyncRead for Filter {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        output: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            let is_done = self.is_needed == Some(false);
+            let count = self.buffer.len().min(output.remaining()).min(if is_done {
+                usize::MAX
+            } else {
+                self.examined
+            });
+            if count > 0 {
+                output.put_slice(&self.buffer[..count]);
+                self.buffer.advance(count);
+                self.examined = self.examined.saturating_sub(count);
+                return Poll::Ready(Ok(()));
+            } else if is_done {
+                return Pin::new(&mut self.stream).poll_read(context, output);
+            }
+            let mut bytes = [0; 4 << 10];
+            let mut input = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut self.stream).poll_read(context, &mut input))?;
+            if input.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            self.buffer.extend_from_slice(input.filled());
+            self.examine();
+        }
+    }
+}
+
+impl AsyncWrite for Filter {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        [&[0, 0, payload.len() as u8, kind, 4, 0, 0, 0, 1], payload].concat()
+    }
+
+    /// Passes `input` through the filter in pieces of `size` bytes.
+    fn filtered(input: &[u8], size: usize) -> Vec<u8> {
+        let ((mut sender, receiver), mut output) = (tokio::io::duplex(size), Vec::new());
+        let (sending, mut receiver) =
+            (async move { sender.write_all(input).await }, filter(Box::new(receiver)));
+        let mut both = Box::pin(futures_util::future::join(sending, receiver.read_to_end(&mut output)));
+        while both.as_mut().now_or_never().is_none() {}
+        drop(both);
+        output
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn filter_renames_only_an_invalid_authority(size in 1..60_usize, noise in vec(any::<u8>(), 0..30)) {
+            let connection = |name: u8, value: &[u8]| {
+                let block = [b"\x83\x44\x03A\x01#", &[name][..], value].concat();
+                [&[b'P'; PREFACE_BYTES][..], &frame(4, &noise), &frame(HEADERS, &block), &frame(0, &block), &frame(HEADERS, &block)].concat()
+            };
+            for value in [&b"\x02#a"[..], b"\x82\xff\xa1"] {
+                let (input, output) = (connection(AUTHORITY, value), filtered(&connection(AUTHORITY, value), size));
+                let changed = input.iter().zip(&output).filter(|(one, other)| one != other).map(|(one, other)| (*one, *other));
+                prop_assert_eq!((output.len(), changed.collect::<Vec<_>>()), (input.len(), vec![(AUTHORITY, USER_AGENT); 2]));
+            }
+            let valid = connection(AUTHORITY, b"\x01a");
+            prop_assert_eq!(filtered(&valid, size), valid);
+            let damaged = [connection(AUTHORITY, b"\x01#"), frame(HEADERS, &noise)].concat();
+            prop_assert_eq!(filtered(&damaged, size).len(), damaged.len());
+        }
+    }
+}
