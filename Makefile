@@ -13,7 +13,7 @@ demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:a
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
-.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check etcd-suites
+.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check etcd-suites etcd-differential
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -114,6 +114,9 @@ fuzz-production: setup ## fuzz the production build on the testbed's simulated k
 	@for file in sim/production/mutants/*.json; do mutant=$$(basename $$file .json); \
 	  $(PRODUCTION) fuzz $$mutant --seeds 0..5000 --check-determinism 0 | grep ': fail: ' || \
 	  { echo "$$mutant is not detected" >&2; exit 1; }; done
+
+etcd-differential: setup ## compare the answers of eraft-etcd to 100,000 requests with those of etcd 3.5, which must be on the PATH
+	DIFFERENTIAL_REQUESTS=$${DIFFERENTIAL_REQUESTS:-100000} cargo test -p eraft-etcd --lib differential
 
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
