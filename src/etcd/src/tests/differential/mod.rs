@@ -104,6 +104,6 @@ async fn answers_equal_those_of_etcd() {
             }
         }
     }
-    announce(&format!("seeds {seeds:?} agree with etcd {version} on {calls:?}"));
     assert_eq!(failures, 0, "seeds with a difference; repeat one with DIFFERENTIAL_SEED");
+    announce(&format!("seeds {seeds:?} agree with etcd {version} on {calls:?}"));
 }
