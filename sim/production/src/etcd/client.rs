@@ -20,12 +20,14 @@ use tonic::transport::Channel;
 
 use super::leases::Lease;
 use super::model::{self, History};
-use super::operations::{Operation, Operations, Revisions, read_everything};
+use super::operations::{Compaction, Operation, Operations, Revisions, read_everything};
 use super::watches::{self, Stream, Watcher};
-use super::{CLIENT_PORT, audit, host};
+use super::{CLIENT_PORT, TLS, audit, host};
 use crate::{callers, security};
 
 const REQUEST_MAX: Duration = Duration::from_secs(2);
+/// A member that shuts down at the end of the faults first waits this long for its connections to close.
+const RESTART_MAX: Duration = Duration::from_secs(2);
 
 /// The errors after which a request has certainly had no effect. etcd's clients recognize them by their text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,18 +94,17 @@ pub struct Client {
 }
 
 pub async fn run(host: eraft_testbed::Client<Operations>) -> Result<(), Error> {
-    let has_tls = host.setting(security::SETTING.0, security::SETTING.1);
+    let has_tls = host.setting(TLS.0, TLS.1);
     let (members, link) = (host.members().to_vec(), security::environment(Role::Client, has_tls)?.link);
     let (record, busy, channels) = Default::default();
     let client = Rc::new(Client { members, has_tls, record, busy, link, channels });
     tokio::task::spawn_local(watches::witness(client.clone()));
-    let (is_calm, audited) = (Cell::new(false), OnceCell::new());
+    let (reconnected, audited) = (OnceCell::new(), OnceCell::new());
     let send = async move |call: Call<Operations>| {
-        // A connection from the fault phase may lead to a host that has lost power.
-        if call.is_final && !is_calm.replace(true) {
-            client.channels.borrow_mut().clear();
-        }
         let is_final = call.is_final;
+        if is_final {
+            reconnected.get_or_init(|| client.reconnect()).await;
+        }
         client.busy.set(client.busy.get() + 1);
         let result = client.perform(call).await;
         client.busy.set(client.busy.get() - 1);
@@ -145,7 +146,7 @@ impl Client {
                     .await;
                 Ok(())
             }
-            Operation::Compact { before, physical } => self.compact(member, before, physical).await,
+            Operation::Compact(compaction) => self.compact(member, compaction).await,
             Operation::Lease(holder) => holder.hold(self, member, id as i64).await,
             Operation::Watch(mut watcher) => {
                 revisions.resolve(&mut watcher.request.start_revision);
@@ -179,6 +180,18 @@ impl Client {
         let cell = self.channels.borrow_mut().entry(member).or_default().clone();
         let address = format!("n{member}:{CLIENT_PORT}");
         cell.get_or_try_init(|| callers::channel(&self.link, &address)).await.cloned()
+    }
+
+    /// Replaces the connections from the fault phase, which may lead to hosts that have lost power.
+    async fn reconnect(&self) {
+        self.channels.borrow_mut().clear();
+        let connect = async |member: &NodeId| {
+            while self.channel(*member).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        // The next request reports a member that stays away.
+        let _ = tokio::time::timeout(RESTART_MAX, join_all(self.members.iter().map(connect))).await;
     }
 
     /// Makes a call with a timeout. After the outer error, its outcome is unknown.
@@ -226,12 +239,16 @@ impl Client {
         Ok(result)
     }
 
-    /// The witness must never need a compacted revision, so this compacts only those that it has seen.
-    async fn compact(&self, member: NodeId, before: i64, physical: bool) -> Result<(), Error> {
-        let revision = (self.record.borrow().history.last() - before).max(1);
-        let (floor, floor_max) = (self.revisions().floor, self.record.borrow().floor_max);
-        self.record.borrow_mut().floor_max = floor_max.max(revision);
-        let request = pb::CompactionRequest { revision, physical };
+    async fn compact(&self, member: NodeId, compaction: Compaction) -> Result<(), Error> {
+        let (revision, floor) = {
+            let Record { history, floor, floor_max, .. } = &mut *self.record.borrow_mut();
+            let deletes = |revision: &i64| history.changes(*revision).iter().any(|kv| kv.version == 0);
+            let deletion = (*floor + 1..=history.last()).rfind(deletes).filter(|_| compaction.at_deletion);
+            let revision = deletion.unwrap_or(history.last() - compaction.before).max(1);
+            *floor_max = revision.max(*floor_max);
+            (revision, *floor)
+        };
+        let request = pb::CompactionRequest { revision, physical: compaction.physical };
         match self.call(member, async |channel| KvClient::new(channel).compact(request).await).await? {
             Ok(_) if revision > floor => reachable!("etcd compacts its history"),
             Err(Refusal::Compacted) => return Ok(()),

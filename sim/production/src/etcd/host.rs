@@ -7,9 +7,10 @@ use eraft::env::caller::Role;
 use eraft_etcd::config::Config;
 use eraft_etcd::server::Server;
 use eraft_testbed::{Error, Node, reachable};
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
-use super::{CLIENT_PORT, Violation, now};
+use super::{CLIENT_PORT, TLS, Violation, now, prelude};
 use crate::{PORT, lock, security};
 
 /// The interval at which a host reports its role and measures its clock.
@@ -34,7 +35,7 @@ pub fn clock_gain(from: Duration, to: Duration) -> Duration {
 }
 
 fn config(node: &Node) -> Result<Config, Error> {
-    let (name, has_tls) = (format!("n{}", node.id()), node.setting(security::SETTING.0, security::SETTING.1));
+    let (name, has_tls) = (format!("n{}", node.id()), node.setting(TLS.0, TLS.1));
     let scheme = if has_tls { "https" } else { "http" };
     let members: Vec<_> = node.members().iter().map(|id| format!("n{id}={scheme}://n{id}:{PORT}")).collect();
     let mut flags = format!(
@@ -63,7 +64,10 @@ fn config(node: &Node) -> Result<Config, Error> {
 
 pub async fn serve(node: Node) -> Result<(), Error> {
     lock(&REPORTER).get_or_insert_with(|| node.clone());
+    prelude::choose(&node);
     loop {
+        // One start serves all restarts that were requested meanwhile.
+        while node.next_action().now_or_never().is_some() {}
         let server = Server::start(config(&node)?).await?;
         let leads = server.leads();
         tokio::select! {

@@ -18,6 +18,7 @@ mod host;
 mod leases;
 mod model;
 mod operations;
+mod prelude;
 mod replay;
 mod watches;
 
@@ -29,6 +30,12 @@ use eraft_testbed::{Sim, Test, oracles};
 use crate::setup;
 
 const CLIENT_PORT: u16 = 2379;
+/// The setting that enables TLS for clients and peers. Such a run costs as much as six others.
+const TLS: (&str, [bool; 20]) = {
+    let mut values = [false; 20];
+    values[19] = true;
+    ("tls", values)
+};
 
 /// The name of an oracle, and its message.
 type Violation = (&'static str, String);
@@ -36,14 +43,16 @@ type Violation = (&'static str, String);
 pub fn test(name: &str, mutants: Mutants) -> Test {
     Sim::tokio(name)
         .setup(move || setup::process(mutants))
-        .nodes([3, 3, 3, 5], host::serve)
+        .nodes([3, 3, 3, 3, 3, 5], host::serve)
         .clients(1, client::run)
+        .script(prelude::run)
+        .fault_phase(Duration::from_secs(3))
         .operations(80)
         // Each request has a shorter timeout, but a final operation also waits for the audit.
         .timeout(Duration::from_secs(60))
         .faults(["*"])
         .actions(["restart"])
-        .check(oracles::recovers_within(Duration::from_secs(2)))
+        .check(oracles::recovers_within(Duration::from_secs(1)))
         .into()
 }
 

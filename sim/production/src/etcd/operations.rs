@@ -24,15 +24,21 @@ pub enum Operation {
     Request(pb::RequestOp),
     /// A Put, and then a linearizable Range at every member.
     PutAndRead(pb::PutRequest),
-    /// Compacts this many revisions before the last witnessed one, and then watches from there.
-    Compact {
-        before: i64,
-        physical: bool,
-    },
+    Compact(Compaction),
     Lease(Holder),
     Watch(Watcher),
     /// Makes the operation's member the leader.
     MoveLeader,
+}
+
+/// Compacts the history, and then watches from the revision that remains.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Compaction {
+    /// The distance from the last witnessed revision. The witness must never need a compacted one.
+    pub before: i64,
+    /// Whether to choose the last witnessed revision with a deletion instead, if there is one.
+    pub at_deletion: bool,
+    pub physical: bool,
 }
 
 pub struct Operations;
@@ -53,7 +59,11 @@ impl Workload for Operations {
             }
             36..56 => Operation::Request(wrap(Request::RequestTxn(txn(rng, id, &mut keys, true)))),
             56..68 => Operation::Request(wrap(range(rng))),
-            68..76 => Operation::Compact { before: rng.pick(&[0, 0, 1, 3, 8]), physical: rng.percent(50) },
+            68..76 => Operation::Compact(Compaction {
+                before: rng.pick(&[0, 0, 1, 3, 8]),
+                at_deletion: rng.percent(50),
+                physical: rng.percent(50),
+            }),
             76..86 => Operation::Lease(Holder {
                 key: first,
                 renewals: rng.pick(&[1, 2, 3, 5, 9]),
@@ -110,10 +120,9 @@ fn span(rng: &mut Rng) -> (Bytes, Bytes) {
 
 fn revision(rng: &mut Rng) -> i64 {
     match rng.below(10) {
-        0..3 => 0,
-        3..6 => LATEST - rng.below(12) as i64,
+        0..2 => 0,
+        2..6 => LATEST - rng.below(12) as i64,
         6..8 => FLOOR - rng.below(2) as i64,
-        8 => FLOOR + 1,
         _ => LATEST + 1 + rng.below(4) as i64,
     }
 }

@@ -135,12 +135,15 @@ impl Watcher {
         } else {
             client.channel(member).await?
         };
-        let progress = stream::unfold(Duration::ZERO, |pause| async move {
-            sleep(pause).await;
-            Some((RequestUnion::ProgressRequest(Default::default()), INTERVAL))
+        // The first progress request arrives while the watch catches up.
+        let progress = stream::iter([false, true, true]).then(|waits| async move {
+            if waits {
+                sleep(INTERVAL).await;
+            }
+            RequestUnion::ProgressRequest(Default::default())
         });
         let requests = stream::iter([RequestUnion::CreateRequest(self.request.clone())])
-            .chain(progress.take(if self.requests_progress { 3 } else { 0 }))
+            .chain(progress.take(if self.requests_progress { usize::MAX } else { 0 }))
             .map(|request| pb::WatchRequest { request_union: Some(request) });
         Ok(WatchClient::new(channel).watch(requests).await?.into_inner())
     }
