@@ -244,7 +244,13 @@ impl<'a, S: Supervisor> Driver<'a, S> {
                 None => match self.shared.observe(|observer| self.faults.due(observer)) {
                     Some(step) => self.step(step)?,
                     None if kernel::now() >= stops_at => self.violate(0, "inspection", "", "is inspected"),
-                    None if kernel::now() >= limit => return Ok(true),
+                    None if kernel::now() >= limit => {
+                        // The next call waits only for later restarts.
+                        if self.processes.iter().any(|process| process.restart_at == kernel::now()) {
+                            self.apply_faults()?;
+                        }
+                        return Ok(true);
+                    }
                     None => {}
                 },
                 Some(Halt::Interrupted) => match self.kernel.take_torn_write() {
