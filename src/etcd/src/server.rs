@@ -317,9 +317,11 @@ impl Server {
             () = removed => Err(StopError::Removed),
         };
         self.member.stopping.set();
-        let _ =
-            tokio::time::timeout(DRAIN_MAX, async { while self.listeners.join_next().await.is_some() {} })
-                .await;
+        // A failed replica completes no request, so waiting would only delay the restart.
+        if !matches!(result, Err(StopError::Node(_))) {
+            let drained = async { while self.listeners.join_next().await.is_some() {} };
+            let _ = tokio::time::timeout(DRAIN_MAX, drained).await;
+        }
         let stopped = self.node.shutdown().await;
         result.and(stopped.map_err(StopError::from))
     }
