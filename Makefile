@@ -199,8 +199,9 @@ bench-scale: setup ## measure how throughput grows with up to 4 real and 32 simu
 bench-shards: setup ## time the migration of 100 MB of shards, and of one large shard
 	@scripts/bench-shards
 
-bench-etcd: setup ## compare eraft with etcd under the same load
+bench-etcd: setup ## compare eraft and eraft-etcd with etcd under the same load
 	@scripts/bench-etcd
+	@scripts/bench-etcd server
 
 bench-failover: setup ## compare the longest put with etcd's when the leader is killed
 	@scripts/bench-etcd failover

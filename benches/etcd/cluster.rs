@@ -40,6 +40,11 @@ impl Cluster {
 
     /// Starts etcd with its defaults.
     pub fn etcd(data: &Path) -> Result<Self, String> {
+        Self::with_etcd_flags(Path::new("etcd"), data)
+    }
+
+    /// Starts `program`, which takes etcd's flags, with its defaults.
+    pub fn with_etcd_flags(program: &Path, data: &Path) -> Result<Self, String> {
         let mut cluster = Self::new(data)?;
         let peers = free_addresses(MEMBERS)?;
         let members: Vec<_> = peers.iter().map(|peer| format!("{}=http://{peer}", peer.port())).collect();
@@ -47,7 +52,7 @@ impl Cluster {
             let (client, name) = (format!("http://{client}"), peer.port().to_string());
             let peer = format!("http://{peer}");
             let folder = cluster.directory.path().join(&name);
-            let mut command = Command::new("etcd");
+            let mut command = Command::new(program);
             command.args(["--name", &name, "--initial-cluster", &members.join(",")]);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
@@ -132,6 +137,17 @@ impl Cluster {
             Ok(pages.ok_or(format!("{path}: unexpected format"))? * rustix::param::page_size() as u64)
         };
         self.processes.iter().map(of).sum()
+    }
+
+    /// The highest resident memory that any one member has had.
+    pub fn peak_bytes(&self) -> Result<u64, String> {
+        self.processes.iter().try_fold(0, |peak, process| {
+            let path = format!("/proc/{}/status", process.id());
+            let status = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+            let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+            let kib = kib.and_then(|kib| kib.parse::<u64>().ok()).ok_or(format!("{path}: no VmHWM"))?;
+            Ok(peak.max(kib << 10))
+        })
     }
 
     /// The total CPU time that all members have used so far.

@@ -59,7 +59,7 @@ pub async fn run(args: &Args) -> Result<(), String> {
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         if !args.without_etcd {
-            etcd.push(etcd_round(args).await?);
+            etcd.push(etcd_round(Cluster::etcd(&args.nodes.data)?, args.clients).await?);
         }
         eraft.push(eraft_round(args).await?);
     }
@@ -73,12 +73,12 @@ pub async fn run(args: &Args) -> Result<(), String> {
     Ok(())
 }
 
-async fn etcd_round(args: &Args) -> Result<Duration, String> {
-    let mut cluster = Cluster::etcd(&args.nodes.data)?;
+/// Measures a cluster that serves etcd's API, with `writers` clients on its followers.
+pub async fn etcd_round(mut cluster: Cluster, writers: u64) -> Result<Duration, String> {
     let leader = etcd_client::leader(&cluster.addresses).await?;
     let followers = cluster.addresses.iter().copied().filter(|address| *address != leader);
     let mut clients = Vec::new();
-    for address in followers.cycle().take(args.clients as usize) {
+    for address in followers.cycle().take(writers as usize) {
         clients.push(Retrying(etcd_client::connect(address).await?));
     }
     warm_up(&clients).await?;

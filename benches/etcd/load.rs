@@ -124,15 +124,19 @@ pub async fn measure<S: Store>(
     }
     latencies.sort_unstable();
     let count = latencies.len();
-    let quantile = |share: f64| latencies[((count - 1) as f64 * share) as usize];
     let each = |time: Duration| time.div_f64(count as f64);
     Ok(Sample {
         per_second: count as f64 / time.as_secs_f64(),
-        p50: quantile(0.5),
-        p99: quantile(0.99),
+        p50: quantile(&latencies, 0.5),
+        p99: quantile(&latencies, 0.99),
         own: each(after.0 - before.0),
         servers: each(after.1 - before.1),
     })
+}
+
+/// `sorted` must not be empty.
+pub fn quantile(sorted: &[Duration], share: f64) -> Duration {
+    sorted[((sorted.len() - 1) as f64 * share) as usize]
 }
 
 /// One request after the other. Returns how long those took that ended between `begin` and `end`.

@@ -40,6 +40,13 @@ fn seconds(time: Duration) -> f64 {
     time.as_secs_f64()
 }
 
+/// Formats the median of `ratios`, and their range.
+pub fn spread(ratios: Vec<f64>) -> String {
+    let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+    let most = ratios.iter().copied().fold(0.0, f64::max);
+    format!("{:.2} ({least:.2}-{most:.2})", median(ratios))
+}
+
 /// Prints the median of all rounds, and the ratios to the first system in the same round: median, least and most. Also
 /// prints the median ratio to the floor.
 pub fn print(results: &Results) {
@@ -61,9 +68,6 @@ pub fn print(results: &Results) {
             let ratios = |value: &dyn Fn(&Sample) -> f64| -> Vec<f64> {
                 samples.iter().zip(&systems[0]).map(|(own, first)| value(own) / value(first)).collect()
             };
-            let rates = ratios(&|sample| sample.per_second);
-            let least = rates.iter().copied().fold(f64::INFINITY, f64::min);
-            let most = rates.iter().copied().fold(0.0, f64::max);
             println!(
                 "{:<12} {:<10} {:>9.0} {:>9.2} {:>9.2} {:>17} {:>9} {:>11.2} {:>10.1} {:>10.1}",
                 format!("{kind} {}x{}", load.clients, load.in_flight),
@@ -71,7 +75,7 @@ pub fn print(results: &Results) {
                 of(&|sample| sample.per_second),
                 of(&|sample| seconds(sample.p50) * 1e3),
                 of(&|sample| seconds(sample.p99) * 1e3),
-                format!("{:.2} ({:.2}-{:.2})", median(rates), least, most),
+                spread(ratios(&|sample| sample.per_second)),
                 of_floor.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
                 median(ratios(&|sample| seconds(sample.p99))),
                 of(&|sample| seconds(sample.own) * 1e6),

@@ -12,7 +12,7 @@ use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
 use super::report::{FLOOR, Results, print};
-use super::{coordination, eraft_client, etcd_client, failover, floor};
+use super::{coordination, eraft_client, etcd_client, failover, floor, server};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
@@ -60,6 +60,8 @@ struct Args {
 
 #[derive(clap::Subcommand)]
 enum Mode {
+    /// Compare eraft-etcd with etcd, with the same client and the same flags.
+    Server(server::Args),
     /// Compare eraft's HTTP and gRPC APIs with etcd's, with clients on all nodes.
     Api(throughput::Args),
     /// Measure the memory and idle CPU time of waiting watches.
@@ -101,9 +103,9 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 #[derive(Clone)]
-struct Binary {
-    name: String,
-    path: PathBuf,
+pub struct Binary {
+    pub name: String,
+    pub path: PathBuf,
 }
 
 impl FromStr for Binary {
@@ -137,6 +139,7 @@ fn run(args: &Args) -> Result<(), String> {
         if args.mode.is_some() { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     runtime.enable_all().build().map_err(|error| error.to_string())?.block_on(async {
         match &args.mode {
+            Some(Mode::Server(args)) => server::run(args).await,
             Some(Mode::Api(args)) => throughput::run(args).await,
             Some(Mode::Watches(args)) => watches::run(args).await,
             Some(Mode::Failover(args)) => failover::run(args).await,

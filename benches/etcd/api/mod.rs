@@ -4,7 +4,7 @@
 mod batching;
 pub mod grpc;
 mod http;
-mod stores;
+pub mod stores;
 pub mod throughput;
 pub mod watches;
 

@@ -8,7 +8,7 @@ use super::Protocol;
 use super::stores::{Grpc, Http, System};
 use crate::cluster::Cluster;
 use crate::load::{Data, Kind, Sample, Store, fill, measure};
-use crate::report::median;
+use crate::report::{median, spread};
 use crate::run::Nodes;
 use crate::{eraft_client, etcd_client};
 
@@ -138,10 +138,7 @@ fn print(results: &Results) {
             let of = |value: fn(&Sample) -> f64| median(samples.iter().map(value).collect());
             let ratio = systems.get(&System::Etcd).filter(|_| system != System::Etcd).map(|etcd| {
                 let pairs = samples.iter().zip(etcd);
-                let ratios: Vec<f64> = pairs.map(|(own, etcd)| own.per_second / etcd.per_second).collect();
-                let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-                let most = ratios.iter().copied().fold(0.0, f64::max);
-                format!("  {:.2} ({least:.2}-{most:.2})", median(ratios))
+                format!("  {}", spread(pairs.map(|(own, etcd)| own.per_second / etcd.per_second).collect()))
             });
             println!(
                 "{:<4} {:<4} {:<6} {:>8.0} {:>8.2} {:>8.2} {:>14.1} {:>16.1}{}",

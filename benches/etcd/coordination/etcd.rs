@@ -11,8 +11,8 @@ use crate::etcd_client::PutRequest;
 struct TxnRequest {
     #[prost(message, optional, tag = "1")]
     compare: Option<Compare>,
-    #[prost(message, optional, tag = "2")]
-    success: Option<RequestOp>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
 }
 
 #[derive(Message)]
@@ -147,12 +147,19 @@ pub fn conditional_puts(
     Ok(async move || {
         let compare =
             Some(Compare { target: TARGET_MOD_REVISION, key: key.clone(), mod_revision: Some(revision) });
-        let success = Some(RequestOp { put: Some(PutRequest { key: key.clone(), value: VALUE }) });
+        let success = vec![RequestOp { put: Some(PutRequest { key: key.clone(), value: VALUE }) }];
         let response: TxnResponse = connection.unary(&method, TxnRequest { compare, success }).await?;
         revision =
             response.header.filter(|_| response.succeeded).ok_or("etcd: a comparison failed")?.revision;
         Ok(())
     })
+}
+
+/// Executes `puts` in one transaction.
+pub async fn put_all(connection: &Connection, puts: impl Iterator<Item = PutRequest>) -> Result<(), String> {
+    let request =
+        TxnRequest { compare: None, success: puts.map(|put| RequestOp { put: Some(put) }).collect() };
+    connection.unary(&connection.method("etcdserverpb.KV/Txn")?, request).await
 }
 
 /// Grants a lease, and returns a request that renews it on an open stream, as etcd's clients do.

@@ -1,7 +1,7 @@
 //! Measures transactions, leases and prefix watches, and what they cost plain requests: `make bench-coordination`.
 
 mod across;
-mod etcd;
+pub mod etcd;
 mod group;
 mod plain;
 mod sharded;
