@@ -119,6 +119,8 @@ impl Member {
         mut queue: mpsc::UnboundedReceiver<(Proposal, oneshot::Sender<Verdict>)>,
     ) {
         while let Some(first) = queue.recv().await {
+            // The other connections that are ready add their proposals first.
+            tokio::task::yield_now().await;
             let leader = self.local.leader_after(0).await;
             let (mut proposals, mut senders, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut next = Some(first);
