@@ -181,6 +181,8 @@ pub fn range(
 pub fn holds(view: &dyn View, meta: &Meta, compare: &pb::Compare) -> Result<bool> {
     let holds_for = |stamp: Stamp| -> Result<bool> {
         let ordering = match (compare.target(), &compare.target_union) {
+            // etcd takes an unknown target as equal, and an unknown operator as true.
+            _ if CompareTarget::try_from(compare.target).is_err() => Ordering::Equal,
             (CompareTarget::Version, Some(TargetUnion::Version(operand))) => stamp.version.cmp(operand),
             (CompareTarget::Create, Some(TargetUnion::CreateRevision(operand))) => {
                 stamp.create_revision.cmp(operand)
@@ -196,6 +198,7 @@ pub fn holds(view: &dyn View, meta: &Meta, compare: &pb::Compare) -> Result<bool
             (CompareTarget::Value, _) => stamp.load(view)?.value.len().cmp(&0),
         };
         Ok(match compare.result() {
+            _ if CompareResult::try_from(compare.result).is_err() => true,
             CompareResult::Equal => ordering == Ordering::Equal,
             CompareResult::NotEqual => ordering != Ordering::Equal,
             CompareResult::Greater => ordering == Ordering::Greater,

@@ -153,6 +153,17 @@ fn txn_range_sees_its_own_writes_across_pages() {
 }
 
 #[test]
+fn comparison_with_unknown_enum_values_holds_as_in_etcd() {
+    let (store, target_union) = (Store::default(), Some(pb::compare::TargetUnion::Version(1)));
+    let holds = |result, target| {
+        let compare =
+            pb::Compare { result, target, target_union: target_union.clone(), ..Default::default() };
+        read::holds(&store.pairs, &store.meta(), &compare).unwrap()
+    };
+    assert_eq!([holds(0, 0), holds(9, 0), holds(0, 9), holds(1, 9)], [false, true, true, false]);
+}
+
+#[test]
 fn range_stops_at_the_size_limit() {
     let mut store = Store::default();
     store.run(Operation::Put(put(b"key", 0)));

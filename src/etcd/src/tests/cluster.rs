@@ -29,6 +29,8 @@ pub async fn soon<T>(future: impl Future<Output = T>) -> T {
 /// The signal that stops a member, and its task.
 type Running = (oneshot::Sender<()>, JoinHandle<Result<(), StopError>>);
 
+pub struct Ready(eraft_env::BoxFuture<()>);
+
 pub struct Cluster {
     pub directory: tempfile::TempDir,
     /// The client port and the peer port of each member. Member 0 is named `m0`, and gets the ID 1.
@@ -55,10 +57,13 @@ impl Cluster {
         cluster
     }
 
+    /// Starts all members, and waits until they serve requests.
     pub async fn start_all(&mut self) {
+        let mut ready = Vec::new();
         for member in 0..self.ports.len() {
-            self.start(member, self.config(member, "")).await.expect("it starts");
+            ready.push(self.start(member, self.config(member, "")).await.expect("it starts"));
         }
+        soon(futures_util::future::join_all(ready.into_iter().map(|Ready(ready)| ready))).await;
     }
 
     pub fn client_url(&self, member: usize) -> String {
@@ -88,10 +93,11 @@ impl Cluster {
             .expect("valid flags")
     }
 
-    pub async fn start(&mut self, member: usize, config: Config) -> Result<(), StartError> {
+    pub async fn start(&mut self, member: usize, config: Config) -> Result<Ready, StartError> {
         let (server, (stop, stopped)) = (soon(Server::start(config)).await?, oneshot::channel());
+        let ready = Ready(Box::pin(server.ready()));
         self.running.insert(member, (stop, tokio::spawn(server.run_until(stopped))));
-        Ok(())
+        Ok(ready)
     }
 
     pub async fn stop(&mut self, member: usize) {
