@@ -54,11 +54,10 @@ pub struct Identity {
 
 impl Identity {
     /// Explains why changed flags have no effect.
-    pub fn advice(&self) -> String {
+    pub fn describe(&self) -> String {
         let members = self.members.values().map(String::as_str).collect::<Vec<_>>().join(", ");
         format!(
-            "the --initial-* flags count only at the first start, which had the cluster {:?} and the members {members}; if that was \
-             wrong and the cluster has never served a client, delete the data directory and start again",
+            "the --initial-* flags are ignored after the first start, which had the cluster {:?} and the members {members}",
             self.cluster
         )
     }

@@ -48,7 +48,7 @@ pub enum StartError {
     Node(#[from] process::StartError),
 }
 
-/// The reason why a member has stopped by itself.
+/// The reason why a member has stopped without a signal.
 #[derive(Debug, thiserror::Error)]
 pub enum StopError {
     #[error(
@@ -127,7 +127,7 @@ async fn identity(config: &Config, directory: &Directory, link: &Link) -> Result
         let given = config.initial.as_ref().ok().filter(|initial| initial.is_explicit);
         let given = given.map(|initial| initial.members.values().collect::<BTreeSet<_>>());
         if given.is_some_and(|given| given != saved.members.values().collect()) {
-            tracing::warn!(target: "eraft::etcd", "{}", saved.advice());
+            tracing::warn!(target: "eraft::etcd", "{}", saved.describe());
         }
         return Ok(saved);
     }
@@ -191,8 +191,6 @@ pub struct Server {
     member: Arc<Member>,
     listeners: JoinSet<()>,
     _background: JoinSet<()>,
-    /// The addresses of the client URLs, with the ports that were chosen for port 0.
-    pub client_addresses: Vec<SocketAddr>,
 }
 
 impl Server {
@@ -255,25 +253,26 @@ impl Server {
         let (member, mut background) =
             Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
         let _ = for_handler.set(Arc::downgrade(&member));
-        let (waiting, advice) = (member.clone(), identity.advice());
+        let (waiting, identity) = (member.clone(), identity.describe());
         background.spawn(async move {
-            if tokio::time::timeout(5 * waiting.config.election_timeout, waiting.local.leader_after(0))
-                .await
-                .is_err()
-            {
-                tracing::warn!(target: "eraft::etcd", "there is no leader yet; {advice}");
+            tokio::time::sleep(5 * waiting.config.election_timeout).await;
+            // The advice would destroy data on any member that has a log.
+            if waiting.status().await.is_ok_and(|status| status.log_last == 0) && !waiting.ready.is_set() {
+                tracing::warn!(
+                    target: "eraft::etcd",
+                    "this member has no data and no leader yet; {identity}; if that is wrong, delete its data directory and start again"
+                );
             }
         });
 
         let tls = for_clients.map(|credentials| {
             tls::Server::with_credentials(credentials, Refused::new(node_metrics.metrics.clone()))
         });
-        let (api, mut listeners, mut client_addresses) =
-            (Api::new(member.clone(), node_metrics), JoinSet::new(), Vec::new());
+        let (api, mut listeners) = (Api::new(member.clone(), node_metrics), JoinSet::new());
         for ((listener, address), has_tls, has_api) in ports {
             let what = if has_api { "clients" } else { "metrics" };
             tracing::info!(target: "eraft::etcd", "listening for {what} on {}", Url { has_tls, address: address.to_string() });
-            client_addresses.extend(has_api.then_some(address));
+
             let member = member.clone();
             let stopping = async move { member.stopping.wait().await };
             listeners.spawn(shared_limit.serve(
@@ -283,12 +282,7 @@ impl Server {
                 stopping,
             ));
         }
-        Ok(Self { node, member, listeners, _background: background, client_addresses })
-    }
-
-    /// The address of the peer port, at which the `eraft` command reaches the node.
-    pub fn peer_address(&self) -> SocketAddr {
-        self.node.listen_address()
+        Ok(Self { node, member, listeners, _background: background })
     }
 
     /// Waits until the member has caught up with its cluster and serves requests.

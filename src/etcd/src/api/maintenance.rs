@@ -63,7 +63,7 @@ pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::Sta
     })
 }
 
-/// LevelDB reclaims space by itself. This waits for the deletion of compacted history, so that the space is free afterwards.
+/// LevelDB reclaims space automatically. This waits for the deletion of compacted history, so that the space is free afterwards.
 pub async fn defragment(member: Arc<Member>, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
     prepare_read(&member, true).await?;
     member.finish_sweep().await.map(|()| Default::default())

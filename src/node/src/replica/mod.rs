@@ -383,8 +383,7 @@ impl<M: StateMachine> Handle<M> {
     }
 
     /// Whether this replica has left its group, or is about to leave it.
-    #[doc(hidden)]
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         self.context.membership_state.has_left()
     }
 
