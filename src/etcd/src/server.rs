@@ -229,10 +229,10 @@ impl Server {
             (Machine(local.clone()), api::peer_handler(for_handler.clone()), env.clone());
         let serve = move |mut parts: NodeParts<Machine>| {
             parts.asked.joins = identity.joins;
-            parts.asked.custom = Some(CustomService::for_peers(PEER_PREFIX, handler));
+
             parts.observer = Arc::new(Both(parts.observer, machine.0.clone()));
             let _ = env_slot.set(parts.surroundings.clone());
-            parts.serve(machine)
+            parts.serve_with_custom(machine, Some(CustomService::for_peers(PEER_PREFIX, handler)))
         };
         let starting =
             NodeBuilder::for_service(identity.cluster.clone(), Service::Kv, config.data_dir.clone(), serve)

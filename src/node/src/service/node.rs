@@ -152,9 +152,6 @@ pub struct Asked {
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
-    /// An additional service on the node's port.
-    #[cfg(not(madsim))]
-    pub custom: Option<super::CustomService>,
     /// Set while the node is drained or about to stop, so that clients go elsewhere.
     #[cfg(not(madsim))]
     pub is_draining: Arc<AtomicBool>,
@@ -187,6 +184,23 @@ pub struct Node<M: Served> {
 pub async fn serve_with<M: Served>(
     node: Node<M>,
     beside: impl FnOnce(Handle<M>) -> Option<BoxFuture<()>> + Send,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), NodeError> {
+    serve_with_custom(
+        node,
+        beside,
+        #[cfg(not(madsim))]
+        None,
+        shutdown,
+    )
+    .await
+}
+
+/// Like [`serve_with`], with an additional service on the node's port.
+pub(crate) async fn serve_with_custom<M: Served>(
+    node: Node<M>,
+    beside: impl FnOnce(Handle<M>) -> Option<BoxFuture<()>> + Send,
+    #[cfg(not(madsim))] custom: Option<super::CustomService>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), NodeError> {
     let Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready } = node;
@@ -273,7 +287,7 @@ pub async fn serve_with<M: Served>(
             HealthService::of_node(handle.clone(), asked.is_draining, gateway.clone(), clock.clone());
         add_apis(router, gateway, clock.clone(), Some(&advertised), health.readiness())
             .with_unsent(shared.unsent.clone())
-            .with_custom(asked.custom)
+            .with_custom(custom)
             .add_service(for_operators(HealthServer::new(health)))
     };
     #[cfg(madsim)]

@@ -19,8 +19,8 @@ use crate::process::room::Disk;
 use crate::process::tls::{NodeCredentials, Refused, Server};
 use crate::process::{lead_while_open, surroundings};
 use crate::replica::{Handle, Identity, LOG_STORE, NodeList};
-use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with};
-use crate::service::{Controls, RateLimiter, Served, status};
+use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with_custom};
+use crate::service::{Controls, CustomService, RateLimiter, Served, status};
 use eraft_base::types::NodeId;
 use eraft_client::look_up;
 use eraft_env::names::written;
@@ -50,10 +50,15 @@ pub struct NodeParts<M: Served> {
 impl<M: Served> NodeParts<M> {
     /// Runs a node that serves `machine` and has no background work.
     pub async fn serve(self, machine: M) -> Result<(), NodeError> {
+        self.serve_with_custom(machine, None).await
+    }
+
+    /// Like [`Self::serve`], with an additional service on the node's port.
+    pub async fn serve_with_custom(self, machine: M, custom: Option<CustomService>) -> Result<(), NodeError> {
         let Self { options, asked, volume, surroundings, observer, ready, shutdown } = self;
         let (ctrlers, ready) = (None, Some(ready));
         let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
-        serve_with(node, |_| None, shutdown).await
+        serve_with_custom(node, |_| None, custom, shutdown).await
     }
 }
 
