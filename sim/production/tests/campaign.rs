@@ -22,3 +22,12 @@ fn production_oracles_detect_each_mutant_in_its_recorded_run() {
         );
     }
 }
+
+/// The leader waited ten seconds for the answer to its offer, although the receiver had restarted and reconnected.
+#[test]
+fn member_that_loses_power_after_a_snapshot_offer_recovers() {
+    let artifact = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions/power_loss_after_snapshot_offer.json");
+    let run =
+        Command::new(env!("CARGO_BIN_EXE_eraft-sim-production")).args(["replay", artifact]).output().unwrap();
+    assert!(run.status.success(), "{}", String::from_utf8_lossy(&[run.stdout, run.stderr].concat()));
+}

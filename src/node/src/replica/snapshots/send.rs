@@ -110,7 +110,7 @@ pub(in crate::replica) async fn send(
 
     let offer = pb::SnapshotOffer { term: sending.term.0, state: Some(sending.snapshot.summary.record()) };
     stream.send(Content::Offer(offer)).await?;
-    let wanted = match stream.answer(silence).await? {
+    let wanted = match stream.answer_unless_restarted(silence, &sending.reopened).await? {
         Answer::Wanted(wanted) => wanted,
         Answer::Result(result)
             if ErrorCode::from_message(&result.reason) == Some(ErrorCode::SnapshotInProgress) =>
@@ -148,13 +148,7 @@ pub(in crate::replica) async fn send(
         }
     }
     stream.frames = None;
-    // A receiver that was restarted does not install this snapshot. It is offered again when the receiver next answers.
-    let installed = tokio::select! {
-        biased;
-        answer = stream.answer(silence * INSTALL_SILENCES) => answer?,
-        () = sending.reopened.notified() => return Err(format!("{to} reconnected before confirming the snapshot and may have restarted").into()),
-    };
-    match installed {
+    match stream.answer_unless_restarted(silence * INSTALL_SILENCES, &sending.reopened).await? {
         Answer::Result(result) => Ok(stream.ended(&result)),
         Answer::Wanted(_) => Err(format!("protocol error: {to} sent a second resume position").into()),
     }
@@ -172,6 +166,21 @@ struct Stream {
 }
 
 impl Stream {
+    /// Waits for an answer. A receiver that has lost power never answers, and nothing is sent that would reveal it. The snapshot
+    /// is offered again when the receiver next responds.
+    async fn answer_unless_restarted(
+        &mut self,
+        silence: Duration,
+        reopened: &Notify,
+    ) -> Result<Answer, String> {
+        let to = self.to;
+        tokio::select! {
+            biased;
+            answer = self.answer(silence) => answer,
+            () = reopened.notified() => Err(format!("{to} reconnected before confirming the snapshot and may have restarted")),
+        }
+    }
+
     /// Sends a message. Returns false if the receiver takes no more, because it has already answered.
     async fn send(&mut self, content: Content) -> Result<bool, String> {
         let Self { to, clock, silence, .. } = self;
