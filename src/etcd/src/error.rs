@@ -52,7 +52,7 @@ errors! {
     ResponseTooLarge = ResourceExhausted
         "eraft-etcd: the response would exceed 512 MiB, but any writes of the request took effect; read in pages with a limit",
     Malformed(String) = InvalidArgument "eraft-etcd: cannot decode the request: {0}",
-    Unsupported(String) = Unimplemented "eraft-etcd: {0} is not supported; see docs/operate/ETCD_DIFFERENCES.md",
+    Unsupported(String) = Unimplemented "eraft-etcd: {0} is not supported; see docs/operate/ETCD.md",
     Refused(String) = FailedPrecondition "eraft-etcd: {0}",
     Storage(ViewError) = Unavailable "eraft-etcd: cannot read the store: {0}",
 }
