@@ -12,7 +12,6 @@ use eraft_testbed_core::results::{LogError, Reader, Writer};
 use eraft_testbed_core::seeds::Shard;
 use eraft_testbed_core::{Case, campaign, files};
 
-use super::log::VERSION;
 use super::trial::{self, Origin, Trial};
 use super::warn;
 use crate::description::commands::Stage;
@@ -24,6 +23,8 @@ use crate::search::shrink;
 
 /// The maximum number of plans that a campaign keeps, and that it runs again.
 const PLANS_MAX: usize = 128;
+/// The header of a file of plans: the last release in which generated plans gained a field that switches faults on.
+const PLANS_VERSION: &str = "0.1.5";
 /// The extension of a shrunk failure.
 pub(super) const SHRUNK: &str = "group.json";
 
@@ -111,7 +112,7 @@ impl<'a> Corpus<'a> {
     fn read_plans(&self, file: &Path) -> Result<Vec<Case<Plan>>, LogError> {
         let (version, mut reader) = Reader::open::<String>(file)?;
         // The continuations of an older plan would lack the faults that newer releases switch on in their plans.
-        if version != VERSION {
+        if version != PLANS_VERSION {
             return Ok(Vec::new());
         }
         let phase_ms = 1..=self.test.config.fault_phase.as_millis() as u64;
@@ -141,7 +142,7 @@ impl<'a> Corpus<'a> {
     pub fn keep_plans<'b>(&self, cases: impl Iterator<Item = &'b Case<Plan>>) {
         let cases = distinct(cases, |case| case);
         if !cases.is_empty() {
-            keep(&self.plans, &VERSION, &cases);
+            keep(&self.plans, &PLANS_VERSION, &cases);
         }
     }
 }

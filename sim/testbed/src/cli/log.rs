@@ -19,7 +19,7 @@ use crate::execution::test::Test;
 
 /// The end of a log's name.
 pub(super) const SUFFIX: &str = ".results";
-pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Fast runs that pass share a line, which is written after a hundredth of the campaign's time so far, within these limits.
 const INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
