@@ -1,4 +1,4 @@
-//! Tests that the features that releases 0.1.2, 0.1.3 and 0.1.4 added to data directories and backups still load.
+//! Tests that the features that releases 0.1.2 to 0.1.5 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +36,16 @@ fn json(node: &Single, request: &str) -> Value {
 
 #[test]
 fn lock_queue_of_458bd485_keeps_its_order() {
-    let (home, opened, restored) = open("458bd485", "queues");
+    assert_queue_keeps_its_order("458bd485");
+}
+
+#[test]
+fn lock_queue_of_48a585e0_keeps_its_order() {
+    assert_queue_keeps_its_order("48a585e0");
+}
+
+fn assert_queue_keeps_its_order(release: &str) {
+    let (home, opened, restored) = open(release, "queues");
     let queue = saved(&home, "queue.json");
     let lease = |place: usize| queue[place]["lease"].as_str().unwrap();
     let token = |place| {
@@ -64,9 +73,14 @@ fn versions_leases_and_events_of_6d821b65_open_whole() {
 }
 
 #[test]
-fn versions_leases_and_events_of_458bd485_open_whole() {
-    let items = restored_from_versions("458bd485");
-    assert!(items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0), "{items:?}");
+fn versions_leases_and_events_of_458bd485_and_48a585e0_open_whole() {
+    for release in ["458bd485", "48a585e0"] {
+        let items = restored_from_versions(release);
+        assert!(
+            items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0),
+            "{release}: {items:?}"
+        );
+    }
 }
 
 /// Checks the sample `versions` of a release, and returns the items that its backup restores.

@@ -3,5 +3,6 @@
 mod cluster;
 mod differential;
 mod operations;
+mod released;
 mod requests;
 mod security;

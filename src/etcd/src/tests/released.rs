@@ -1,0 +1,57 @@
+//! Opens the data directory and the snapshot of release 0.1.5, which `scripts/keep-format` wrote.
+
+use std::process::Command;
+
+use super::cluster::Cluster;
+use super::requests::next;
+use crate::proto::KeyValue;
+use crate::proto::pb::{self, lease_client::LeaseClient};
+use crate::server::restore;
+
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/48a585e0.tar.gz");
+/// The revision of the sample's last write.
+const REVISION: i64 = 6;
+
+/// Returns a stopped cluster with the sample in its directory, and the keys that the release served.
+fn unpacked() -> (Cluster, Vec<KeyValue>) {
+    let cluster = Cluster::new(1, "");
+    let home = cluster.directory.path();
+    assert!(Command::new("tar").args(["-xzf", SAMPLE, "-C"]).arg(home).status().unwrap().success());
+    let served: pb::RangeResponse =
+        serde_json::from_slice(&std::fs::read(home.join("etcd.json")).unwrap()).unwrap();
+    (cluster, served.kvs)
+}
+
+async fn assert_lease_owns_its_key(cluster: &Cluster) {
+    LeaseClient::new(cluster.channel(0)).lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    let (left, _) = cluster.contents(0).await;
+    assert_eq!(left.into_iter().map(|pair| pair.key).collect::<Vec<_>>(), ["plain"]);
+}
+
+#[tokio::test]
+async fn data_directory_of_48a585e0_keeps_keys_history_and_leases() {
+    let (mut cluster, served) = unpacked();
+    std::fs::rename(cluster.directory.path().join("etcd"), cluster.data_dir(0)).unwrap();
+    cluster.start_all().await;
+    assert_eq!(cluster.contents(0).await, (served, REVISION));
+
+    let history = ["old", "new", "gone", "", "holder"];
+    let mut responses = cluster.watch(0, 1).await;
+    let mut values = Vec::new();
+    while values.len() < history.len() {
+        values.extend(next(&mut responses).await.events.into_iter().map(|event| event.kv.unwrap().value));
+    }
+    assert_eq!(values, history);
+    assert_lease_owns_its_key(&cluster).await;
+}
+
+#[tokio::test]
+async fn snapshot_of_48a585e0_restores_keys_and_leases() {
+    let (mut cluster, served) = unpacked();
+    restore(&cluster.directory.path().join("etcd.snap"), &cluster.data_dir(0), None, None).unwrap();
+    cluster.start_all().await;
+    let (restored, revision) = cluster.contents(0).await;
+    assert_eq!(restored, served);
+    assert!(revision > REVISION, "{revision}");
+    assert_lease_owns_its_key(&cluster).await;
+}
