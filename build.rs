@@ -5,8 +5,12 @@
 use std::process::Command;
 
 fn main() {
-    for path in ["src", "proto", "Cargo.toml", "Cargo.lock"] {
-        println!("cargo:rerun-if-changed={path}");
+    println!("cargo:rerun-if-changed=Cargo.toml");
+    println!("cargo:rerun-if-changed=Cargo.lock");
+    let sources = std::fs::read_dir("src").expect("the package has sources").flatten();
+    // eraft-etcd is a separate program.
+    for entry in sources.filter(|entry| entry.file_name() != "etcd") {
+        println!("cargo:rerun-if-changed={}", entry.path().display());
     }
     let commit = git(&["rev-parse", "--short=12", "HEAD"]).map(|commit| {
         let changes = git(&["status", "--porcelain", "--untracked-files=no"]).unwrap_or_default();

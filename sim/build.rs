@@ -6,9 +6,13 @@
 use std::process::Command;
 
 fn main() {
-    for path in ["src", "store", "testbed/core/src", "../src", "../proto", "../checker/src", "../Cargo.lock"]
-    {
+    for path in ["src", "store", "testbed/core/src", "../checker/src", "../Cargo.lock"] {
         println!("cargo:rerun-if-changed={path}");
+    }
+    let store = std::fs::read_dir("../src").into_iter().flatten().flatten();
+    // eraft-etcd does not run on madsim.
+    for entry in store.filter(|entry| entry.file_name() != "etcd") {
+        println!("cargo:rerun-if-changed={}", entry.path().display());
     }
     let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);
     let is_changed = said("git", &["status", "--porcelain", "--untracked-files=no"]).is_some();

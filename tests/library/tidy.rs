@@ -42,14 +42,14 @@ fn is_test_only(file: &str) -> bool {
         || is_script_runner
 }
 
-/// Returns the product code below `directory`, without comments, test modules and test files.
+/// Returns the product code below `directory`, without comments, tests and generated files.
 fn code_below(directory: &str) -> Vec<Line> {
     let mut files = Vec::new();
     files_below(&root().join(directory), "rs", &mut files);
     let mut lines = Vec::new();
     for path in files {
         let file = path.strip_prefix(root()).expect("below the root").to_string_lossy().replace('\\', "/");
-        if is_test_only(&file) {
+        if is_test_only(&file) || file.contains("/generated/") {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
@@ -223,7 +223,7 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
         "HashSet",
         "println!",
     ];
-    for directory in ["src/base", "src/raft", "src/machine", "src/etcd/src/mvcc"] {
+    for directory in ["src/base", "src/messages", "src/raft", "src/machine", "src/etcd/src/mvcc"] {
         ban(&code_below(directory), &banned, "a pure module is a function of its inputs", nowhere);
     }
 }
@@ -292,7 +292,6 @@ fn is_real_only(file: &str) -> bool {
         "src/ops/src/backup",
         "src/ops/src/import",
         "src/ops/src/recovery",
-        "src/proto/build.rs",
         "src/storage/src/leveldb",
         "src/tls/",
     ];
@@ -504,6 +503,7 @@ fn manual_keeps_the_pages_and_headings_that_releases_name() {
         "check/HISTORIES.md",
         "operate/AUTOSCALING.md",
         "operate/DEPLOYMENT.md",
+        "operate/ETCD_DIFFERENCES.md",
         "operate/MONITORING.md#missing-targets",
         "operate/MONITORING.md#readiness",
         "operate/OPERATIONS.md",
@@ -522,23 +522,16 @@ fn manual_keeps_the_pages_and_headings_that_releases_name() {
     }
 }
 
-/// A campaign or a test file that no list names is never run.
+/// A test file that no `main.rs` names is never run.
 #[test]
-fn every_swarm_and_every_test_of_a_command_is_run() {
-    let read = |file: &str| fs::read_to_string(root().join(file)).expect("a file");
-    for (folder, list, before, after) in [
-        ("scenarios/swarm", "Makefile", "scenarios/swarm/", ".toml"),
-        ("tests/cli", "tests/cli/main.rs", "mod ", ";"),
-        ("tests/library", "tests/library/main.rs", "mod ", ";"),
-        ("sim/tests/simulator", "sim/tests/simulator/main.rs", "mod ", ";"),
-    ] {
-        let text = read(list);
+fn every_test_file_is_a_module_of_its_binary() {
+    for folder in ["tests/cli", "tests/library", "sim/tests/simulator"] {
+        let main = fs::read_to_string(root().join(folder).join("main.rs")).expect("a file");
         for entry in fs::read_dir(root().join(folder)).expect("the folder is there") {
             let path = entry.expect("an entry").path();
             let name = path.file_stem().expect("a name").to_string_lossy();
-            let is_drill = fs::read_to_string(&path).is_ok_and(|text| text.starts_with("# Drills:"));
-            let is_named = is_drill || text.contains(&format!("{before}{name}{after}"));
-            assert!(is_named || name == "main", "{list} does not name {}", path.display());
+            let is_named = main.contains(&format!("mod {name};"));
+            assert!(is_named || name == "main", "{folder}/main.rs does not name {}", path.display());
         }
     }
 }

@@ -6,19 +6,19 @@ pub use self::etcdserverpb as pb;
 pub use self::mvccpb::{Event, KeyValue, event::EventType};
 
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.serde.rs"));
+    include!("generated/mvccpb.rs");
+    include!("generated/mvccpb.serde.rs");
 }
 
 pub mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.serde.rs"));
+    include!("generated/etcdserverpb.rs");
+    include!("generated/etcdserverpb.serde.rs");
 }
 
 pub mod eraft {
     pub mod etcd {
         pub mod v1 {
-            tonic::include_proto!("eraft.etcd.v1");
+            include!("generated/eraft.etcd.v1.rs");
         }
     }
 }

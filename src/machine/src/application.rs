@@ -13,8 +13,8 @@ use super::session::{self, OWN_PREFIXES, Reply, SessionCommand};
 use super::view::{Batch, View, ViewError, Within};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
 
 /// The prefix of the application's keys in the state store, which also holds sessions.
 const APPLICATION_PREFIX: &[u8] = b"a/";
@@ -114,7 +114,7 @@ mod tests {
 
     use super::*;
     use eraft_base::types::{Index, Term};
-    use eraft_proto::kv::{ClientId, Command, Execute, Mutation, MutationResult, OpenSession, command};
+    use eraft_messages::kv::{ClientId, Command, Execute, Mutation, MutationResult, OpenSession, command};
 
     /// Keeps the last command under the key `t`, which is also the key of the sessions' table.
     #[derive(Clone)]

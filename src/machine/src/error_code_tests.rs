@@ -14,10 +14,10 @@ use crate::view::{Batch, View, ViewError};
 use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, Position, Term};
-use eraft_proto::ctrler::{self, change::Change};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self as pb, command};
+use eraft_messages::ctrler::{self, change::Change};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{self as pb, command};
 
 fn client(low: u64) -> Option<pb::ClientId> {
     Some(pb::ClientId { high: 1, low })
@@ -150,7 +150,7 @@ fn controller_refusals_have_codes() {
     assert_code(controllers.execute(put("k", "v")), ErrorCode::WrongService);
     assert_code(controllers.execute(change(None)), ErrorCode::InvalidChange);
     assert_code(controllers.execute(change(Some(Change::Rollback(9)))), ErrorCode::ConfigNotFound);
-    let stale = Change::Reassign(eraft_proto::ctrler::Reassign { config: 9, moves: Vec::new() });
+    let stale = Change::Reassign(eraft_messages::ctrler::Reassign { config: 9, moves: Vec::new() });
     assert_code(controllers.execute(change(Some(stale))), ErrorCode::InvalidChange);
     assert_code(controllers.execute(create(0)), ErrorCode::InvalidShardCount);
     assert_eq!(controllers.execute(create(4)), None);

@@ -114,7 +114,7 @@ impl Content {
 
     /// Like [`Self::with`], for a pair of a backup. Never change the hash: backups store it.
     #[doc(hidden)]
-    pub fn with_saved(self, pair: &eraft_proto::backup::Pair) -> Self {
+    pub fn with_saved(self, pair: &eraft_messages::backup::Pair) -> Self {
         let mut sum = self.with(&pair.key, pair.value());
         if pair.deadline_ms != 0 {
             sum.hash =

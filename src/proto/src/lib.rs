@@ -1,23 +1,23 @@
 //! Protobuf messages and gRPC services, generated from `proto/`.
 
-#[doc(hidden)] // shared with the state machines, the node and the operator tools
-pub mod fencing;
-mod old_names;
-mod position;
-mod resize;
-mod status;
+#[doc(hidden)] // shared with the node and the operator tools
+pub use eraft_messages::fencing;
 
-/// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules
-/// must be nested as deeply as the package's name.
+/// Defines the module of one package, with its messages and, if the package is named, its services.
 macro_rules! package {
-    ($(#[$doc:meta])* $name:ident = $package:literal $(, $old_names:path)?) => {
+    ($(#[$doc:meta])* $name:ident $(= $package:literal)?) => {
         $(#[$doc])*
         #[allow(missing_docs, clippy::all, rust_2018_idioms)]
         pub mod $name {
             pub use v1::*;
             pub mod v1 {
-                $(#[doc(hidden)] pub use $old_names::*;)?
-                tonic::include_proto!($package);
+                pub use eraft_messages::$name::v1::*;
+                $(
+                    #[cfg(not(madsim))]
+                    include!(concat!("generated/", $package, ".rs"));
+                    #[cfg(madsim)]
+                    include!(concat!("generated/sim/", $package, ".rs"));
+                )?
             }
         }
     };
@@ -33,15 +33,15 @@ package!(
 );
 package!(
     /// The configuration service's commands and records.
-    ctrler = "eraft.ctrler.v1"
+    ctrler
 );
 package!(
     /// The sharded store's commands, records and messages between groups.
-    shardkv = "eraft.shardkv.v1", crate::old_names
+    shardkv
 );
 package!(
     /// The commands and records of versions, transactions, leases and events.
-    txn = "eraft.txn.v1"
+    txn
 );
 package!(
     /// The administration API of a node.
@@ -58,7 +58,7 @@ package!(
 );
 
 /// The encoded file descriptor set of [`api`], for gRPC server reflection.
-pub const API_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/api.bin"));
+pub const API_DESCRIPTORS: &[u8] = include_bytes!("generated/api.bin");
 
 /// The version of the messages between peers and of the data on disk.
 pub const FORMAT_VERSION: u32 = 1;

@@ -7,7 +7,7 @@ use prost::Message as _;
 use crate::founding::{Newcomer, Standing};
 use crate::{Base, Body, Entry, HardState, MemberRecord, Membership, Message, NUMBER_MAX, Payload, Position};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
-use eraft_proto::raft as pb;
+use eraft_messages::raft as pb;
 
 /// A description of what is wrong with a message or a record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@ use super::change::Refusal;
 use super::config::{Config, Placement, SHARDS_MAX, Source};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId};
-use eraft_proto::ctrler as pb;
+use eraft_messages::ctrler as pb;
 
 impl From<&Config> for pb::Config {
     fn from(config: &Config) -> Self {

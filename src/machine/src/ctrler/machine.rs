@@ -26,9 +26,9 @@ use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::ctrler as pb;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{RefusedReason, command, mutation};
+use eraft_messages::ctrler as pb;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{RefusedReason, command, mutation};
 
 /// The state machine of the configuration service; see [`super`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

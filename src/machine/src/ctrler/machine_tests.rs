@@ -11,10 +11,10 @@ use crate::session::Reply;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId, Term};
-use eraft_proto::ctrler as pb;
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self, RefusedReason, command, mutation};
+use eraft_messages::ctrler as pb;
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{self, RefusedReason, command, mutation};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -541,8 +541,8 @@ fn what_a_pair_holds_can_be_told_from_outside() {
 impl Controllers {
     /// Sends a report of group 1 from the identity `(id, epoch)`. Returns whether it is accepted.
     fn report_as(&mut self, (id, epoch): (u64, u64), claim: pb::Claim, reached: u64, holds: bool) -> bool {
-        let group = Some(eraft_proto::raft::GroupIdentity { id, epoch, nonce: epoch });
-        let sender = Some(eraft_proto::raft::Identities { group, cluster: None, log_version: 0 });
+        let group = Some(eraft_messages::raft::GroupIdentity { id, epoch, nonce: epoch });
+        let sender = Some(eraft_messages::raft::Identities { group, cluster: None, log_version: 0 });
         let report =
             pb::Report { group: 1, reached, holds, sender, claim: claim.into(), node: 1, version: 0 };
         self.apply(command::Operation::Report(report)) == CtrlerReply::Reported
@@ -639,8 +639,8 @@ fn version_floor_follows_reports_and_jumps_once_for_each_loss() {
         ("the same claim again", (8, 0), DataLost, 100, 560),
         ("a much later loss", (9, 0), DataLost, 700, 730),
     ] {
-        let group = Some(eraft_proto::raft::GroupIdentity { id, epoch, nonce: epoch });
-        let sender = Some(eraft_proto::raft::Identities { group, cluster: None, log_version: 0 });
+        let group = Some(eraft_messages::raft::GroupIdentity { id, epoch, nonce: epoch });
+        let sender = Some(eraft_messages::raft::Identities { group, cluster: None, log_version: 0 });
         let (claim, version) = (claim.into(), day * DAY);
         let report = pb::Report { group: 1, reached: 0, holds: true, sender, claim, node: 1, version };
         controllers.apply(command::Operation::Report(report));

@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::config::{Config, SHARDS_DEFAULT};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError};
 use eraft_base::types::{ConfigNum, GroupId};
-use eraft_proto::ctrler as pb;
+use eraft_messages::ctrler as pb;
 
 const CONFIG_PREFIX: &[u8] = b"c/";
 const PROGRESS_PREFIX: &[u8] = b"g/";

@@ -15,9 +15,9 @@ use crate::txn::{floor_after_loss, floor_at};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, collect};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
-use eraft_proto::ctrler::{self as pb, Claim};
-use eraft_proto::fencing::Relation;
-use eraft_proto::raft::GroupIdentity;
+use eraft_messages::ctrler::{self as pb, Claim};
+use eraft_messages::fencing::Relation;
+use eraft_messages::raft::GroupIdentity;
 
 const FLOOR_KEY: &[u8] = b"f";
 

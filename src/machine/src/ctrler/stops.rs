@@ -9,7 +9,7 @@ use super::config::Config;
 use super::records::damaged;
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::GroupId;
-use eraft_proto::ctrler::{self as pb, StopPhase};
+use eraft_messages::ctrler::{self as pb, StopPhase};
 
 /// The number of pending stops that are kept for one group. Only commands that never exit accumulate.
 const STOPS_MAX: usize = 16;

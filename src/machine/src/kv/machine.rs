@@ -10,10 +10,10 @@ use crate::txn::{self, Applied, Context, Edit};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
-use eraft_proto::kv::MutationResult;
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::txn::step::Kind;
+use eraft_messages::kv::MutationResult;
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::txn::step::Kind;
 
 /// The key-value state machine. See [`super`] for its key layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -11,9 +11,9 @@ use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
 use eraft_base::types::{Index, Term};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{
     Append, ClientId, CloseSession, Command, Execute, Limits, Mutation, MutationResult, OpenSession, Put,
     RefusedReason, Session, SessionReply, SessionTable, command,
 };

@@ -1,6 +1,6 @@
 //! The key-value store of one Raft group.
 //!
-//! [`KvMachine`] applies [`Command`](eraft_proto::kv::Command)s, which open and close sessions and execute
+//! [`KvMachine`] applies [`Command`](eraft_messages::kv::Command)s, which open and close sessions and execute
 //! each mutation at most once (see [`crate::session`]). Reads bypass the log and run as a
 //! [`KvQuery`] against a view of the state.
 //!
@@ -10,10 +10,10 @@
 //! |---|---|
 //! | `0x00 …` | The driver's own records ([`crate::DRIVER_PREFIX`]) |
 //! | `k/` user key | The user's value, unmodified |
-//! | `s/` 16-byte client ID, big endian | [`proto::kv::Session`](eraft_proto::kv::Session) |
-//! | `t` | [`proto::kv::SessionTable`](eraft_proto::kv::SessionTable) |
-//! | `ti` 32-byte ID | [`proto::kv::IdempotencyRecord`](eraft_proto::kv::IdempotencyRecord) |
-//! | `tq` 8-byte number, big endian | [`proto::kv::IdempotencyExpiry`](eraft_proto::kv::IdempotencyExpiry) |
+//! | `s/` 16-byte client ID, big endian | [`proto::kv::Session`](eraft_messages::kv::Session) |
+//! | `t` | [`proto::kv::SessionTable`](eraft_messages::kv::SessionTable) |
+//! | `ti` 32-byte ID | [`proto::kv::IdempotencyRecord`](eraft_messages::kv::IdempotencyRecord) |
+//! | `tq` 8-byte number, big endian | [`proto::kv::IdempotencyExpiry`](eraft_messages::kv::IdempotencyExpiry) |
 //! | other keys that start with `t` | versions, transactions, leases and events; see `txn/mod.rs` |
 //!
 //! These key ranges are disjoint, whatever bytes a user key contains.
@@ -45,7 +45,7 @@ mod version_tests;
 mod write_tests;
 
 use crate::session::{Reply, SessionCommand, SessionLimits, WINDOW_CEILING};
-use eraft_proto::kv::Limits;
+use eraft_messages::kv::Limits;
 
 pub use crate::session::Reply as KvReply;
 pub use etag::{ETag, InvalidETag};

@@ -11,10 +11,10 @@ use super::{ETag, KvLimits};
 use crate::session::SessionCommand;
 use crate::txn;
 use crate::view::{Batch, View, ViewError};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{Append, Cas, Delete, Put, Tags, Write, WriteKind};
-use eraft_proto::txn::step::Kind;
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{Append, Cas, Delete, Put, Tags, Write, WriteKind};
+use eraft_messages::txn::step::Kind;
 
 /// User keys live under this prefix.
 #[doc(hidden)]
@@ -278,7 +278,7 @@ mod tests {
             let puts =
                 pairs.iter().map(|&(key, value)| Put { key: key.into(), value: value.into() }).collect();
             let (operation, mut batch) =
-                (Operation::PutBatch(eraft_proto::kv::PutBatch { puts }), Batch::new());
+                (Operation::PutBatch(eraft_messages::kv::PutBatch { puts }), Batch::new());
             (execute(&BTreeMap::new(), &LIMITS, operation, &mut batch).unwrap(), batch.writes)
         };
         let written = vec![(user_key(b"a"), some("2")), (user_key(b"b"), some("3"))];

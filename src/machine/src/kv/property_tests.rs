@@ -11,8 +11,8 @@ use super::*;
 use crate::StateMachine;
 use eraft_base::types::Position;
 use eraft_base::types::{Index, Term};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::{Append, Cas, Delete, Put, RefusedReason};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::{Append, Cas, Delete, Put, RefusedReason};
 
 const CLIENTS: u64 = 3;
 const WINDOW: u64 = 4;
@@ -187,7 +187,7 @@ proptest! {
             prop_assert!(group.status().sessions <= sessions.sessions_max);
         }
         for (key, record) in group.map.iter().filter(|(key, _)| key.starts_with(b"s/")) {
-            let session = <eraft_proto::kv::Session as prost::Message>::decode(record.as_slice()).unwrap();
+            let session = <eraft_messages::kv::Session as prost::Message>::decode(record.as_slice()).unwrap();
             prop_assert!(session.replies.len() as u64 <= WINDOW, "{:?}", key);
         }
     }

@@ -4,9 +4,9 @@ use prost::Message as _;
 
 use super::machine_tests::{Group, append, execute, open};
 use super::{ETag, KvLimits, KvReply};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{Command, Expire, Idempotency, Tags, Write, WriteKind, command};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{Command, Expire, Idempotency, Tags, Write, WriteKind, command};
 
 const DONE: Did = Did::Done(true);
 const MISMATCH: Did = Did::CasMismatch(true);

@@ -24,12 +24,12 @@ use sha2::{Digest as _, Sha256};
 use super::table::{damaged, load, load_table};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::{ConfigNum, Index, ShardId};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{
     Idempotency, IdempotencyExpiry, IdempotencyRecord, MutationResult, SessionTable, Write,
 };
-use eraft_proto::txn;
+use eraft_messages::txn;
 
 /// The minimum time for which a node keeps the idempotency records that it proposes, measured by the timestamps in the log.
 pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;

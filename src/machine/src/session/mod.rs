@@ -19,8 +19,8 @@ use prost::Message as _;
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
 
 pub(crate) use idempotency::Keyed;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The stored session record, wire-compatible with [`proto::kv::Session`](eraft_proto::kv::Session).
+//! The stored session record, wire-compatible with [`proto::kv::Session`](eraft_messages::kv::Session).
 //!
 //! Every mutation rewrites its session's whole record, including one cached reply for each unacknowledged
 //! request. To keep that cheap with many requests in flight, results stay encoded and are decoded only for a
@@ -9,7 +9,7 @@ use prost::encoding::{self, DecodeContext, WireType, encode_key, encoded_len_var
 use prost::{DecodeError, Message};
 use smallvec::SmallVec;
 
-use eraft_proto::kv::MutationResult;
+use eraft_messages::kv::MutationResult;
 
 /// A session.
 #[derive(Clone, PartialEq, Message)]
@@ -122,8 +122,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use eraft_proto::kv as pb;
-    use eraft_proto::kv::mutation_result::Result as Did;
+    use eraft_messages::kv as pb;
+    use eraft_messages::kv::mutation_result::Result as Did;
 
     /// What a result begins with in a [`Kept`].
     const RESULT_KEY: u8 = (RESULT_TAG << 3) as u8 | WireType::LengthDelimited as u8;

@@ -37,7 +37,7 @@ use super::record::{Kept, Session};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_base::types::Index;
 use eraft_base::types::Position;
-use eraft_proto::kv::{ClientId, MutationResult, SessionTable};
+use eraft_messages::kv::{ClientId, MutationResult, SessionTable};
 
 /// The number of sessions that one `OpenSession` examines for eviction.
 pub const SWEEP_SESSIONS: usize = 32;
@@ -352,7 +352,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn result(text: &str) -> MutationResult {
-        let refused = eraft_proto::kv::mutation_result::Result::Refused(text.into());
+        let refused = eraft_messages::kv::mutation_result::Result::Refused(text.into());
         MutationResult { result: Some(refused), index: 1 }
     }
 

@@ -18,7 +18,7 @@ use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::mutate;
 use eraft_base::types::ConfigNum;
 use eraft_base::types::Position;
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 impl ShardMachine {
     pub(super) fn adopt(

@@ -11,10 +11,10 @@ use crate::ctrler::{CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId, Term};
-use eraft_proto::ctrler as ctrlerpb;
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::kv::{self as kvpb, command, mutation};
-use eraft_proto::shardkv as pb;
+use eraft_messages::ctrler as ctrlerpb;
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::kv::{self as kvpb, command, mutation};
+use eraft_messages::shardkv as pb;
 
 /// Four groups and one shard, which group 1 owns.
 fn one_shard() -> World {

@@ -4,8 +4,8 @@ use super::adopt_tests::Followed;
 use super::testing::*;
 use super::*;
 use eraft_base::types::{GroupId, ShardId};
-use eraft_proto::ctrler as ctrlerpb;
-use eraft_proto::ctrler::change::Change as Of;
+use eraft_messages::ctrler as ctrlerpb;
+use eraft_messages::ctrler::change::Change as Of;
 
 /// Guards against the group serving for ever the shards that others have pulled from it since the copy was made.
 #[test]

@@ -11,7 +11,7 @@ use super::migrate::TenureId;
 use crate::Content;
 use crate::view::{PageLimit, Pair};
 use eraft_base::types::ShardId;
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 /// The size limit of a chunk. A chunk ends at the pair limit, or with the pair that reaches the byte limit.
 pub const CHUNK_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 512 << 10 };

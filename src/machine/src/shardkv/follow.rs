@@ -14,8 +14,8 @@ use prost::Message as _;
 use super::anew::{for_a_new_group, from_before};
 use crate::ctrler::{Config, CtrlerAnswer, CtrlerQuery, Past};
 use eraft_base::types::{ConfigNum, GroupId};
-use eraft_proto as proto;
-use eraft_proto::shardkv as pb;
+use eraft_messages as proto;
+use eraft_messages::shardkv as pb;
 
 /// The next step of a group that follows the configs.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,7 +5,7 @@ use super::migrate::{Next, Stage};
 use super::record::{data_prefix, load_adopted, load_all_tenures};
 use crate::txn::load_state;
 use crate::view::{View, ViewError, Within};
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 /// Returns the copies that the group may delete on its own once their next owners have the shards, each as the command that
 /// does so after a freeze.
@@ -58,7 +58,7 @@ mod tests {
     use crate::StateMachine as _;
     use crate::txn::Recovery;
     use eraft_base::types::{Position, ShardId};
-    use eraft_proto::{kv, txn};
+    use eraft_messages::{kv, txn};
     use pb::command::Operation;
 
     /// Returns a world in which group 1 has frozen its only shard for group 2.

@@ -26,7 +26,7 @@ use crate::{Content, StateMachine, hash_delta};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
-use eraft_proto::shardkv::{self as pb, command};
+use eraft_messages::shardkv::{self as pb, command};
 
 /// The maximum number of pairs that one deletion step removes.
 pub const DELETE_PAIRS_MAX: usize = 1 << 10;

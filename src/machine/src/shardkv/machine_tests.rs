@@ -11,8 +11,8 @@ use crate::view::{KeyRange, PageLimit, Pair, View, ViewError};
 use crate::{Content, StateMachine as _};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId, Term};
-use eraft_proto::kv::RefusedReason;
-use eraft_proto::shardkv::{self as pb, command};
+use eraft_messages::kv::RefusedReason;
+use eraft_messages::shardkv::{self as pb, command};
 
 const SHARDS: usize = 4;
 
@@ -50,17 +50,17 @@ fn a_key_of_another_shard_and_what_does_not_decode_is_refused() {
     let mut world = served();
     let other = key_of(1, SHARDS);
     let mut group = world.group(1).clone();
-    let command = eraft_proto::kv::Command {
+    let command = eraft_messages::kv::Command {
         limits: None,
         time_ms: 0,
-        operation: Some(eraft_proto::kv::command::Operation::Execute(eraft_proto::kv::Execute {
-            client: Some(eraft_proto::kv::ClientId { high: 1, low: !1 }),
+        operation: Some(eraft_messages::kv::command::Operation::Execute(eraft_messages::kv::Execute {
+            client: Some(eraft_messages::kv::ClientId { high: 1, low: !1 }),
             sequence: 1,
             acknowledged_below: 0,
-            mutation: Some(eraft_proto::kv::Mutation {
-                operation: Some(eraft_proto::kv::mutation::Operation::Delete(eraft_proto::kv::Delete {
-                    key: other.into(),
-                })),
+            mutation: Some(eraft_messages::kv::Mutation {
+                operation: Some(eraft_messages::kv::mutation::Operation::Delete(
+                    eraft_messages::kv::Delete { key: other.into() },
+                )),
             }),
         })),
     };
@@ -195,16 +195,17 @@ fn eraft_b06_b28_a_large_shard_goes_in_bounded_chunks_and_is_deleted_in_bounded_
     let keys = DELETE_PAIRS_MAX + 200;
     for key in 0..keys {
         let sequence = key as u64;
-        let append = eraft_proto::kv::Append { key: format!("{key:05}").into(), value: value.clone().into() };
-        let execute = eraft_proto::kv::Execute {
-            client: Some(eraft_proto::kv::ClientId { high: 1, low: !1 }),
+        let append =
+            eraft_messages::kv::Append { key: format!("{key:05}").into(), value: value.clone().into() };
+        let execute = eraft_messages::kv::Execute {
+            client: Some(eraft_messages::kv::ClientId { high: 1, low: !1 }),
             sequence,
             acknowledged_below: sequence,
-            mutation: Some(eraft_proto::kv::Mutation {
-                operation: Some(eraft_proto::kv::mutation::Operation::Append(append)),
+            mutation: Some(eraft_messages::kv::Mutation {
+                operation: Some(eraft_messages::kv::mutation::Operation::Append(append)),
             }),
         };
-        let operation = eraft_proto::kv::command::Operation::Execute(execute);
+        let operation = eraft_messages::kv::command::Operation::Execute(execute);
         assert!(is_done(&world.group(1).client(ShardId(0), operation)));
     }
     world.join(2);

@@ -4,8 +4,8 @@ use super::testing::*;
 use super::*;
 use crate::kv::KvReply;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::kv as kvpb;
-use eraft_proto::shardkv::{self as pb, command};
+use eraft_messages::kv as kvpb;
+use eraft_messages::shardkv::{self as pb, command};
 
 /// Three groups and one shard, which is at group 1, with a session of client 1.
 fn one_shard() -> (World, String) {

@@ -17,11 +17,11 @@
 //! | key | value |
 //! |---|---|
 //! | `0x00 …` | the driver's own records |
-//! | `n` | [`proto::shardkv::Adopted`](eraft_proto::shardkv::Adopted): the number of the adopted config, the number of shards, and the version floor |
+//! | `n` | [`proto::shardkv::Adopted`](eraft_messages::shardkv::Adopted): the number of the adopted config, the number of shards, and the version floor |
 //! | `c` | the adopted config |
-//! | `h/` shard | [`proto::shardkv::Tenures`](eraft_proto::shardkv::Tenures) |
+//! | `h/` shard | [`proto::shardkv::Tenures`](eraft_messages::shardkv::Tenures) |
 //! | `d/` shard, born, then a key of [`crate::kv`] | that shard's values, sessions and table |
-//! | `m/` shard, born | [`proto::shardkv::Journal`](eraft_proto::shardkv::Journal), while that data is copied live |
+//! | `m/` shard, born | [`proto::shardkv::Journal`](eraft_messages::shardkv::Journal), while that data is copied live |
 //! | `x/` shard, born, … | the entries of that journal |
 //!
 //! In these keys the shard takes 2 bytes and its data epoch (`born`, the config that brought the data here) takes 8,

@@ -13,7 +13,7 @@ use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine as _, txn};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::shardkv::{self as pb, command::Operation};
 
 /// A query of a group's state.
 #[derive(Clone, Debug)]

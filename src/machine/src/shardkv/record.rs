@@ -9,7 +9,7 @@ use crate::session::OWN_PREFIXES;
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::{self as proto, shardkv as pb};
+use eraft_messages::{self as proto, shardkv as pb};
 
 const ADOPTED_KEY: &[u8] = b"n";
 const CONFIG_KEY: &[u8] = b"c";

@@ -14,7 +14,7 @@ use super::migrate::{Stage, TenureId, Tenures};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::shardkv::{self as pb, command::Operation};
 
 /// A migration task for the leader of a group. Tasks are idempotent, and safe even if two leaders run them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

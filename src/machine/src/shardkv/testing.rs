@@ -15,9 +15,9 @@ use eraft_base::addresses::Addresses;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId, Term};
-use eraft_proto::kv as kvpb;
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::shardkv::{self as pb, command};
+use eraft_messages::kv as kvpb;
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::shardkv::{self as pb, command};
 
 pub type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 

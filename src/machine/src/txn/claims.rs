@@ -5,7 +5,7 @@
 use super::edit::Edit;
 use super::{keys_of, transaction_of, written_keys};
 use crate::kv::change_hash;
-use eraft_proto::txn::{self as pb, step::Kind};
+use eraft_messages::txn::{self as pb, step::Kind};
 
 fn sorted_hashes<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Vec<u64> {
     let mut hashes: Vec<u64> = keys.map(change_hash).collect();

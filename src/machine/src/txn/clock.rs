@@ -5,7 +5,7 @@
 
 use super::edit::{Edit, LOG_VERSION_QUEUES};
 use eraft_base::mutants::mutate;
-use eraft_proto::txn as pb;
+use eraft_messages::txn as pb;
 
 /// The bounds of the time between two ticks. A failover forgets the time since the last one.
 pub(super) const TICK_MS: u64 = 500;

@@ -14,7 +14,7 @@ use super::{PREPARED_MAX, claims, operations_of, read};
 use crate::kv::change_hash;
 use crate::view::ViewError;
 use eraft_base::mutants::mutate;
-use eraft_proto::txn::{self as pb, Decision};
+use eraft_messages::txn::{self as pb, Decision};
 
 /// Slots are reused, so that transactions leave no trail of deleted keys.
 pub(super) fn prepared_key(slot: u32) -> Vec<u8> {

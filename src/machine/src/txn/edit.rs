@@ -9,7 +9,7 @@ use crate::kv::{KvLimits, USER_PREFIX};
 use crate::session::{decode_record, load};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_proto::txn::{self as pb, KeyRecord};
+use eraft_messages::txn::{self as pb, KeyRecord};
 
 /// The key of a shard's [`pb::State`].
 pub const STATE_KEY: &[u8] = b"tz";

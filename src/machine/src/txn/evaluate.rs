@@ -8,7 +8,7 @@ use super::{EXPIRING_MAX, RESULT_BYTES_MAX};
 use crate::kv::ETag;
 use crate::view::ViewError;
 use eraft_base::mutants::mutate;
-use eraft_proto::txn::{self as pb, Action, Failure, KeyRecord, compare::Expected};
+use eraft_messages::txn::{self as pb, Action, Failure, KeyRecord, compare::Expected};
 
 /// The effect of a branch. A key that it writes several times changes once.
 #[derive(Default)]

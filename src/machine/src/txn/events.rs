@@ -14,7 +14,7 @@ use super::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::session::load;
 use crate::view::{PageLimit, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_proto::txn as pb;
+use eraft_messages::txn as pb;
 
 /// Every write decodes the prefixes, so they are few and short. Beyond these limits, a shard keeps more events than necessary.
 const PREFIXES_MAX: usize = 16;

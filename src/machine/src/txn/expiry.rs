@@ -12,7 +12,7 @@ use super::clock::{LOOKAHEAD_MS, TICK_MS, tick_interval_ms};
 use super::edit::{Edit, record_key};
 use super::{EXPIRED_MAX, EXPIRING_MAX};
 use crate::view::{KeyRange, PageLimit, ViewError, collect};
-use eraft_proto::txn::{self as pb, Failure, KeyRecord};
+use eraft_messages::txn::{self as pb, Failure, KeyRecord};
 
 /// The delay for a key or lease that is due but locked.
 const LOCKED_MS: u64 = 20;

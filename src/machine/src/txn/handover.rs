@@ -11,7 +11,7 @@ use super::open_turns::withdraw;
 use crate::session::load;
 use crate::view::{View, ViewError};
 use eraft_base::mutants::mutate;
-use eraft_proto::txn::{self as pb, Failure, KeyRecord};
+use eraft_messages::txn::{self as pb, Failure, KeyRecord};
 
 /// The maximum length of a queue. Further waiters retry until there is space.
 const WAITERS_MAX: usize = 10_000;

@@ -41,8 +41,8 @@ use crate::kv::VALUE_BYTES_CEILING;
 use crate::session::Reply;
 use crate::view::ViewError;
 use eraft_base::errors::ErrorCode;
-use eraft_proto::kv::RefusedReason;
-use eraft_proto::txn::{self as pb, Action, step::Kind};
+use eraft_messages::kv::RefusedReason;
+use eraft_messages::txn::{self as pb, Action, step::Kind};
 
 #[doc(hidden)]
 pub use claims::{claim_of_keys, claim_of_step, conflicts, is_locked, must_wait};

@@ -8,7 +8,7 @@ use super::edit::{Edit, LOG_VERSION_OPEN_TURNS};
 use crate::kv::change_hash;
 use crate::view::ViewError;
 use eraft_base::mutants::mutate;
-use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_messages::txn::{self as pb, Action, compare::Expected};
 
 /// The place of the open turn in a queue. No lease has this ID.
 pub(super) const OPEN: u64 = 0;

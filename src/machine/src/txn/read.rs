@@ -11,7 +11,7 @@ use super::written_keys;
 use crate::kv::{KvAnswer, KvQuery, change_hash};
 use crate::session::load;
 use crate::view::{KeyRange, PageLimit, View, ViewError};
-use eraft_proto::txn::{self as pb, Form};
+use eraft_messages::txn::{self as pb, Form};
 
 /// Returns the part of `answer` that no prepared transaction may change, or `None` if the reader has to wait. A scan ends before
 /// the first such key, so that it advances even if some key of its range is always locked.

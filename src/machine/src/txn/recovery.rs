@@ -11,7 +11,7 @@ use super::events::{change_checksum, put_histories, take_histories};
 use crate::session::load_table;
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_proto::txn as pb;
+use eraft_messages::txn as pb;
 
 /// The jump of versions after a loss: as far as they rise in one day.
 const VERSION_MARGIN: u64 = 24 * 3_600 * 1_000_000;

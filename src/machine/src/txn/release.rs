@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::edit::{Edit, member_key};
 use crate::view::{KeyRange, ViewError, collect};
 use eraft_base::mutants::mutate;
-use eraft_proto::txn::{self as pb, KeyRecord};
+use eraft_messages::txn::{self as pb, KeyRecord};
 
 impl Edit<'_> {
     /// Deletes keys of the ended `leases`. Returns whether any are left, or may still be attached.

@@ -13,10 +13,10 @@ use crate::kv::{KvAnswer, KvMachine, KvQuery};
 use crate::view::PageLimit;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, Position, Term};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self, command};
-use eraft_proto::txn::{Decision, Failure, compare::Expected};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{self, command};
+use eraft_messages::txn::{Decision, Failure, compare::Expected};
 
 #[derive(Clone, Default)]
 struct Shard {

@@ -14,7 +14,7 @@ use crate::shardkv::record::{damaged, journal_key, journal_prefix};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, ShardId};
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 /// Maps an entry's number to its key.
 const BY_NUMBER: &[u8] = b"c";

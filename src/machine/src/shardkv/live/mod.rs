@@ -29,7 +29,7 @@ mod tests;
 
 use prost::Message as _;
 
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 pub(super) use journal::Journal;
 pub(super) use source::{Request, needed};

@@ -10,7 +10,7 @@ use crate::view::{Batch, KeyRange, View, ViewError, Within, collect};
 use crate::{hash_delta, hash_deltas};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, Index, ShardId};
-use eraft_proto::shardkv as pb;
+use eraft_messages::shardkv as pb;
 
 fn is_user(key: &[u8]) -> bool {
     key.starts_with(USER_PREFIX)

@@ -10,7 +10,7 @@ use crate::shardkv::record::{load_adopted, load_tenures};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, ShardId};
-use eraft_proto::shardkv::{self as pb, CopyPhase, command::Operation};
+use eraft_messages::shardkv::{self as pb, CopyPhase, command::Operation};
 
 /// The most changes that may remain when a shard is frozen. The largest value does not count, because a single hot value
 /// may exceed any limit.

@@ -5,8 +5,8 @@ use crate::shardkv::testing::{Mail, Map, World, is_done};
 use crate::shardkv::{NotServed, ShardReply, ShardState, Task, data_of_key};
 use eraft_base::mutants::{MutantId, Mutants};
 use eraft_base::types::{ConfigNum, ShardId};
-use eraft_proto::kv::{self as kvpb, mutation::Operation};
-use eraft_proto::shardkv::{CopyCursor, CopyPhase, command};
+use eraft_messages::kv::{self as kvpb, mutation::Operation};
+use eraft_messages::shardkv::{CopyCursor, CopyPhase, command};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -223,7 +223,7 @@ fn salvage_keeps_the_copied_keys_and_drops_the_sessions() {
     migration.step_until(CopyPhase::Cutover);
     let Task::Pull { by, after, .. } = migration.task() else { panic!("group 2 is not pulling") };
     let chunk = Some(migration.world.group(2).rest(SHARD, by, &after));
-    let insert = eraft_proto::shardkv::Insert { shard: 0, born: by.epoch.0, chunk };
+    let insert = eraft_messages::shardkv::Insert { shard: 0, born: by.epoch.0, chunk };
     assert_eq!(
         migration.world.group(2).apply(command::Operation::Insert(insert)),
         ShardReply::Inserted(true)
