@@ -18,7 +18,7 @@ pub(super) struct Group {
 impl Group {
     pub fn new(checks: &[&str]) -> Self {
         Self {
-            suite: Suite::only(checks),
+            suite: eraft_sim_pure::core::suite_of(checks),
             replicas: Replicas::default(),
             exactly_once: ExactlyOnce::default(),
             map: Map::default(),

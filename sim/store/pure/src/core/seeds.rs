@@ -126,7 +126,12 @@ pub(crate) fn search<T: Tally>(
     };
     let jobs = options.jobs.max(1);
     let results: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        // `make mutations` attributes the code that a thread reaches to the run whose name it has.
+        let name = std::thread::current().name().unwrap_or_default().to_owned();
+        let spawn = |_| {
+            std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, work).expect("a thread starts")
+        };
+        let threads: Vec<_> = (0..jobs).map(spawn).collect();
         threads.into_iter().map(|thread| thread.join().expect("a run's panic is caught inside")).collect()
     });
     let last = failed.load(Ordering::Relaxed);

@@ -205,6 +205,18 @@ impl Suite {
         self
     }
 
+    /// Adds `invariant` after the others, if its ID is among `ids`.
+    pub(crate) fn extended_if_named(
+        mut self,
+        invariant: impl Invariant + Send + 'static,
+        ids: &[&str],
+    ) -> Self {
+        if ids.contains(&invariant.id()) {
+            self.invariants.push(Box::new(invariant));
+        }
+        self
+    }
+
     /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.
     pub fn state_is_bad(&mut self, node: NodeId) {
         self.facts.state_is_bad(node);
@@ -217,7 +229,8 @@ impl Suite {
     }
 
     /// Notes a call of [`Raft::suspect_leader`] on `node`.
-    pub(crate) fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
+    #[doc(hidden)] // shared with the observer of simulated clusters
+    pub fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
         self.invariants.iter_mut().for_each(|invariant| invariant.leader_suspected(node, leader, term));
     }
 

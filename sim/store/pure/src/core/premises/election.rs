@@ -228,7 +228,8 @@ impl Shadow {
             false => (self.granted.without(from), self.rejected.with(from)),
         };
         let quorums = self.log.quorums;
-        if !quorums.is_quorum(self.rejected.complement()) {
+        let may_grant = Nodes::of(quorums.voters.iter().filter(|voter| !self.rejected.has(*voter)));
+        if !quorums.is_quorum(may_grant) {
             self.role = RoleKind::Follower;
         } else if quorums.is_quorum(self.granted) && self.role == RoleKind::PreCandidate {
             self.campaign(false, step);

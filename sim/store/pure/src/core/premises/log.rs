@@ -5,38 +5,42 @@ use std::collections::{BTreeSet, VecDeque};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Base, Entry, Log, Membership, Payload, Position, WriteId};
 
-/// A set of nodes, with one bit per ID. The scheduler's IDs are small.
+/// More nodes than a simulated group has, together with the non-members that a probe invents.
+const NODES_MAX: usize = 24;
+
+/// A set of nodes. Every step builds several, so it does not allocate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Nodes(u64);
+pub(super) struct Nodes {
+    /// The IDs in ascending order, followed by zeros.
+    ids: [u16; NODES_MAX],
+    count: usize,
+}
 
 impl Nodes {
     pub fn of(nodes: impl IntoIterator<Item = NodeId>) -> Self {
         nodes.into_iter().fold(Self::default(), Self::with)
     }
 
-    pub fn with(self, node: NodeId) -> Self {
-        Self(self.0 | 1 << node.0)
+    pub fn with(mut self, node: NodeId) -> Self {
+        let id = u16::try_from(node.0).expect("simulated nodes have small IDs");
+        if let Err(place) = self.ids[..self.count].binary_search(&id) {
+            self.ids.copy_within(place..self.count, place + 1);
+            self.ids[place] = id;
+            self.count += 1;
+        }
+        self
     }
 
     pub fn without(self, node: NodeId) -> Self {
-        Self(self.0 & !(1 << node.0))
+        Self::of(self.iter().filter(|other| *other != node))
     }
 
-    pub fn has(self, node: NodeId) -> bool {
-        self.0 >> node.0 & 1 == 1
-    }
-
-    pub fn complement(self) -> Self {
-        Self(!self.0)
+    pub fn has(&self, node: NodeId) -> bool {
+        self.ids[..self.count].iter().any(|id| u64::from(*id) == node.0)
     }
 
     pub fn iter(self) -> impl Iterator<Item = NodeId> {
-        let mut left = self;
-        std::iter::from_fn(move || {
-            let node = (left.0 != 0).then_some(NodeId(left.0.trailing_zeros().into()))?;
-            left = left.without(node);
-            Some(node)
-        })
+        (0..self.count).map(move |place| NodeId(self.ids[place].into()))
     }
 }
 
@@ -55,17 +59,23 @@ impl Quorums {
     pub fn of(membership: &Membership) -> Self {
         let nodes = |set: &BTreeSet<NodeId>| Nodes::of(set.iter().copied());
         let (incoming, outgoing) = (nodes(&membership.voters), nodes(&membership.outgoing));
-        let voters = Nodes(incoming.0 | outgoing.0);
-        Self { incoming, outgoing, voters, members: Nodes(voters.0 | nodes(&membership.learners).0) }
+        let voters = outgoing.iter().fold(incoming, Nodes::with);
+        Self {
+            incoming,
+            outgoing,
+            voters,
+            members: membership.learners.iter().copied().fold(voters, Nodes::with),
+        }
     }
 
-    pub fn is_joint(self) -> bool {
-        self.outgoing.0 != 0
+    pub fn is_joint(&self) -> bool {
+        self.outgoing.count > 0
     }
 
     /// Whether `nodes` include more than half of the voters, in both halves of a joint membership.
-    pub fn is_quorum(self, nodes: Nodes) -> bool {
-        let has_majority = |half: Nodes| 2 * (half.0 & nodes.0).count_ones() > half.0.count_ones();
+    pub fn is_quorum(&self, nodes: Nodes) -> bool {
+        let has_majority =
+            |half: Nodes| 2 * half.iter().filter(|voter| nodes.has(*voter)).count() > half.count;
         has_majority(self.incoming) && (!self.is_joint() || has_majority(self.outgoing))
     }
 }

@@ -23,6 +23,8 @@ use crate::core::dice::Dice;
 const PROBE_EVERY: usize = 96;
 /// The number of random inputs in one probe.
 const PROBE_INPUTS: usize = 12;
+/// A generated input comes from one of this many IDs, up to that of the last member.
+const PEERS_MAX: u64 = 10;
 /// Request IDs from here on are not used by the scheduler.
 const FIRST_REQUEST: u64 = 1 << 32;
 
@@ -129,7 +131,9 @@ impl Probe {
     /// Another node, which may not be a member.
     fn peer(&mut self) -> NodeId {
         let highest = self.shadow.log.quorums.members.iter().last().map_or(1, |node| node.0);
-        let node = NodeId(1 + self.dice.below(highest as usize) as u64);
+        // The IDs of a simulated cluster's groups do not start at 1.
+        let candidates = highest.min(PEERS_MAX);
+        let node = NodeId(highest - candidates + 1 + self.dice.below(candidates as usize) as u64);
         if node == self.shadow.id { NodeId(highest.max(node.0) + 1) } else { node }
     }
 
