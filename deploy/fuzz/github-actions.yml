@@ -7,7 +7,7 @@ on:
   schedule: [{ cron: "17 1 * * *" }]
   workflow_dispatch:
     inputs:
-      seeds: { description: "number of seeds per scenario", default: "20000" }
+      seeds: { description: "number of seeds, at most a million", default: "200000" }
 concurrency: fuzz
 jobs:
   shard:
@@ -23,12 +23,12 @@ jobs:
         with: { workspaces: ". -> target/sim" }
       - name: fuzz
         env:
-          SEEDS: ${{ inputs.seeds || '20000' }}
+          SEEDS: ${{ inputs.seeds || '200000' }}
         run: |
           # Each day since the Unix epoch has its own range of a million seeds.
           day=$(( $(date -u +%s) / 86400 ))
           first=$((day * 1000000))
-          cargo sim-release fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
+          cargo sim-release fuzz --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \
             --summary out/summary-${{ matrix.part }}.json --github
       - uses: actions/upload-artifact@v4

@@ -33,14 +33,14 @@ spec:
               env:
                 - name: JOB_NAME
                   valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" } }
-                # Seeds per scenario and night; at most a million.
-                - { name: SEEDS, value: "20000" }
+                # Seeds per night; at most a million.
+                - { name: SEEDS, value: "200000" }
               command: ["tini", "--", "/bin/sh", "-c"]
               args:
                 - |
                   # Each day since the Unix epoch has its own range of a million seeds.
                   first=$(( ${JOB_NAME##*-} / 1440 * 1000000 ))
-                  exec eraft-sim fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" \
+                  exec eraft-sim fuzz --seeds "$first..$((first + SEEDS))" \
                     --shard "$((JOB_COMPLETION_INDEX + 1))/16" --jobs 2 --check-determinism 1 --keep-going --resume \
                     --out "/out/$JOB_NAME/$JOB_COMPLETION_INDEX" --summary "/out/$JOB_NAME/$JOB_COMPLETION_INDEX.json"
               resources:

@@ -58,6 +58,8 @@ def sources_of(recipe: str, models: list[str], scale: float) -> Iterator[Source]
             first, end = map(int, flags.seeds.split(".."))
             patterns = [word for word in rest if word.endswith(".toml")]
             others = [word for word in rest if word not in patterns]
+            if not patterns:
+                yield Source(("fuzz", *others), first, math.ceil((end - first) * scale))
             for pattern in patterns:
                 for file in sorted(str(path.relative_to(ROOT)) for path in ROOT.glob(pattern)) or [pattern]:
                     yield Source(("fuzz", file, *others), first, math.ceil((end - first) * scale))
@@ -111,7 +113,7 @@ def record(simulator: Path, source: Source) -> list[Run]:
             seed, seconds = line["seed"], result.seconds * line["wall_seconds"] / wall_seconds
             runs.append(
                 Run(
-                    name,
+                    line["scenario"],
                     [*source.command, "--seeds", f"{seed}..{seed + 1}"],
                     seconds,
                     sorted(reached[f"seed {seed}"] | shared),

@@ -54,6 +54,7 @@ class CampaignTests(unittest.TestCase):
     def test_recipe_is_split_into_sources_without_digest_checks(self) -> None:
         recipe = """make: Entering directory
 SIMULATOR fuzz a.toml \\\n b.toml --seeds 10..15 --check-determinism 20
+SIMULATOR fuzz --seeds 0..100
 SIMULATOR core --machine shard --seconds 20
 SIMULATOR mutants --check
 SIMULATOR model --distinct-min 2000000
@@ -61,6 +62,7 @@ scripts/same-digests kv=0..20"""
         expected = [
             Source(("fuzz", "a.toml"), 10, 3),
             Source(("fuzz", "b.toml"), 10, 3),
+            Source(("fuzz",), 0, 50),
             Source(("core", "--machine", "shard"), seconds=10),
         ]
         self.assertEqual(

@@ -17,7 +17,7 @@ SIMULATOR = STATE / "eraft-sim"
 HALVES = ("tuning", "held-out")
 SCOPE = {"src/raft": "", "src/machine": "", "src/client": "", "src/node": "src/node/src/replica/"}
 # Cargo needs every file that a manifest of the workspace names.
-COPIED = ["Cargo.toml", "Cargo.lock", "benches", "checker", "proto", "sim", "src", "torture"]
+COPIED = ["Cargo.toml", "Cargo.lock", "benches", "checker", "proto", "scenarios", "sim", "src", "torture"]
 # The build has more mutations than the sample. Replacing those that do not compile then needs no further builds.
 SPARE_FACTOR = 1.3
 

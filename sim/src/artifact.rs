@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use eraft::untrusted::excerpt;
+use eraft_sim_plan::invocation::program;
 pub(crate) use eraft_testbed_core::files::file_word;
 pub use eraft_testbed_core::files::{ArtifactError, shell_word};
 use eraft_testbed_core::files::{create_directory, json_text, malformed_at, read_text, write_text};
@@ -162,7 +163,7 @@ impl RunRequest {
     /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
-        format!("cargo sim run {} --seed {}{mutant}", shell_word(&self.scenario_file), self.seed)
+        format!("{} run {} --seed {}{mutant}", program(), shell_word(&self.scenario_file), self.seed)
     }
 }
 
@@ -170,7 +171,8 @@ impl RunRequest {
 /// scenario often keep the original name.
 pub(crate) fn scenario_words(name: &str, file: &str) -> String {
     match scenario::stem(file) {
-        stem if stem == name => stem,
+        // The dense scenarios have their directory in their names.
+        stem if stem == name || name.strip_prefix("dense_") == Some(&stem) => name.to_owned(),
         stem => format!("{name}-{stem}"),
     }
 }

@@ -8,7 +8,8 @@ fn main() -> std::process::ExitCode {
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
     eprintln!(
-        "eraft-sim: built without the simulator (no `--cfg madsim`): run it as `cargo sim …`, with RUSTFLAGS unset"
+        "eraft-sim: built without the simulator (no `--cfg madsim`): in a checkout, run it as `cargo sim …`, with RUSTFLAGS unset; \
+         to install it, repeat `cargo install` with --force and RUSTFLAGS='--cfg madsim'"
     );
     std::process::ExitCode::from(70)
 }

@@ -13,12 +13,31 @@ const OPERATIONS_LISTED_MAX: usize = 12;
 /// Describes the cluster, the clients, the faults in chronological order, the operations after the faults and the
 /// violation, with one sentence for each.
 pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) -> Vec<String> {
+    of_run(plan, hits, None, violation)
+}
+
+/// A sentence about something that a client did.
+pub(crate) struct ClientEvent {
+    pub at_ms: u64,
+    pub sentence: String,
+}
+
+/// Like [`of_plan`], but if the clients' `events` are known, they appear among the faults and replace the planned operations.
+/// Many of those never start, and for some workloads they only seed the choice of other calls.
+pub(crate) fn of_run(
+    plan: &Plan,
+    hits: &[Hit],
+    events: Option<Vec<ClientEvent>>,
+    violation: Option<(&Violation, f64)>,
+) -> Vec<String> {
+    let lists_plan = events.is_none();
+    let planned = |operations| if lists_plan { operations } else { &[][..] };
     let cluster = &plan.configuration.cluster;
     let mut sentences = vec![match cluster.ctrlers {
         0 => format!("A group of {}.", count(cluster.nodes, "node")),
         _ => format!("{}.", places::described(cluster).replacen('a', "A", 1)),
     }];
-    sentences.extend(of_all("", &plan.operations, &plan.commands));
+    sentences.extend(of_all("", planned(&plan.operations), &plan.commands));
     let nodes = plan.configuration.names().0.len();
     let mut faults: Vec<(u64, String)> = plan
         .faults
@@ -52,14 +71,22 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
             false => format!("Buggify point {point} always fires."),
         });
     }
+    let events = events.unwrap_or_default();
+    let without_faults = before_faults + events.len();
+    faults.extend(events.into_iter().map(|event| (event.at_ms, event.sentence)));
+    faults.sort_by_key(|(at_ms, _)| *at_ms);
     sentences.extend(faults.into_iter().map(|(_, sentence)| sentence));
     sentences.extend(hits.iter().filter_map(of_rest));
-    if plan.steps.is_empty() && sentences.len() == before_faults {
+    if plan.steps.is_empty() && sentences.len() == without_faults {
         sentences.push("No faults.".to_owned());
     }
-    sentences.extend(of_all("After the faults ", &plan.liveness_operations, &plan.liveness_commands));
+    sentences.extend(of_all(
+        "After the faults ",
+        planned(&plan.liveness_operations),
+        &plan.liveness_commands,
+    ));
     let workload = &plan.configuration.workload;
-    if workload.clients > 0 && workload.keys > 0 {
+    if lists_plan && workload.clients > 0 && workload.keys > 0 {
         sentences.push(format!("At the end {} read.", count_of(workload.keys, "key is", "keys are")));
     }
     if let Some((violation, sim_seconds)) = violation {

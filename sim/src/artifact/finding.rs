@@ -67,6 +67,19 @@ impl Finding {
         Some((finding, replay))
     }
 
+    /// Writes the artifact of `counterexample` into `directory`. Returns its path, or the reason why there is none.
+    pub fn save(
+        counterexample: Counterexample,
+        seed: Option<u64>,
+        mutant: Option<String>,
+        mutants: Mutants,
+        directory: &Path,
+    ) -> Result<PathBuf, String> {
+        let (finding, _) = Self::new(counterexample, seed, mutant, mutants)
+            .ok_or("the recorded steps do not reproduce the violation; rerun this command instead")?;
+        finding.write_into(directory).map_err(|error| error.to_string())
+    }
+
     /// The scheduler and seed, or the model.
     pub fn title(&self) -> String {
         let seed = self.seed.map(|seed| format!(", seed {seed}")).unwrap_or_default();

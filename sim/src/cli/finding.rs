@@ -47,12 +47,7 @@ impl Saved {
         mutants: Mutants,
         directory: &Path,
     ) -> Self {
-        let written =
-            match Finding::new(counterexample, seed, mutant, mutants) {
-                Some((finding, _)) => finding.write_into(directory).map_err(|error| error.to_string()),
-                None => Err("the recorded steps do not reproduce the violation; rerun this command instead"
-                    .to_owned()),
-            };
+        let written = Finding::save(counterexample, seed, mutant, mutants, directory);
         Self { artifact: written.clone().ok(), artifact_error: written.err() }
     }
 

@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use eraft_sim_plan::invocation::program;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::output::{self, Output, Stream};
@@ -212,8 +213,7 @@ fn progress() -> ProgressBar {
 /// Returns the command that resumes the campaign.
 fn command(campaign: &Campaign) -> String {
     let files = campaign.sources.iter().map(|source| shell_word(&source.file).into_owned());
-    let mut words: Vec<String> =
-        ["cargo", "sim", "fuzz"].map(str::to_owned).into_iter().chain(files).collect();
+    let mut words: Vec<String> = [program(), "fuzz"].map(str::to_owned).into_iter().chain(files).collect();
     if campaign.first_seed > 0 {
         words.push(format!("--seeds {}..", campaign.first_seed));
     }

@@ -18,23 +18,24 @@ use super::{Failure, check_mutant, read_scenario};
 use crate::artifact::{file_word, scenario_words};
 use crate::coverage::Coverage;
 use crate::fuzz::{
-    Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, results,
+    Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers, results,
 };
 use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 
-/// The number of seeds to run without `--seeds` or `--seconds`.
+/// The number of seeds to run in the given scenarios without `--seeds` or `--seconds`.
 const SEEDS_DEFAULT: u64 = 100;
+/// The duration of the default campaign without `--seconds` or an end of `--seeds`.
+const SECONDS_DEFAULT: u64 = 60;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..1000\n  \
-                        cargo sim fuzz scenarios/swarm/*.toml --seconds 60 --jobs 2 --keep-going\n  \
-                        cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..100000 --shard 1/8 --out shard-1 --junit fuzz.xml\n  \
-                        cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..100000 --out long --resume\n  \
-                        cargo sim fuzz scenarios/swarm/*.toml --forever --out forever")]
+#[command(after_help = "Examples:\n  cargo sim fuzz --seconds 600 --keep-going\n  \
+                        cargo sim fuzz --seeds 0..100000 --shard 1/8 --out shard-1 --junit fuzz.xml\n  \
+                        cargo sim fuzz --seeds 0..100000 --out long --resume\n  \
+                        cargo sim fuzz --forever --out forever\n  \
+                        cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..1000")]
 pub(super) struct Arguments {
-    /// The scenario files.
-    #[arg(required = true)]
+    /// The scenario files. Without any, the default campaign tests the whole store, for 60 seconds unless you set a limit.
     scenarios: Vec<PathBuf>,
     /// The seeds, such as 0..1000 (the end is exclusive) or 17.
     #[arg(long, value_name = "A..B", env = "ERAFT_SEEDS")]
@@ -122,9 +123,14 @@ impl Arguments {
 }
 
 impl Arguments {
-    fn campaign(&self) -> Result<Campaign, Failure> {
+    /// Returns the campaign and the header of its results.
+    fn campaign(&self) -> Result<(Campaign, Head), Failure> {
         check_mutant(self.mutant.as_deref())?;
-        let is_open = self.seconds.is_some() || self.forever;
+        let is_default = self.scenarios.is_empty();
+        let has_last_seed = self.seeds.is_some_and(|seeds| seeds.end.is_some());
+        let needs_time_limit = is_default && !has_last_seed && !self.forever;
+        let seconds = self.seconds.or(needs_time_limit.then_some(SECONDS_DEFAULT));
+        let is_open = seconds.is_some() || self.forever;
         let seeds = self.seeds.unwrap_or(Seeds::new(0, (!is_open).then_some(SEEDS_DEFAULT)));
         if seeds.end.is_none() && !is_open {
             return Err(Failure::usage("--seeds: an open-ended range requires --seconds or --forever"));
@@ -135,13 +141,14 @@ impl Arguments {
         let shard = self.shard.unwrap_or(Shard::WHOLE);
         let sources: Vec<Source> =
             self.scenarios.iter().map(|path| read_scenario(path)).collect::<Result<_, _>>()?;
-        let sources = super::drills::runnable(sources)?;
+        let sources =
+            if is_default { layers::sources().collect() } else { super::drills::runnable(sources)? };
         check_names(&sources)?;
         let mut campaign = Campaign {
             sources,
             first_seed: seeds.first,
             end_seed: seeds.end,
-            time: self.seconds.map(Duration::from_secs),
+            time: seconds.map(Duration::from_secs),
             jobs: super::jobs(self.jobs),
             shard: (shard.part - 1, shard.parts),
             mutant: self.mutant.clone(),
@@ -151,10 +158,11 @@ impl Arguments {
             done: Vec::new(),
             stop: Arc::default(),
         };
+        let head = if is_default { layers::head(&campaign) } else { Head::of(&campaign) };
         let results = self.out.join(results::file_name(campaign.shard));
         if self.resume && !self.forever && results.exists() {
-            let (head, done, _) = results::read(&results)?;
-            if let Some(why) = Head::of(&campaign).difference(&head) {
+            let (stored, done, _) = results::read(&results)?;
+            if let Some(why) = head.difference(&stored) {
                 let why = format!(
                     "--resume: these results belong to another campaign: {why}; choose another --out"
                 );
@@ -162,7 +170,7 @@ impl Arguments {
             }
             campaign.done = done;
         }
-        Ok(campaign)
+        Ok((campaign, head))
     }
 }
 
@@ -197,13 +205,13 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let campaign = arguments.campaign()?;
+    let (campaign, head) = arguments.campaign()?;
     let output = Output::or_default(arguments.output);
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
         return super::forever::execute(&campaign, arguments.resume, &arguments.ci, simulate, output, out);
     }
-    let bar = progress(&campaign);
+    let bar = progress(&head);
     let is_new = !arguments.resume || is_written(&campaign.out.join(results::file_name(campaign.shard)));
     if is_new && let Some(kept) = results::keep_interrupted(&campaign.out, campaign.shard)? {
         let (results, place) = (results::file_name(campaign.shard), kept.display());
@@ -217,14 +225,14 @@ pub(super) fn execute(
         };
         output::line(&mut Stream(std::io::stderr()), format!("eraft-sim: {what}"))?;
     }
-    let mut writer = Writer::create(&campaign.out, &Head::of(&campaign), &campaign.done)?;
+    let mut writer = Writer::create(&campaign.out, &head, &campaign.done)?;
     let mut runs = campaign.done.clone();
     let mut trouble = None;
     let mut counted = (0, 0);
     let mut coverage = Coverage::default();
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
-    let mut statistics = Statistics::of(&campaign.done);
-    let summary = fuzz(simulate, &campaign, |run| {
+    let mut statistics = Statistics::of(&head, &campaign.done);
+    let each = |run: &Run| {
         statistics.add(run);
         let line = &run.line;
         counted = (counted.0 + 1, counted.1 + u64::from(line.verdict != Verdict::Pass));
@@ -237,7 +245,12 @@ pub(super) fn execute(
             campaign.stop.fetch_or(trouble.is_some(), Ordering::SeqCst);
         }
         runs.push(run.line_alone());
-    })?;
+    };
+    let summary = if head.is_default_campaign() {
+        layers::fuzz(simulate, &campaign, each)?
+    } else {
+        fuzz(simulate, &campaign, each)?
+    };
     bar.finish_and_clear();
     if let Some(Failure { code, message }) = trouble {
         let message =
@@ -259,11 +272,11 @@ pub(super) fn execute(
     Ok(code_of(&summary))
 }
 
-fn progress(campaign: &Campaign) -> ProgressBar {
+fn progress(head: &Head) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    let bar = Head::of(campaign).planned().map_or_else(ProgressBar::no_length, ProgressBar::new);
+    let bar = head.planned().map_or_else(ProgressBar::no_length, ProgressBar::new);
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {per_sec} {elapsed} {msg}");
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

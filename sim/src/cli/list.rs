@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
-use crate::fuzz::Source;
+use crate::fuzz::{Source, layers};
 use crate::scenario::oracles::ORACLES;
 use crate::scenario::{self, FaultKind};
 
@@ -131,6 +131,17 @@ fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Resul
 }
 
 fn scenarios(directory: &Path) -> Vec<ScenarioEntry> {
+    // An installed simulator has only the scenarios that are built in.
+    if directory == Path::new("scenarios") && !directory.exists() && scenario::elsewhere(directory).is_none()
+    {
+        let entry = |Source { file, scenario, .. }| ScenarioEntry {
+            file,
+            name: scenario.name,
+            about: scenario.about,
+            error: None,
+        };
+        return layers::sources().map(entry).collect();
+    }
     let unreadable = |file: &Path, error: String| ScenarioEntry {
         file: file.display().to_string(),
         name: scenario::stem(&file.to_string_lossy()),

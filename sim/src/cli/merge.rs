@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
     let (head, runs, lacking) = merge(&arguments.directories)?;
     let summary = Summary { is_interrupted: !lacking.is_empty(), ..summarise(&head, &runs) };
-    let statistics = Statistics::of(&runs);
+    let statistics = Statistics::of(&head, &runs);
     arguments.ci.tell(&runs, &summary, &statistics)?;
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &statistics.with(&summary))?,

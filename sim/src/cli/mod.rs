@@ -1,6 +1,7 @@
 //! The `eraft-sim` command line. It exits with 0 on success, 1 for a violation, 2 for a usage error or malformed input,
 //! 5 for an undecided verdict and 70 for an internal error.
 
+mod calls;
 mod ci;
 mod core;
 mod corpus;
@@ -10,6 +11,7 @@ mod explain;
 mod finding;
 mod forever;
 mod fuzz;
+mod layer_totals;
 mod list;
 mod merge;
 mod model;
@@ -32,10 +34,11 @@ use std::sync::atomic::AtomicBool;
 use clap::{CommandFactory, Parser, Subcommand};
 use eraft::mutants::{CATALOGUE, Layer, Mutant};
 use eraft::untrusted;
+use eraft_sim_plan::invocation::{self, program};
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::failure::Failure;
-use crate::fuzz::Source;
+use crate::fuzz::{Source, layers};
 use crate::runner::Simulate;
 use crate::scenario::suggestion;
 
@@ -48,7 +51,8 @@ use crate::scenario::suggestion;
         _ => concat!(env!("CARGO_PKG_VERSION"), " (", env!("ERAFT_BUILD_COMMIT"), ")"),
     },
     about = "Simulates an eraft cluster in one thread, injects faults from a seed, and checks its invariants",
-    after_help = "Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
+    after_help = "The examples say `cargo sim`, which builds and runs this program in a checkout.\n\n\
+                  Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
                   error",
     disable_help_subcommand = true
 )]
@@ -66,7 +70,7 @@ enum Command {
     New(new::Arguments),
     /// Run a scenario once.
     Run(run::Arguments),
-    /// Run many seeds in parallel.
+    /// Test the whole store, or the given scenarios, with many seeds in parallel.
     Fuzz(fuzz::Arguments),
     /// Replay an artifact and check that it reproduces the recorded run.
     Replay(replay::Arguments),
@@ -113,6 +117,7 @@ enum Command {
 
 /// Runs the command line; `simulate` executes a single run.
 pub fn main(simulate: Simulate) -> ExitCode {
+    invocation::detect();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -199,8 +204,13 @@ fn end_on_interrupt(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a scenario file.
+/// Reads a scenario file. Those of the default campaign are built in, so its commands also work outside a checkout.
 fn read_scenario(path: &Path) -> Result<Source, Failure> {
+    if !path.exists()
+        && let Some(source) = layers::sources().find(|source| Path::new(&source.file) == path)
+    {
+        return Ok(source);
+    }
     Source::read(path).map_err(Failure::usage)
 }
 
@@ -211,7 +221,7 @@ fn mutant(asked: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {
     found.map(Some).ok_or_else(|| {
         let mut hint = suggestion(asked, CATALOGUE.iter().map(|mutant| mutant.id));
         if hint.is_empty() {
-            hint = "; `cargo sim list` shows all mutants".to_owned();
+            hint = format!("; `{} list` shows all mutants", program());
         }
         Failure::usage(format!("unknown mutant `{asked}`{hint}"))
     })
@@ -247,9 +257,9 @@ fn check_layer(mutant: &Mutant, layer: Layer) -> Result<(), Failure> {
     let id = mutant.id;
     let others = mutant.layers.iter().map(|layer| match layer {
         Layer::Unit => "unit tests (make test)".to_owned(),
-        Layer::Core => format!("cargo sim core --mutant {id}"),
-        Layer::Model => format!("cargo sim model --mutant {id}"),
-        Layer::Simulation => format!("cargo sim mutants --layer simulation --only {id}"),
+        Layer::Core => format!("{} core --mutant {id}", program()),
+        Layer::Model => format!("{} model --mutant {id}", program()),
+        Layer::Simulation => format!("{} mutants --layer simulation --only {id}", program()),
     });
     let others = others.collect::<Vec<_>>().join(" or ");
     Err(Failure::usage(format!(

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use eraft_sim_plan::invocation::program;
 
 use super::Failure;
 use crate::artifact::shell_word;
@@ -89,8 +90,8 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     let path = path.display().to_string();
     let word = shell_word(&path);
     super::output::line(out, format!("created {path}"))?;
-    super::output::line(out, format!("run it once:    cargo sim run {word}"))?;
-    super::output::line(out, format!("run many seeds: cargo sim fuzz {word} --seeds 0..100"))?;
+    super::output::line(out, format!("run it once:    {} run {word}", program()))?;
+    super::output::line(out, format!("run many seeds: {} fuzz {word} --seeds 0..100", program()))?;
     writeln!(
         out,
         "{SCHEMA_FILE} in the same directory enables completion and validation in editors with Taplo (Even Better TOML)"

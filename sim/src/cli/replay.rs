@@ -5,6 +5,7 @@ use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use eraft_sim_plan::invocation::program;
 use serde::Serialize;
 
 use super::Failure;
@@ -192,7 +193,7 @@ fn said(event: Told) -> Option<String> {
 fn traces(artifact: &Path, then: &Versions) -> Vec<String> {
     let now = Versions::current();
     let replay = |trace: &str| format!("{} --trace {trace}", replay_command(artifact));
-    let diff = "cargo sim diff then.trace now.trace".to_owned();
+    let diff = format!("{} diff then.trace now.trace", program());
     let hash = |versions: &Versions| versions.commit.split(' ').next().unwrap_or_default().to_owned();
     let commit = hash(then);
     if *then == now {

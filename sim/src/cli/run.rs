@@ -10,6 +10,7 @@ use super::records::Records;
 use super::{Failure, check_mutant, read_scenario};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
+use crate::fuzz::schedulers::Scheduler;
 use crate::fuzz::{Line, shrink_command};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunOptions, Simulate};
@@ -93,16 +94,18 @@ pub(super) fn print(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
 
 /// The facts of a run, with the commands that show more of it.
 pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
-    let mut facts = vec![
-        ("scenario", line.scenario.clone()),
-        ("seed", line.seed.to_string()),
-        ("digest", hex::text(line.digest)),
-        ("simulated", format!("{:.3} s", line.sim_seconds)),
-        ("wall", format!("{:.3} s", line.wall_seconds)),
-        ("operations", line.operations.to_string()),
-        ("faults", output::top_counts(&line.faults, details)),
-        ("verdict", line.verdict.word().to_owned()),
-    ];
+    let mut facts = vec![("scenario", line.scenario.clone()), ("seed", line.seed.to_string())];
+    // A scheduler has no clock, clients or planned faults.
+    if !Scheduler::has_produced(line) {
+        facts.extend([
+            ("digest", hex::text(line.digest)),
+            ("simulated", format!("{:.3} s", line.sim_seconds)),
+            ("wall", format!("{:.3} s", line.wall_seconds)),
+            ("operations", line.operations.to_string()),
+            ("faults", output::top_counts(&line.faults, details)),
+        ]);
+    }
+    facts.push(("verdict", line.verdict.word().to_owned()));
     if !line.buggify.is_empty() {
         facts.insert(facts.len() - 1, ("buggify", output::top_counts(&line.buggify, details)));
     }

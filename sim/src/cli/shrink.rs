@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use eraft_sim_plan::invocation::program;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -122,7 +123,7 @@ fn beside(path: &Path) -> PathBuf {
 /// Returns the shell command that renders an artifact's timeline.
 pub(super) fn draw_command(artifact: &Path) -> String {
     let word = |path: &Path| shell_word(&path.to_string_lossy()).into_owned();
-    format!("cargo sim explain {} --html {}", word(artifact), word(&artifact.with_extension("html")))
+    format!("{} explain {} --html {}", program(), word(artifact), word(&artifact.with_extension("html")))
 }
 
 pub(super) fn execute(
@@ -174,6 +175,7 @@ pub(super) fn execute(
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
     smaller.write(&path)?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
+    let calls = super::calls::of(simulate, &shrunk.request);
     let report = Report {
         artifact: path,
         oracle: violation.oracle.clone(),
@@ -189,7 +191,7 @@ pub(super) fn execute(
             ended_early: shrunk.is_ended,
             wall_seconds: begun.elapsed().as_secs_f64(),
         },
-        schedule: words::of_plan(&shrunk.request.plan, &shrunk.outcome.hits, found),
+        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, calls, found),
     };
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &report)?,

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::layer_totals::LayerTotals;
 use super::output::{shortened, top_counts};
 use crate::coverage::Coverage;
-use crate::fuzz::{Run, Summary};
+use crate::fuzz::schedulers::Scheduler;
+use crate::fuzz::{Head, Run, Summary};
 use crate::scenario::oracles::{
     self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, TXN_SERIALIZABLE, TXN_UNPROVED, occasions_key,
 };
@@ -27,16 +29,25 @@ pub(super) struct Statistics {
     exercised: BTreeMap<String, u64>,
     /// Each enabled kind of fault, with the kinds that had an effect in a run in which it had one.
     partners: BTreeMap<String, BTreeSet<String>>,
+    /// Only in the default campaign.
+    layers: Option<LayerTotals>,
 }
 
 impl Statistics {
-    pub(super) fn of(runs: &[Run]) -> Self {
-        let mut statistics = Self::default();
+    pub(super) fn of(head: &Head, runs: &[Run]) -> Self {
+        let mut statistics =
+            Self { layers: head.is_default_campaign().then(LayerTotals::default), ..Self::default() };
         runs.iter().for_each(|run| statistics.add(run));
         statistics
     }
 
     pub(super) fn add(&mut self, run: &Run) {
+        if let Some(layers) = &mut self.layers {
+            layers.add(run);
+        }
+        if Scheduler::has_produced(&run.line) {
+            return;
+        }
         for ((oracle, _), (checks, occasions)) in CONDITIONAL.iter().zip(&mut self.applied) {
             *checks += run.judged.get(*oracle).unwrap_or(&0);
             *occasions += run.judged.get(&occasions_key(oracle)).unwrap_or(&0);
@@ -76,12 +87,15 @@ impl Statistics {
             pairs_never_combined: Vec<[&'a str; 2]>,
             runs_by_oracle: &'a BTreeMap<String, u64>,
             runs_unproved: u64,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            layers: Option<&'a LayerTotals>,
         }
         Whole {
             summary,
             pairs_never_combined: self.uncombined(),
             runs_by_oracle: &self.exercised,
             runs_unproved: self.unproved,
+            layers: self.layers.as_ref(),
         }
     }
 
@@ -141,7 +155,8 @@ pub(super) fn facts(
     let verdicts = summary.verdicts.iter().map(|(word, count)| format!("{count} {word}"));
     let verdicts = verdicts.collect::<Vec<_>>().join(", ");
     let verdicts = if verdicts.is_empty() { verdicts } else { format!(" ({verdicts})") };
-    let mut facts = vec![
+    let mut facts = statistics.layers.as_ref().map(LayerTotals::facts).unwrap_or_default();
+    facts.extend([
         ("runs", summary.runs_of_planned() + &verdicts),
         (
             "rate",
@@ -149,22 +164,25 @@ pub(super) fn facts(
         ),
         ("simulated", format!("{sim_seconds:.0} s in {wall_seconds:.1} s")),
         ("operations", summary.operations.to_string()),
-    ];
+    ]);
     facts.extend(memory_bytes_max.map(|bytes| ("memory", format!("{} MiB peak", bytes >> 20))));
     facts.push(("faults", top_counts(&summary.faults, details)));
-    if !summary.buggify.is_empty() {
-        facts.push(("buggify", top_counts(&summary.buggify, details)));
+    // These lines would not fit on one screen with the layers.
+    if details || statistics.layers.is_none() {
+        if !summary.buggify.is_empty() {
+            facts.push(("buggify", top_counts(&summary.buggify, details)));
+        }
+        if let Some((median, p99, max)) = summary.leader_after_ms {
+            facts.push(("time to leader", format!("median {median} ms, p99 {p99} ms, max {max} ms")));
+        }
+        if let Some((some, runs, median, all)) = summary.migrations {
+            facts.push((
+                "migrations",
+                format!("{all} shards moved in {some} of {runs} runs; median {median} per run"),
+            ));
+        }
+        facts.extend(statistics.facts(details));
     }
-    if let Some((median, p99, max)) = summary.leader_after_ms {
-        facts.push(("time to leader", format!("median {median} ms, p99 {p99} ms, max {max} ms")));
-    }
-    if let Some((some, runs, median, all)) = summary.migrations {
-        facts.push((
-            "migrations",
-            format!("{all} shards moved in {some} of {runs} runs; median {median} per run"),
-        ));
-    }
-    facts.extend(statistics.facts(details));
     if summary.determinism_checked > 0 {
         let (checked, differ) = (summary.determinism_checked, summary.nondeterministic.len());
         facts.push(("determinism", format!("{checked} seeds run twice, {differ} with different digests")));
@@ -198,6 +216,10 @@ mod tests {
     use crate::fuzz::Line;
     use crate::runner::RunOptions;
 
+    fn statistics_of(runs: &[Run]) -> Statistics {
+        Statistics::of(&Head::of(&crate::fuzz::tests::campaign(1, 1, std::path::Path::new(""))), runs)
+    }
+
     /// A run with the given faults, each with the number of times that it had an effect.
     fn run(faults: &[(&str, u64)], checks: u64) -> Run {
         let request =
@@ -216,7 +238,7 @@ mod tests {
     #[test]
     fn statistics_count_unproved_runs() {
         let unproved = Run { judged: [(TXN_UNPROVED.to_owned(), 1)].into(), ..run(&[], 0) };
-        let statistics = Statistics::of(&[unproved, run(&[], 0)]);
+        let statistics = statistics_of(&[unproved, run(&[], 0)]);
         let line = "txn.serializable in 1 of 2 runs; no anomaly was found".to_owned();
         assert!(statistics.facts(false).contains(&("unproved", line)));
         assert_eq!(serde_json::to_value(statistics.with(&Summary::default())).unwrap()["runs_unproved"], 1);
@@ -226,7 +248,7 @@ mod tests {
     fn statistics_report_applied_oracles_and_pairs_without_a_common_effect() {
         assert_eq!(Statistics::default().facts(false), []);
         let statistics =
-            Statistics::of(&[run(&[("a", 1), ("b", 2), ("c", 0)], 0), run(&[("b", 1), ("c", 1)], 60)]);
+            statistics_of(&[run(&[("a", 1), ("b", 2), ("c", 0)], 0), run(&[("b", 1), ("c", 1)], 60)]);
         let values: Vec<String> = statistics.facts(false).into_iter().map(|(_, value)| value).collect();
         let applied = "availability.leader to 30% of 200 heartbeats during faults";
         assert_eq!(

@@ -100,11 +100,7 @@ fn the_pods_of_a_night_share_its_seeds_and_no_two_nights_share_any() {
         let calls =
             called(&found[0], &[("JOB_NAME", job), ("JOB_COMPLETION_INDEX", index), ("SEEDS", "20000")]);
         let (seeds, part, scenarios) = campaign(&calls[0]).range();
-        assert!(
-            ["kv", "raft", "disk", "ctrler", "shardkv"]
-                .iter()
-                .all(|name| { scenarios.contains(&PathBuf::from(format!("scenarios/swarm/{name}.toml"))) })
-        );
+        assert!(scenarios.is_empty(), "the pods run the default campaign");
         nights.push(seeds);
         parts.insert(part);
     }
@@ -125,7 +121,7 @@ fn the_workflow_of_github_calls_what_there_is() {
         found.iter().flat_map(|script| called(script, &[("SEEDS", "20000")])).collect();
     assert_eq!(calls.len(), 2, "{calls:?}");
     let (seeds, part, scenarios) = campaign(&calls[0]).range();
-    assert_eq!((seeds.1 - seeds.0, part, scenarios.len() >= 5), (20_000, (3, 8), true));
+    assert_eq!((seeds.1 - seeds.0, part, scenarios.is_empty()), (20_000, (3, 8), true));
     assert!(matches!(parse(&calls[1]).command, Command::Merge(_)));
 }
 
@@ -141,7 +137,8 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
         "docs/reference/SCENARIOS.md",
         "docs/operate/ERAFT.md",
         "docs/test/FAILING_SEED.md",
-        "docs/check/IN_YOUR_CI.md",
+        "docs/test/FUZZING.md",
+        "docs/test/SIMULATOR.md",
         "README.md",
     ] {
         let text = read(file);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use eraft_sim_plan::invocation::program;
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::{Artifact, RunRequest, shell_word};
@@ -59,12 +60,12 @@ pub struct Line {
 
 /// The shell command that replays an artifact.
 pub fn replay_command(artifact: &Path) -> String {
-    format!("cargo sim replay {}", shell_word(&artifact.to_string_lossy()))
+    format!("{} replay {}", program(), shell_word(&artifact.to_string_lossy()))
 }
 
 /// The shell command that shrinks an artifact.
 pub fn shrink_command(artifact: &Path) -> String {
-    format!("cargo sim shrink {}", shell_word(&artifact.to_string_lossy()))
+    format!("{} shrink {}", program(), shell_word(&artifact.to_string_lossy()))
 }
 
 impl Line {

@@ -3,9 +3,13 @@
 //!
 //! Neither the result of a seed nor the output depends on the number of jobs or on which job runs the seed.
 
+#[cfg(madsim)]
+pub(crate) mod layers;
 mod line;
 mod lock;
 pub mod results;
+#[cfg(madsim)]
+pub(crate) mod schedulers;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -170,16 +174,38 @@ struct Counts {
     judged: BTreeMap<String, u64>,
 }
 
-struct Finished {
-    request: RunRequest,
-    outcome: Outcome,
-    same_twice: Option<bool>,
-}
+/// A run that has ended. Given the output directory, it writes its artifact, if it has one, and returns its result. A run after the
+/// failure that ends a campaign is dropped instead, so the files do not depend on the number of jobs.
+type Finished = Box<dyn FnOnce(&Path) -> Run + Send>;
 
 /// Runs a campaign and calls `each` with every result, in seed order.
-pub fn fuzz(
+pub fn fuzz(simulate: Simulate, campaign: &Campaign, each: impl FnMut(&Run)) -> Result<Summary, RunError> {
+    let work = |position| {
+        let (source, seed) = campaign.at(position)?;
+        Some(run_scenario(simulate, campaign, &campaign.sources[source], seed))
+    };
+    drive(campaign, &Head::of(campaign), work, each)
+}
+
+fn run_scenario(
     simulate: Simulate,
     campaign: &Campaign,
+    source: &Source,
+    seed: u64,
+) -> Result<Finished, RunError> {
+    let request = source.request(seed, campaign.mutant.as_deref());
+    let (outcome, same_twice) = run(simulate, campaign, &request)?;
+    Ok(Box::new(move |out| {
+        let line = Line::with_artifact(&request, &outcome, out);
+        Run::new(&request, outcome, line, same_twice)
+    }))
+}
+
+/// Calls `work` with each position that the campaign has not done yet, until it returns `None` or the campaign must stop.
+fn drive(
+    campaign: &Campaign,
+    head: &Head,
+    work: impl Fn(u64) -> Option<Result<Finished, RunError>> + Sync,
     mut each: impl FnMut(&Run),
 ) -> Result<Summary, RunError> {
     let begun = Instant::now();
@@ -187,21 +213,14 @@ pub fn fuzz(
     campaign.done.iter().for_each(|run| tally.count(run));
     let is_stopped =
         || campaign.stop.load(Ordering::SeqCst) || campaign.time.is_some_and(|time| begun.elapsed() >= time);
-    let work = |position| {
-        let (source, seed) = campaign.at(position)?;
-        let request = campaign.sources[source].request(seed, campaign.mutant.as_deref());
-        let result = run(simulate, campaign, &request);
-        Some(result.map(|(outcome, same_twice)| Finished { request, outcome, same_twice }))
-    };
     campaign::run(campaign.jobs, campaign.done.len() as u64, is_stopped, work, |finished| {
-        let run = finished.into_run(&campaign.out);
+        let run = finished(&campaign.out);
         tally.count(&run);
         each(&run);
         let is_over = run.line.verdict != Verdict::Pass && !campaign.keep_going;
         if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    let mut summary = tally.summary(campaign.mutant.as_deref(), begun.elapsed());
-    summary.planned = Head::of(campaign).planned();
+    let mut summary = tally.summary_of(head, begun.elapsed());
     let is_through = summary.planned == Some(summary.runs);
     summary.is_interrupted = campaign.stop.load(Ordering::SeqCst) && !is_through;
     Ok(summary)
@@ -214,8 +233,7 @@ pub(crate) fn run(
     request: &RunRequest,
 ) -> Result<(Outcome, Option<bool>), RunError> {
     let mut outcome = runner::run(simulate, request, &RunOptions::default())?;
-    let chosen = Draws::new(request.seed, "check-determinism").draw("run", 0, 0).below(100);
-    if chosen >= campaign.check_determinism_percent {
+    if !campaign.runs_twice(request.seed) {
         return Ok((outcome, None));
     }
     let second = runner::run(simulate, request, &RunOptions::default())?;
@@ -232,19 +250,19 @@ impl Campaign {
     /// The scenario and the seed at `position` of this shard's sequence.
     pub(crate) fn at(&self, position: u64) -> Option<(usize, u64)> {
         let sources = self.sources.len() as u64;
-        let (part, parts) = self.shard;
-        let offset = (position / sources).checked_mul(parts)?.checked_add(part)?;
-        let seed = self.first_seed.checked_add(offset)?;
-        let is_inside = self.end_seed.is_none_or(|end| seed < end);
-        is_inside.then_some(((position % sources) as usize, seed))
+        Some(((position % sources) as usize, self.seed(position / sources)?))
     }
-}
 
-impl Finished {
-    /// The run as the campaign counts it; if it did not pass its artifact is written into `out`.
-    fn into_run(self, out: &Path) -> Run {
-        let line = Line::with_artifact(&self.request, &self.outcome, out);
-        Run::new(&self.request, self.outcome, line, self.same_twice)
+    /// This shard's seed after `earlier` others, unless that is beyond the end of the range.
+    fn seed(&self, earlier: u64) -> Option<u64> {
+        let (part, parts) = self.shard;
+        let offset = earlier.checked_mul(parts)?.checked_add(part)?;
+        let seed = self.first_seed.checked_add(offset)?;
+        self.end_seed.is_none_or(|end| seed < end).then_some(seed)
+    }
+
+    fn runs_twice(&self, seed: u64) -> bool {
+        Draws::new(seed, "check-determinism").draw("run", 0, 0).below(100) < self.check_determinism_percent
     }
 }
 
@@ -253,8 +271,7 @@ pub fn summarise(head: &Head, runs: &[Run]) -> Summary {
     let mut tally = Tally::default();
     runs.iter().for_each(|run| tally.count(run));
     let wall_seconds = runs.iter().map(|run| run.line.wall_seconds).sum();
-    let summary = tally.summary(head.mutant.as_deref(), Duration::from_secs_f64(wall_seconds));
-    Summary { planned: head.planned(), ..summary }
+    tally.summary_of(head, Duration::from_secs_f64(wall_seconds))
 }
 
 /// Counts the runs of a campaign, in memory that does not grow with their number.
@@ -318,6 +335,15 @@ impl Tally {
         for (oracle, judged) in &run.judged {
             add(&mut counts.judged, oracle, *judged);
         }
+    }
+
+    fn summary_of(mut self, head: &Head, elapsed: Duration) -> Summary {
+        if head.is_default_campaign() {
+            // The user has not chosen these scenarios, and a short campaign would by chance miss one of their rare events. The
+            // summary shows what each layer covered, and `make fuzz-scenarios` checks each scenario for vacuity.
+            self.scenarios.clear();
+        }
+        Summary { planned: head.planned(), ..self.summary(head.mutant.as_deref(), elapsed) }
     }
 
     pub(crate) fn summary(mut self, mutant: Option<&str>, elapsed: Duration) -> Summary {

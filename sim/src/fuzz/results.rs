@@ -15,6 +15,9 @@ use crate::outcome::Outcome;
 /// The version of the file's form.
 const FORMAT: u32 = 1;
 
+/// Stands for the scenarios in the header of the default campaign.
+pub(super) const DEFAULT_CAMPAIGN: &str = "the default campaign";
+
 /// The header, which identifies the campaign so that results of different campaigns are never mixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
@@ -72,6 +75,11 @@ impl Head {
             return Some(format!("{file} has changed since"));
         }
         (self != other).then(|| "it was run with a different --shard or eraft-sim version".to_owned())
+    }
+
+    /// Whether the campaign was started without scenarios.
+    pub(crate) fn is_default_campaign(&self) -> bool {
+        matches!(&self.scenarios[..], [(file, _)] if file == DEFAULT_CAMPAIGN)
     }
 
     fn whole(&self) -> Self {

@@ -126,7 +126,7 @@ fn swarm_scenario_passes_and_repeats() {
 /// fault.
 #[test]
 fn what_a_leader_of_a_swarm_has_taken_goes_through_in_half_the_time_that_clients_wait() {
-    for Source { file, scenario, .. } in sources("swarm") {
+    for Source { file, scenario, .. } in sources("swarm").into_iter().chain(sources("dense")) {
         let (cluster, network, disk) = (&scenario.cluster, &scenario.network, &scenario.disk);
         let fitting = cluster.append_bytes_max.low() / scenario.workload.value_bytes.high();
         let entries =

@@ -1,6 +1,8 @@
 //! The description of a simulated run: scenarios, the plans that seeds generate from them and timeline labels. The
 //! `eraft-sim` crate re-exports these modules.
 
+#[doc(hidden)] // shared with eraft-sim
+pub mod invocation;
 pub mod partition;
 pub mod scenario;
 pub mod scene;

@@ -19,6 +19,9 @@ pub const SCRIPT: &str = "sim.script";
 /// The oracle for membership changes. It applies only if the membership can change.
 const ADJACENT_MAJORITIES: &str = "raft.adjacent_majorities";
 
+/// The rules of each Raft step. It checks only scenarios that name it, because it ends a failing run before other oracles would.
+const RAFT_PREMISES: &str = "raft.premises";
+
 /// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
 #[doc(hidden)]
 pub const FENCING_FOREIGN: &str = "fencing.foreign";
@@ -184,6 +187,11 @@ pub const ORACLES: &[Oracle] = &[
         id: ADJACENT_MAJORITIES,
         about: "membership changes one step at a time, and the quorums of consecutive steps overlap",
         source: "Raft dissertation, 4.3",
+    },
+    Oracle {
+        id: RAFT_PREMISES,
+        about: "every step of a node follows the protocol's rules; a broken rule is reported under the property that depends on it",
+        source: "Raft, figure 2",
     },
     Oracle {
         id: "raft.pre_vote",
@@ -569,7 +577,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
-        AVAILABILITY_FAILOVER => false,
+        AVAILABILITY_FAILOVER | RAFT_PREMISES => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
         REPLICA_DRILL => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
@@ -763,6 +771,11 @@ mod tests {
             API_STATUS,
             include_str!("../../../oracles/src/observer/calls/mod.rs"),
             "check_status_rejects_sizes_that_the_log_does_not_add_up_to",
+        ),
+        (
+            RAFT_PREMISES,
+            include_str!("../../../../tests/simulator/default_campaign.rs"),
+            "premises_report_a_broken_rule_in_a_run_that_otherwise_passes",
         ),
         (SCRIPT, include_str!("../../../../tests/simulator/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use eraft_base::untrusted::{self, excerpt};
 
 use super::hint::plain;
+use crate::invocation::program;
 
 /// The size limit of a scenario file, enough for tens of thousands of generated faults. The TOML parser needs about a
 /// hundred times a file's size in memory.
@@ -27,15 +28,15 @@ pub fn read(path: &Path) -> Result<String, String> {
             format!("{file}: a folder; name the files in it: {}", path.join("*.toml").display())
         }
         Some(place) => format!("{file}: {error}; did you mean {}?", place.display()),
-        None => format!("{file}: {error}; `cargo sim list` shows the scenarios that there are"),
+        None => format!("{file}: {error}; `{} list` shows the scenarios that there are", program()),
     })?;
     // An empty file is a valid scenario with all defaults, but it is more likely an unsaved file.
     if bytes.trim_ascii().is_empty() {
-        return Err(format!("{file}: the file is empty; `cargo sim new NAME` writes one to begin with"));
+        return Err(format!("{file}: the file is empty; `{} new NAME` writes one to begin with", program()));
     }
     let text = decode(&bytes).map_err(|(line, why)| format!("{file}:{line}: {why}"))?;
     if text.trim_start().starts_with('{') {
-        return Err(format!("{file}: JSON, and no scenario; `cargo sim replay` runs an artifact again"));
+        return Err(format!("{file}: JSON, and no scenario; `{} replay` runs an artifact again", program()));
     }
     Ok(text)
 }

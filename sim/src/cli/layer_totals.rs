@@ -1,0 +1,65 @@
+//! Counts what each layer of the default campaign has covered.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::fuzz::schedulers::Scheduler;
+use crate::fuzz::{Run, layers};
+use crate::outcome::Verdict;
+use crate::plural::count;
+
+/// The totals by the name of the layer.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct LayerTotals(BTreeMap<String, Totals>);
+
+#[derive(Debug, Default, Serialize)]
+struct Totals {
+    runs: u64,
+    not_passed: u64,
+    seconds: f64,
+    events: BTreeMap<String, u64>,
+}
+
+impl LayerTotals {
+    pub(super) fn add(&mut self, run: &Run) {
+        let line = &run.line;
+        let totals = self.0.entry(line.scenario.clone()).or_default();
+        totals.runs += 1;
+        totals.not_passed += u64::from(line.verdict != Verdict::Pass);
+        totals.seconds += line.wall_seconds;
+        let mut add = |name: &str, count: u64| *totals.events.entry(name.to_owned()).or_default() += count;
+        if Scheduler::has_produced(line) {
+            run.judged.iter().for_each(|(name, count)| add(name, *count));
+        } else {
+            add("faults", line.faults.values().sum());
+            add("migrations", line.migrations);
+            add("operations", line.operations);
+        }
+    }
+
+    /// Returns a line of the summary for each layer that has run, and one for the others.
+    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
+        let all_seconds: f64 = self.0.values().map(|totals| totals.seconds).sum();
+        let mut facts = vec![("LAYER", "  RUNS  FAILED  TIME  COVERED".to_owned())];
+        let mut unreached = 0;
+        for name in layers::names() {
+            let Some(Totals { runs, not_passed, seconds, events }) = self.0.get(name) else {
+                unreached += 1;
+                continue;
+            };
+            let percent = 100.0 * seconds / all_seconds;
+            let seen = events.iter().filter(|(_, count)| **count > 0);
+            let covered: Vec<String> = seen.map(|(event, count)| format!("{event} {count}")).collect();
+            facts
+                .push((name, format!("{runs:>6}  {not_passed:>6}  {percent:>3.0}%  {}", covered.join(", "))));
+        }
+        if unreached > 0 {
+            facts.push((
+                "not run",
+                format!("{}; the campaign ended before their turn", count(unreached, "layer")),
+            ));
+        }
+        facts
+    }
+}

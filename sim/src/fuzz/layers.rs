@@ -1,0 +1,153 @@
+//! The default campaign, which tests the whole store in layers: both schedulers, the dense scenarios and the combined ones.
+//!
+//! Each seed belongs to one layer. The assignment follows from fixed shares and typical costs, and not from measured times, so the
+//! same seeds give the same results on any machine, with any number of jobs or shards, and after a resume.
+
+use std::sync::LazyLock;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::results::DEFAULT_CAMPAIGN;
+use super::schedulers::Scheduler;
+use super::{Campaign, Head, Run, Source, Summary};
+use crate::runner::{RunError, Simulate};
+use crate::scenario::Scenario;
+
+/// The assignment repeats after this many seeds. A campaign from a multiple of it begins with the cheapest layers.
+const CYCLE_SEEDS: usize = 1_000;
+
+enum Subject {
+    Scheduler(Scheduler),
+    Cluster(Box<Source>),
+}
+
+struct Layer {
+    subject: Subject,
+    /// The layer's share of the CPU time.
+    percent: u64,
+    /// The mean CPU time of one seed. Only the ratios matter; a campaign's summary shows the shares that result.
+    cost_ms: u64,
+}
+
+/// Builds a scenario of the repository into the program.
+macro_rules! scenario {
+    ($file:literal) => {
+        parsed(concat!("scenarios/", $file), include_str!(concat!("../../../scenarios/", $file)))
+    };
+}
+
+fn parsed(file: &str, text: &str) -> Subject {
+    let scenario = Scenario::parse(file, text).unwrap_or_else(|error| panic!("{error}"));
+    Subject::Cluster(Box::new(Source { file: file.to_owned(), text: text.to_owned(), scenario }))
+}
+
+static LAYERS: LazyLock<Vec<Layer>> = LazyLock::new(|| {
+    vec![
+        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 6, cost_ms: 35 },
+        Layer { subject: Subject::Scheduler(Scheduler::Shard), percent: 6, cost_ms: 40 },
+        Layer { subject: scenario!("dense/raft.toml"), percent: 8, cost_ms: 95 },
+        Layer { subject: scenario!("dense/snapshots.toml"), percent: 9, cost_ms: 95 },
+        Layer { subject: scenario!("dense/membership.toml"), percent: 7, cost_ms: 95 },
+        Layer { subject: scenario!("dense/sessions.toml"), percent: 7, cost_ms: 120 },
+        Layer { subject: scenario!("dense/migration.toml"), percent: 11, cost_ms: 260 },
+        Layer { subject: scenario!("dense/transactions.toml"), percent: 11, cost_ms: 420 },
+        Layer { subject: scenario!("dense/recovery.toml"), percent: 6, cost_ms: 190 },
+        Layer { subject: scenario!("dense/backups.toml"), percent: 6, cost_ms: 240 },
+        Layer { subject: scenario!("dense/autoscaler.toml"), percent: 4, cost_ms: 470 },
+        Layer { subject: scenario!("swarm/combined.toml"), percent: 8, cost_ms: 600 },
+        Layer { subject: scenario!("swarm/shard_combined.toml"), percent: 11, cost_ms: 1100 },
+    ]
+});
+
+/// Returns the index of the layer of each seed in a cycle.
+///
+/// This is weighted fair queueing: the next seed goes to the layer that would have used the least of its share after it. Every prefix
+/// of the cycle therefore divides its time as the shares say, up to one run of each layer.
+fn cycle() -> Vec<usize> {
+    let mut runs = vec![0; LAYERS.len()];
+    let mut order = Vec::with_capacity(CYCLE_SEEDS);
+    for _ in 0..CYCLE_SEEDS {
+        let due_ms =
+            |index: &usize| (runs[*index] + 1) * LAYERS[*index].cost_ms * 100 / LAYERS[*index].percent;
+        let next = (0..LAYERS.len()).min_by_key(due_ms).expect("there are layers");
+        runs[next] += 1;
+        order.push(next);
+    }
+    order
+}
+
+/// The names of the layers, as the results of their runs have them.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    LAYERS.iter().map(|layer| match &layer.subject {
+        Subject::Scheduler(scheduler) => scheduler.name(),
+        Subject::Cluster(source) => &source.scenario.name,
+    })
+}
+
+/// The built-in scenarios.
+pub(crate) fn sources() -> impl Iterator<Item = Source> {
+    LAYERS.iter().filter_map(|layer| match &layer.subject {
+        Subject::Scheduler(_) => None,
+        Subject::Cluster(source) => Some(Source::clone(source)),
+    })
+}
+
+/// Returns the header of the campaign's results. It names one scenario, because each seed runs once.
+pub(crate) fn head(campaign: &Campaign) -> Head {
+    let texts: Vec<String> = sources().map(|source| source.text).collect();
+    let hash = xxh3_64(format!("{texts:?} {:?}", cycle()).as_bytes());
+    Head { scenarios: vec![(DEFAULT_CAMPAIGN.to_owned(), hash)], ..Head::of(campaign) }
+}
+
+/// Like [`super::fuzz`], but runs each seed in its layer instead of in the campaign's scenarios.
+pub(crate) fn fuzz(
+    simulate: Simulate,
+    campaign: &Campaign,
+    each: impl FnMut(&Run),
+) -> Result<Summary, RunError> {
+    let cycle = cycle();
+    let work = |position| {
+        let seed = campaign.seed(position)?;
+        let layer = &LAYERS[cycle[(seed % CYCLE_SEEDS as u64) as usize]];
+        Some(match &layer.subject {
+            Subject::Scheduler(scheduler) => scheduler.run(campaign, seed),
+            Subject::Cluster(source) => super::run_scenario(simulate, campaign, source, seed),
+        })
+    };
+    super::drive(campaign, &head(campaign), work, each)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::scenario::FaultKind;
+
+    #[test]
+    fn cycle_divides_time_by_the_shares_and_starts_with_the_schedulers() {
+        let cycle = cycle();
+        assert!(cycle[..2].iter().all(|index| matches!(LAYERS[*index].subject, Subject::Scheduler(_))));
+        for prefix in [&cycle[..300], &cycle[..]] {
+            let total_ms: u64 = prefix.iter().map(|index| LAYERS[*index].cost_ms).sum();
+            for (index, layer) in LAYERS.iter().enumerate() {
+                let runs = prefix.iter().filter(|other| **other == index).count() as u64;
+                let percent = 100 * runs * layer.cost_ms / total_ms;
+                assert!(percent.abs_diff(layer.percent) <= 3, "layer {index} gets {percent}%");
+            }
+        }
+    }
+
+    #[test]
+    fn dense_scenarios_are_all_layers_and_draw_every_fault() {
+        let dense: Vec<Source> =
+            sources().filter(|source| source.file.starts_with("scenarios/dense/")).collect();
+        let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/dense")).unwrap();
+        assert_eq!(files.count(), dense.len(), "add the new scenario to LAYERS");
+        let plans = dense.iter().flat_map(|source| (0..40).map(|seed| source.request(seed, None).plan));
+        let drawn: BTreeSet<FaultKind> =
+            plans.flat_map(|plan| plan.faults).map(|fault| fault.kind()).collect();
+        let is_missing = |kind: &FaultKind| kind.drill_module().is_none() && !drawn.contains(kind);
+        assert_eq!(FaultKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
+    }
+}

@@ -1,0 +1,101 @@
+//! `fuzz` without a scenario, as a user runs the installed program: outside the checkout, and without cargo.
+#![cfg(madsim)]
+
+use std::path::Path;
+use std::process::Command;
+
+use eraft_sim::fuzz::{Source, merge};
+use eraft_sim::runner::{RunOptions, run};
+use tempfile::TempDir;
+
+/// Runs a shell command that must exit with `code`, and returns its output.
+fn shell(home: &TempDir, line: &str, code: i32) -> String {
+    let programs = Path::new(env!("CARGO_BIN_EXE_eraft-sim")).parent().unwrap();
+    let mut command = Command::new("/bin/sh");
+    let output =
+        command.args(["-c", line]).current_dir(home).env_clear().env("PATH", programs).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+fn rows<'a>(output: &'a str, name: &str) -> Vec<&'a str> {
+    output.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix("  ")).map(str::trim).collect()
+}
+
+#[test]
+fn default_campaign_prints_commands_that_repeat_a_failure_of_any_layer() {
+    for (mutant, layer) in [
+        ("election.vote_twice", "raft_scheduler"),
+        ("shardkv.skip_config", "shard_scheduler"),
+        ("async.deadline_without_timer", "dense_"),
+    ] {
+        let home = TempDir::new().unwrap();
+        let found =
+            shell(&home, &format!("eraft-sim fuzz --seeds 0..300 --mutant {mutant} --junit all.xml"), 1);
+        assert!(rows(&found, "scenario")[0].starts_with(layer), "{found}");
+        let [replay, again] = rows(&found, "reproduce")[..] else { panic!("{found}") };
+        shell(&home, replay, 0);
+        assert_eq!(rows(&shell(&home, again, 1), "violation"), rows(&found, "violation"));
+        assert!(std::fs::read_to_string(home.path().join("all.xml")).unwrap().contains(replay));
+    }
+}
+
+#[test]
+fn default_campaign_has_the_same_runs_when_it_is_split_and_resumed() {
+    let home = TempDir::new().unwrap();
+    let fuzz = |flags: &str, code| shell(&home, &format!("eraft-sim fuzz --seeds 0..12 {flags}"), code);
+    fuzz("--jobs 1 --out whole", 0);
+    fuzz("--jobs 3 --out parts --shard 1/2", 0);
+    fuzz("--jobs 3 --out parts --shard 2/2", 0);
+
+    // The second part was killed after two runs.
+    let log = home.path().join("parts/results-2-of-2.jsonl");
+    let kept: String = std::fs::read_to_string(&log).unwrap().split_inclusive('\n').take(3).collect();
+    std::fs::write(&log, kept).unwrap();
+    assert!(shell(&home, "eraft-sim merge parts", 5).contains("4 of its 6 runs never ran"));
+    let other = fuzz("scenarios/dense/raft.toml --out parts --shard 2/2 --resume", 2);
+    assert!(other.contains("it was run with the default campaign"), "{other}");
+    fuzz("--out parts --shard 2/2 --resume", 0);
+
+    let digests = |directory: &str| {
+        let (_, runs, _) = merge(&[home.path().join(directory)]).unwrap();
+        runs.into_iter().map(|run| (run.line.scenario, run.line.digest)).collect::<Vec<_>>()
+    };
+    assert_eq!(digests("parts"), digests("whole"));
+    let summary = shell(&home, "eraft-sim merge parts", 0);
+    assert_eq!(rows(&summary, "runs"), ["12 (12 pass)"]);
+    assert!(rows(&summary, "raft_scheduler")[0].contains("elections"), "{summary}");
+    assert_eq!(rows(&summary, "not run").len(), 1, "{summary}");
+}
+
+#[test]
+fn list_names_the_built_in_scenarios_outside_a_checkout() {
+    assert!(shell(&TempDir::new().unwrap(), "eraft-sim list", 0).contains("scenarios/dense/raft.toml"));
+}
+
+#[test]
+fn shrink_lists_the_calls_that_ran_in_order_with_the_faults() {
+    let home = TempDir::new().unwrap();
+    let found =
+        shell(&home, "eraft-sim fuzz scenarios/dense/migration.toml --mutant shardkv.live_write_lost", 1);
+    let shrunk = shell(&home, rows(&found, "shrink")[0], 0);
+    assert!(shrunk.contains(" starts: ") && !shrunk.contains("Client c"), "{shrunk}");
+    let times =
+        shrunk.lines().filter_map(|line| line.strip_prefix("At ")?.split(' ').next()?.parse::<f64>().ok());
+    assert!(times.is_sorted(), "{shrunk}");
+}
+
+#[test]
+fn premises_report_a_broken_rule_in_a_run_that_otherwise_passes() {
+    let source = Source::read(Path::new("../scenarios/dense/raft.toml")).unwrap();
+    let only_premises_fail = |seed| {
+        let with = source.request(seed, Some("election.vote_without_log_check"));
+        let mut without = with.clone();
+        without.plan.configuration.checks.retain(|id| id != "raft.premises");
+        let fails = |request| {
+            run(eraft_sim::world::run, request, &RunOptions::default()).unwrap().violation.is_some()
+        };
+        fails(&with) && !fails(&without)
+    };
+    assert!((0..100).any(only_premises_fail));
+}
