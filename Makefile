@@ -1,8 +1,11 @@
 # `make help` lists what there is.
 .DEFAULT_GOAL := help
 SIM_FLAGS := --config "build.rustflags=['--cfg','madsim']" --target-dir target/sim
-# The seeds of kv.toml in `make fuzz`, and those of `make fuzz-production`.
-FUZZ_SEEDS ?= 0..200
+# The seeds of the campaigns.
+fuzz: FUZZ_SEEDS ?= 0..3000
+fuzz-production fuzz-scenarios: FUZZ_SEEDS ?= 0..200
+# The drills among the swarm scenarios are part of the tests.
+SCENARIOS = $(shell grep -L '^. Drills:' scenarios/dense/*.toml scenarios/swarm/*.toml)
 # The simulator's command in `make fuzz`.
 SIM ?= cargo sim-release
 # The command that simulates the production build, and the seeds of each of its scenarios in `make fuzz`.
@@ -12,7 +15,7 @@ PRODUCTION_SEEDS ?= 0..10
 demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
+.PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production fuzz-scenarios programs
 .PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check etcd-suites etcd-differential
 
 help: ## show this list
@@ -21,12 +24,17 @@ help: ## show this list
 setup: ## install the build dependencies, or list the missing ones
 	@scripts/setup
 
-demo: setup ## find bugs in simulation, then fail over a real cluster
-	@scripts/demo
+demo: $(if $(BIN),,setup) ## find a bug in simulation, then fail over a real cluster; BIN=DIRECTORY uses installed programs
+	@scripts/demo $(if $(BIN),"$(BIN)")
 
-test: setup ## run the tests of every crate, a real cluster and a short simulation campaign
+# Empty if PART selects another part.
+WITH_SIMULATOR := $(filter simulator,$(or $(PART),simulator))
+
+test: setup ## run the quick tests, or incrementally those of PART=store, simulator, testbed, checker or etcd
 	@scripts/timed "tests, quick" scripts/cargo-tests quick
+ifneq ($(WITH_SIMULATOR),)
 	@scripts/timed "tests, madsim" scripts/cargo-tests units
+endif
 
 drills: setup ## run the directed simulation tests, or those of one module: make drills ONLY=replica
 	@scripts/cargo-tests sim drills::$(ONLY)
@@ -35,11 +43,16 @@ drills: setup ## run the directed simulation tests, or those of one module: make
 WITH_TEST_BUILDS := --no-print-directory SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 
 test-ci: test ## the first tier: `make test`, real processes, the simulator's tests, the regression corpus and a short campaign
-	@AHEAD=sim scripts/timed "tests, long" scripts/cargo-tests long
+	@AHEAD=$(if $(WITH_SIMULATOR),sim) scripts/timed "tests, long" scripts/cargo-tests long
+ifneq ($(WITH_SIMULATOR),)
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
 	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
+endif
 	@scripts/timed "remaining targets" scripts/cargo-tests rest
 
+ifneq ($(and $(PART),$(filter test-all,$(MAKECMDGOALS))),)
+$(error `make test-all` needs the builds of all parts; omit PART, or use `make test-ci PART=$(PART)`)
+endif
 test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mutants, and the installation and deployment checks
 	@scripts/timed "documentation" scripts/cargo-tests docs
 	@scripts/timed "tests, nightly" scripts/cargo-tests nightly
@@ -58,56 +71,26 @@ install-check: setup ## test every way to install or depend on the packages, out
 # The tests also run two seeds of every other swarm scenario.
 fuzz-ci:
 	$(SIM) corpus run
-	$(SIM) fuzz scenarios/swarm/combined.toml scenarios/swarm/shard_combined.toml --seeds 0..30 --check-determinism 10
-	$(SIM) core --seconds 5
-	$(SIM) core --machine shard --seconds 5
+	$(SIM) fuzz --seeds 0..400 --check-determinism 10
 
 fuzz-short:
-	$(SIM) fuzz scenarios/swarm/combined.toml --seeds 0..200 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/kv.toml scenarios/swarm/ctrler.toml scenarios/swarm/shard_combined.toml --seeds 0..50 --check-determinism 10
+	$(SIM) fuzz --seeds 1000..2500 --check-determinism 10
 	$(SIM) run scenarios/swarm/shard_gateway.toml --seed 5000
 	$(SIM) mutants --check
 	$(SIM) model --distinct-min 2000000
 	$(PRODUCTION) fuzz --seeds 0..4 --check-determinism 10
 	@scripts/same-digests kv=0..4 ctrler=0..2 shard_combined=0..2
 
-fuzz: ## run campaigns on the swarm scenarios, except drills, and on the production build, in about ten minutes
-	$(SIM) fuzz scenarios/swarm/combined.toml --seeds 0..500 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/shard_combined.toml --seeds 0..90 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/kv.toml --seeds $(FUZZ_SEEDS) --check-determinism 20
-	$(SIM) fuzz scenarios/swarm/raft.toml scenarios/swarm/disk.toml scenarios/swarm/snapshot.toml --seeds 0..50 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/founding.toml scenarios/swarm/members.toml --seeds 0..300 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/deposed.toml scenarios/swarm/lockstep.toml scenarios/swarm/clocks.toml scenarios/swarm/power.toml --seeds 0..10
-	$(SIM) fuzz scenarios/swarm/ctrler.toml --seeds 0..100 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/shardkv.toml --seeds 0..100 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/shard_live.toml scenarios/swarm/shard_handover.toml --seeds 0..24 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/shard_live_lost.toml --seeds 0..20
-	$(SIM) fuzz scenarios/swarm/shard_members.toml --seeds 0..30 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/fencing.toml --seeds 0..400 --check-determinism 5
-	$(SIM) fuzz scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
-	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
-	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
-	$(SIM) fuzz scenarios/swarm/autoscale.toml --seeds 0..40 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
-	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
-	$(SIM) run scenarios/swarm/shard_gateway.toml --seed 5000
-	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..200
-	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..60
-	$(SIM) fuzz scenarios/swarm/failover.toml scenarios/swarm/bad_link.toml --seeds 0..150 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/txn.toml scenarios/swarm/contention.toml scenarios/swarm/overlap.toml --seeds 0..100 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/recovery.toml scenarios/swarm/shard_recovery.toml scenarios/swarm/first_transaction.toml --seeds 0..50 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/departed.toml --seeds 0..20 --check-determinism 1
-	$(SIM) core --seconds 20
-	$(SIM) core --machine shard --seconds 20
+fuzz: ## run the default campaign, the mutants, the corpus, the models and the production build
+	$(SIM) fuzz --seeds $(FUZZ_SEEDS) --check-determinism 10
 	$(SIM) mutants --check
 	$(SIM) corpus run
 	$(SIM) model --distinct-min 2000000
 	$(PRODUCTION) fuzz --seeds $(PRODUCTION_SEEDS) --check-determinism 10
 	@scripts/same-digests
+
+fuzz-scenarios: ## run each scenario with random faults alone, and check that none is vacuous; takes about an hour
+	$(SIM) fuzz $(SCENARIOS) --seeds $(FUZZ_SEEDS) --check-determinism 5 --keep-going
 
 fuzz-production: setup ## fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
 	$(PRODUCTION) fuzz --seeds $(FUZZ_SEEDS)
@@ -177,7 +160,7 @@ clippy-real:
 	cargo clippy -p eraft --all-targets -- -D warnings
 
 clippy-sim:
-	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-etcd --exclude eraft-torture --exclude 'eraft-testbed*' --exclude eraft-sim-production --all-targets -- -D warnings
+	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-etcd --exclude eraft-proto-generator --exclude eraft-torture --exclude 'eraft-testbed*' --exclude eraft-sim-production --all-targets -- -D warnings
 
 docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib
@@ -219,7 +202,7 @@ bench-operations: setup ## measure the overhead of metrics, logs and health chec
 bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1 make bench-backup
 	@scripts/bench-backup
 
-bench-build: setup ## measure cold installations, the demo and the tests beside release 0.1.4, in about an hour: STEPS=install
+bench-build: setup ## measure cold installations, the demo and the tests beside release 0.1.5, in about an hour: STEPS="demo test"
 	@scripts/bench-build
 
 bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and turmoil
@@ -240,6 +223,8 @@ deb: release ## build a Debian package in target/
 # Zig links against the symbols of an older glibc than this machine's. The pyproject.toml files have the settings of the wheels.
 DIST_TARGET := x86_64-unknown-linux-gnu
 DIST_TOOLS := maturin==1.17.3 cargo-zigbuild==0.24.1 ziglang==0.17.1
+VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+archive = tar -czf target/dist/$(1)-$(VERSION)-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE
 dist: export PATH := $(CURDIR)/target/dist-tools/bin:$(PATH)
 dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist; needs Python with venv
 	python3 -m venv target/dist-tools && target/dist-tools/bin/pip install -q $(DIST_TOOLS)
@@ -248,9 +233,11 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
 	  cargo zigbuild --release --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
-	version=$$(cargo pkgid | sed 's/.*[#@]//') && for name in eraft eraft-check eraft-etcd eraft-testbed; do \
-	  tar -czf target/dist/$$name-$$version-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE \
-	    -C target/$(DIST_TARGET)/release $$name || exit; done
+	RUSTFLAGS='--cfg madsim' CARGO_INCREMENTAL=0 CARGO_PROFILE_SIM_STRIP=none \
+	  cargo zigbuild --profile sim --locked --target $(DIST_TARGET).2.28 -p eraft-sim
+	for name in eraft eraft-check eraft-etcd eraft-testbed; do \
+	  $(call archive,$$name) -C target/$(DIST_TARGET)/release $$name || exit; done
+	$(call archive,eraft-sim) scenarios --transform 's,^scripts/demo$$,eraft-demo,' scripts/demo -C target/$(DIST_TARGET)/sim eraft-sim
 	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
 
 dist-check: ## install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba

@@ -1,4 +1,4 @@
-# The first tier runs on every push. The second tier, and the oldest supported Rust, run every night.
+# The first tier runs on every push, with a job for each part. The second tier, and the oldest supported Rust, run every night.
 name: CI
 
 on:
@@ -13,10 +13,20 @@ permissions:
 
 jobs:
   test:
+    name: ${{ matrix.part || 'both tiers' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        # The second tier needs the builds of all parts, so it is one job without a part.
+        part: >-
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
+          && '["lint", "store", "simulator", "testbed", "checker", "etcd"]' || '[""]') }}
     env:
-      TIER: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 'test-ci' || 'test-all' }}
+      PART: ${{ matrix.part }}
+      TIER: ${{ matrix.part && 'test-ci' || 'test-all' }}
+      ERAFT_CI_CACHE: "" # rust-cache keeps the dependencies instead
     steps:
       - uses: actions/checkout@v4
         with:
@@ -24,11 +34,14 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # A fixed version, because each new Clippy adds warnings.
       - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part || 'all' }}
       - run: .ci/run "$TIER"
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: failing-seeds
+          name: failing-seeds-${{ matrix.part || 'all' }}
           path: |
             artifacts
             target/artifacts
