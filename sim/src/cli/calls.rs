@@ -42,8 +42,7 @@ pub(super) fn of(simulate: Simulate, request: &RunRequest) -> Option<Vec<ClientE
         }
     }
     if omitted > 0 {
-        let sentence =
-            format!("Earlier calls and results are omitted ({omitted}); `replay --trace FILE` records all.");
+        let sentence = format!("Earlier calls and results are omitted ({omitted}); see the timeline.");
         events.push_front(ClientEvent { at_ms: events[0].at_ms, sentence });
     }
     Some(events.into())

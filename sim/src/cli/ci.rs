@@ -11,13 +11,23 @@ use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
 
 /// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error.
-pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), Failure> {
+pub(super) fn junit(
+    path: &Path,
+    runs: &[Run],
+    summary: &Summary,
+    unreached_layers: &[String],
+) -> Result<(), Failure> {
     let mut scenarios: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
     for run in runs {
         scenarios.entry(&run.line.scenario).or_default().push(&run.line);
     }
     let mut suites: Vec<Suite> =
         scenarios.iter().map(|(scenario, lines)| suite(scenario, lines, summary)).collect();
+    for layer in unreached_layers {
+        let mut suite = Suite::new(layer);
+        suite.add_check("not run", Some("the campaign ended before this layer's first seed"));
+        suites.push(suite);
+    }
     if summary.is_interrupted {
         let mut suite = Suite::new("campaign");
         let message = format!("not through: {} runs were made", summary.runs_of_planned());
@@ -90,7 +100,7 @@ mod tests {
         let path = directory.path().join("junit.xml");
         let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
         let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
-        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary).unwrap();
+        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &[]).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(
             text.contains(

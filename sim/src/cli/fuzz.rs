@@ -108,7 +108,9 @@ impl Ci {
         if let Some(path) = &self.summary {
             ci::summary(path, &statistics.with(summary))?;
         }
-        self.junit.as_ref().map_or(Ok(()), |path| ci::junit(path, runs, summary))
+        self.junit
+            .as_ref()
+            .map_or(Ok(()), |path| ci::junit(path, runs, summary, &statistics.unreached_layers()))
     }
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::output::shortened;
 use crate::fuzz::schedulers::Scheduler;
 use crate::fuzz::{Run, layers};
 use crate::outcome::Verdict;
-use crate::plural::count;
 
 /// The totals by the name of the layer.
 #[derive(Debug, Default, Serialize)]
@@ -38,14 +38,17 @@ impl LayerTotals {
         }
     }
 
+    /// The layers whose turn did not come before the campaign ended.
+    pub(super) fn unreached(&self) -> Vec<String> {
+        layers::names().filter(|name| !self.0.contains_key(*name)).map(str::to_owned).collect()
+    }
+
     /// Returns a line of the summary for each layer that has run, and one for the others.
-    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
         let all_seconds: f64 = self.0.values().map(|totals| totals.seconds).sum();
         let mut facts = vec![("LAYER", "  RUNS  FAILED  TIME  COVERED".to_owned())];
-        let mut unreached = 0;
         for name in layers::names() {
             let Some(Totals { runs, not_passed, seconds, events }) = self.0.get(name) else {
-                unreached += 1;
                 continue;
             };
             let percent = 100.0 * seconds / all_seconds;
@@ -54,11 +57,9 @@ impl LayerTotals {
             facts
                 .push((name, format!("{runs:>6}  {not_passed:>6}  {percent:>3.0}%  {}", covered.join(", "))));
         }
-        if unreached > 0 {
-            facts.push((
-                "not run",
-                format!("{}; the campaign ended before their turn", count(unreached, "layer")),
-            ));
+        let unreached = self.unreached();
+        if !unreached.is_empty() {
+            facts.push(("not run", shortened("", &unreached, details)));
         }
         facts
     }

@@ -289,7 +289,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
         &[
             ("violation", format!("{}: {}", report.oracle, report.message)),
             ("seed", seed),
-            ("faults", change(before.faults as u64, after.faults as u64)),
+            ("faults", change(before.faults as u64, after.faults as u64) + " planned"),
             // The number is a bound: a run may end before it has done all planned operations.
             ("operations", format!("up to {} -> up to {}", before.operations, after.operations)),
             ("nodes", change(before.nodes, after.nodes)),

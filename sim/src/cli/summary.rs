@@ -68,6 +68,10 @@ impl Statistics {
         }
     }
 
+    pub(super) fn unreached_layers(&self) -> Vec<String> {
+        self.layers.as_ref().map(LayerTotals::unreached).unwrap_or_default()
+    }
+
     /// Returns the pairs of enabled faults that never both had an effect in one run.
     fn uncombined(&self) -> Vec<[&str; 2]> {
         let mut pairs = Vec::new();
@@ -155,7 +159,7 @@ pub(super) fn facts(
     let verdicts = summary.verdicts.iter().map(|(word, count)| format!("{count} {word}"));
     let verdicts = verdicts.collect::<Vec<_>>().join(", ");
     let verdicts = if verdicts.is_empty() { verdicts } else { format!(" ({verdicts})") };
-    let mut facts = statistics.layers.as_ref().map(LayerTotals::facts).unwrap_or_default();
+    let mut facts = statistics.layers.as_ref().map(|layers| layers.facts(details)).unwrap_or_default();
     facts.extend([
         ("runs", summary.runs_of_planned() + &verdicts),
         (
