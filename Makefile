@@ -68,13 +68,18 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 install-check: setup ## test every way to install or depend on the packages, outside the checkout
 	@scripts/install-check
 
-# The tests also run two seeds of every other swarm scenario.
+# The tests also run two seeds of every swarm scenario.
 fuzz-ci:
 	$(SIM) corpus run
 	$(SIM) fuzz --seeds 0..400 --check-determinism 10
 
+# The layers run alone here, because only then do they fail if a fault or an oracle is never exercised.
 fuzz-short:
-	$(SIM) fuzz --seeds 1000..2500 --check-determinism 10
+	$(SIM) core --seconds 5
+	$(SIM) core --machine shard --seconds 5
+	$(SIM) fuzz scenarios/dense/*.toml --seeds 0..100 --check-determinism 10
+	$(SIM) fuzz scenarios/swarm/combined.toml --seeds 0..200 --check-determinism 10
+	$(SIM) fuzz scenarios/swarm/kv.toml scenarios/swarm/ctrler.toml scenarios/swarm/shard_combined.toml --seeds 0..50 --check-determinism 10
 	$(SIM) run scenarios/swarm/shard_gateway.toml --seed 5000
 	$(SIM) mutants --check
 	$(SIM) model --distinct-min 2000000

@@ -46,7 +46,7 @@ impl LayerTotals {
     /// Returns a line of the summary for each layer that has run, and one for the others.
     pub(super) fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
         let all_seconds: f64 = self.0.values().map(|totals| totals.seconds).sum();
-        let mut facts = vec![("LAYER", "  RUNS  FAILED  TIME  COVERED".to_owned())];
+        let mut facts = vec![("layer", "  runs  failed  time  covered".to_owned())];
         for name in layers::names() {
             let Some(Totals { runs, not_passed, seconds, events }) = self.0.get(name) else {
                 continue;
