@@ -68,7 +68,6 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 install-check: setup ## test every way to install or depend on the packages, outside the checkout
 	@scripts/install-check
 
-# The tests also run two seeds of every swarm scenario.
 fuzz-ci:
 	$(SIM) corpus run
 	$(SIM) fuzz --seeds 0..400 --check-determinism 10
