@@ -45,7 +45,7 @@ pub struct Status {
     /// why the group takes only deletes; only a leader knows; empty: it takes everything
     #[prost(string, tag = "28")]
     pub full: ::prost::alloc::string::String,
-    /// why this node's disk is short of room; empty: it is not
+    /// why this node is low on disk space; empty if it has enough
     #[prost(string, tag = "29")]
     pub no_room: ::prost::alloc::string::String,
     /// why this node has not caught up with its group; empty: it has
@@ -234,7 +234,7 @@ pub struct CompareReply {
 pub mod compare_reply {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Outcome {
-        /// the entry at which they are compared; that of a comparison which is under way already
+        /// the log index at which the replicas are compared, which may belong to a comparison already in progress
         #[prost(uint64, tag = "1")]
         Index(u64),
         /// the node that was asked does not lead; the leader's id, or 0
@@ -345,7 +345,7 @@ pub struct ChangeReply {
 pub mod change_reply {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Outcome {
-        /// the id of the node that was added, or 0; Status.members shows how it goes on
+        /// the ID of the added node, or 0; Status.members shows the progress of the change
         #[prost(uint64, tag = "1")]
         Begun(u64),
         /// the node that was asked does not lead; the leader's id, or 0
@@ -382,7 +382,7 @@ pub struct LogLevelReply {
     /// what counts now
     #[prost(string, tag = "1")]
     pub filter: ::prost::alloc::string::String,
-    /// for how long; 0: for good
+    /// the time until the filter expires; 0 if it is permanent
     #[prost(uint64, tag = "2")]
     pub left_ms: u64,
     /// why nothing was added; empty: it was

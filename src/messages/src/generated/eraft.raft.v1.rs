@@ -101,7 +101,7 @@ pub struct Identity {
     /// names the directory, at random; 0: it is of a version that gave no names
     #[prost(fixed64, tag = "5")]
     pub store: u64,
-    /// the entry with which an operator lets the node go on alone under this `cluster_id`; 0: none
+    /// the log index at which a forced recovery made this node the only member of `cluster_id`; 0 if none did
     #[prost(uint64, tag = "6")]
     pub alone_from: u64,
 }
@@ -309,7 +309,7 @@ pub struct Timing {
 /// What replicas tell each other besides Raft.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
-    /// why the sender's disk is short of room; empty: it is not
+    /// why the sender is low on disk space; empty if it has enough
     #[prost(string, tag = "1")]
     pub no_room: ::prost::alloc::string::String,
     /// of the sender's state when the replicas were last compared
@@ -485,7 +485,7 @@ pub struct LeaveOut {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeftOut {
-    /// empty: the node goes on without them
+    /// why the request was refused; empty if the node continues without those members
     #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
 }
