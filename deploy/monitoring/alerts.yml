@@ -4,8 +4,16 @@
 groups:
   - name: eraft-availability
     rules:
+      # A shard group that had handed over all of its shards may be stopped on purpose, for any length of time. This rule
+      # therefore carries its own last value forward while the group is a scrape target.
+      - record: group:shards_held:last
+        expr: >-
+          max by (job, group) (eraft_shards_held)
+          or (last_over_time(group:shards_held:last[1d]) and on (job, group) up)
       - alert: EraftNoMajority
-        expr: sum by (job, group) (up{job=~"eraft.*"}) <= count by (job, group) (up{job=~"eraft.*"}) / 2
+        expr: >-
+          sum by (job, group) (up{job=~"eraft.*"}) <= count by (job, group) (up{job=~"eraft.*"}) / 2
+          unless on (job, group) group:shards_held:last == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -61,7 +69,7 @@ groups:
             stalled disks, on which eraft_log_sync_seconds_count stops increasing.
           manual: operate/TROUBLESHOOTING.md#where-to-look
       - alert: EraftNodeDown
-        expr: up{job=~"eraft.*"} == 0
+        expr: up{job=~"eraft.*"} == 0 unless on (job, group) group:shards_held:last == 0
         for: 2m
         labels: { severity: warning }
         annotations:

@@ -213,6 +213,20 @@ tests:
         exp_samples:
           - { labels: '{alertname="EraftGroupMissing",job="eraft",group="ctrler"}', value: 1 }
 
+  - name: two groups are down for more than a day, and only group 101 had handed over its shards
+    interval: 1m
+    input_series:
+      - { series: 'up{job="eraft",group="100",instance="a"}', values: "1x5 0x1500" }
+      - { series: 'eraft_shards_held{job="eraft",group="100",instance="a"}', values: "0x2 5x2 stale" }
+      - { series: 'up{job="eraft",group="101",instance="b"}', values: "1x5 0x1500" }
+      - { series: 'eraft_shards_held{job="eraft",group="101",instance="b"}', values: "5x2 0x2 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples:
+          - { labels: '{alertname="EraftNoMajority",group="100"}', value: 1 }
+          - { labels: '{alertname="EraftNodeDown",group="100"}', value: 1 }
+
   - name: two pods of group 100 and one pod of group 101 are Pending
     interval: 1m
     input_series:
