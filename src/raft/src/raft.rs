@@ -188,6 +188,23 @@ impl Raft {
         assert!(self.applying >= applying, "{} would apply entry {applying} again", self.config.id);
         assert!(self.applying <= self.commit, "{} would apply an uncommitted entry", self.config.id);
         assert!(self.commit <= self.log.last().index, "{} lacks committed entries", self.config.id);
+        if cfg!(debug_assertions) {
+            self.assert_consistent();
+        }
+    }
+
+    /// Asserts the invariants that relate the log to the writes and to the members' progress.
+    fn assert_consistent(&self) {
+        let (id, last) = (self.config.id, self.log.last().index);
+        assert!(self.log.base().index <= self.commit, "{id} has compacted uncommitted entries");
+        assert!(self.writes.durable() <= last, "{id} counts truncated entries as durable");
+        assert!(self.log.membership_index() <= last, "{id} keeps the membership of a truncated entry");
+        let Role::Leader(leader) = &self.role else { return };
+        assert_eq!(self.hard.vote, Some(id), "{id} leads without its own vote");
+        for (member, progress) in &leader.progress {
+            let is_ordered = progress.matched < progress.next && progress.next <= last.next();
+            assert!(is_ordered, "{id}, whose log ends at {last}, has {progress:?} for {member}");
+        }
     }
 
     fn take(&mut self, input: Input, out: &mut Vec<Effect>) {

@@ -160,6 +160,35 @@ fn entries_from_below_the_log_that_are_older_than_what_is_committed_there_are_lo
     assert_eq!(appends(&[1, 2, 2]), Index(4), "those of a leader that works");
 }
 
+#[test]
+fn append_that_contradicts_a_committed_entry_is_dropped() {
+    let mut raft = leader();
+    step(&mut raft, Input::Persisted(WriteId(2)));
+    acknowledge(&mut raft, &GROUP[1..], 1);
+    assert_eq!(raft.commit(), Index(1));
+    let message = Message { term: Term(5), body: append(Position::default(), &[5]) };
+    let effects = step(&mut raft, Input::Message { from: GROUP[1], message });
+    assert_eq!(raft.log().last(), Position { index: Index(1), term: Term(1) });
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Send { .. })), "{effects:?}");
+}
+
+#[test]
+fn snapshot_that_contradicts_the_commit_or_its_senders_term_is_refused() {
+    let at = |index, term| Position { index: Index(index), term: Term(term) };
+    for (position, is_valid) in [(at(3, 2), true), (at(3, 1), false), (at(4, 2), true), (at(4, 3), false)] {
+        let log = Log::new(Base { position: at(3, 2), membership: Membership::of(GROUP) });
+        let mut without_state =
+            Raft::new(Config::new(GROUP[0]), HardState::default(), log, Index(0), &mut Vec::new());
+        let effects =
+            step(&mut without_state, Input::SnapshotOffered { from: GROUP[1], term: Term(2), position });
+        assert_eq!(
+            effects.contains(&Effect::AcceptSnapshot { from: GROUP[1], position }),
+            is_valid,
+            "{position}"
+        );
+    }
+}
+
 /// What happens to a node among broken peers.
 #[derive(Clone, Debug)]
 enum Happening {
@@ -190,10 +219,9 @@ fn append(previous: Position, terms: &[u64]) -> Body {
     Body::Append { previous, entries: (1..).zip(terms).map(entry).collect(), commit: Index(0) }
 }
 
-/// Generates messages with arbitrary numbers that never commit an entry. A node deliberately panics if peers
-/// commit two different entries at one index.
+/// Generates messages with arbitrary numbers.
 fn bodies() -> impl Strategy<Value = Body> {
-    let none_or_all = || proptest::sample::select(vec![0, u64::MAX]).prop_map(Index);
+    let indexes = || numbers().prop_map(Index);
     prop_oneof![
         positions().prop_map(|last| Body::PreVote { last }),
         any::<bool>().prop_map(|granted| Body::PreVoteReply { granted }),
@@ -201,10 +229,10 @@ fn bodies() -> impl Strategy<Value = Body> {
         any::<bool>().prop_map(|granted| Body::VoteReply { granted }),
         (positions(), proptest::collection::vec(1..9u64, 0..4))
             .prop_map(|(previous, terms)| append(previous, &terms)),
-        none_or_all().prop_map(|matched| Body::AppendAccepted { matched }),
+        indexes().prop_map(|matched| Body::AppendAccepted { matched }),
         (numbers(), positions())
             .prop_map(|(previous, conflict)| Body::AppendRejected { previous: Index(previous), conflict }),
-        (none_or_all(), numbers()).prop_map(|(commit, round)| Body::Heartbeat { commit, round }),
+        (indexes(), numbers()).prop_map(|(commit, round)| Body::Heartbeat { commit, round }),
         (numbers(), any::<bool>())
             .prop_map(|(round, lacks_state)| Body::HeartbeatReply { round, lacks_state }),
         Just(Body::TimeoutNow),

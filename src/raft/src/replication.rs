@@ -289,6 +289,14 @@ impl Raft {
 
     // ---- the follower's side ----
 
+    /// Returns the first index at which `entries` differ from the committed part of the log. No correct leader sends such entries.
+    #[doc(hidden)]
+    pub fn contradicted_commit(&self, entries: &[Entry]) -> Option<Index> {
+        let mut committed = entries.iter().take_while(|entry| entry.index <= self.commit);
+        let differs = |entry: &&Entry| self.log.term_at(entry.index).is_some_and(|term| term != entry.term);
+        committed.find(differs).map(|entry| entry.index)
+    }
+
     pub(super) fn append(
         &mut self,
         from: NodeId,
@@ -308,6 +316,9 @@ impl Raft {
         if !fits {
             let conflict = self.conflict_at(previous.index);
             return self.send(from, Body::AppendRejected { previous: previous.index, conflict }, out);
+        }
+        if self.contradicted_commit(&entries).is_some() {
+            return; // The group has lost data, or the sender is broken. This node keeps its entries, and its driver reports it.
         }
         let matched = Index(previous.index.0 + entries.len() as u64);
         self.take_over(entries, out);
@@ -332,8 +343,7 @@ impl Raft {
         if truncate.is_some() {
             assert!(
                 mutate!(self.config.mutants, first > self.commit, ReplicationTruncateOnEveryAppend => true),
-                "an entry of term {} would replace entry {first}, which is committed at {}",
-                new[0].term,
+                "{} would replace the committed entry {first}",
                 self.config.id
             );
             self.log.truncate(first);

@@ -31,7 +31,7 @@ impl Raft {
         position: Position,
         out: &mut Vec<Effect>,
     ) {
-        if term.0 >= NUMBER_MAX {
+        if term.0 >= NUMBER_MAX || position.term > term {
             return out.push(Effect::RefuseSnapshot { from, position });
         }
         if term > self.hard.term {
@@ -50,7 +50,13 @@ impl Raft {
     /// Whether a snapshot at this position is ahead of the state that this node can reach from its own log.
     fn is_of_use(&self, snapshot: Position) -> bool {
         let base = self.log.base().index;
-        let is_newer = if self.lacks_state() { snapshot.index >= base } else { snapshot.index > self.commit };
+        // A snapshot that contradicts the committed entries would replace them.
+        let fits_log = snapshot.index > self.commit || self.log.matches(snapshot);
+        let is_newer = if self.lacks_state() {
+            snapshot.index >= base && fits_log
+        } else {
+            snapshot.index > self.commit
+        };
         mutate!(self.config.mutants, is_newer, SnapshotOlderInstalled => true)
     }
 
