@@ -2,6 +2,8 @@
 
 pub mod addresses;
 pub mod errors;
+#[doc(hidden)] // shared with the simulator
+pub mod limits;
 pub mod mutants;
 pub mod types;
 #[doc(hidden)] // shared with the simulator and the torture tool

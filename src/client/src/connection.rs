@@ -27,6 +27,7 @@ use super::cluster::Cluster;
 use super::group::Context;
 use crate::Routed;
 use eraft_base::errors::for_display;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 #[cfg(not(madsim))]
@@ -85,7 +86,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(node: NodeId, address: SocketAddr, context: &Context) -> Self {
         let (options, surroundings) = (&context.options, context.surroundings.clone());
-        let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let (requests, queue) = mpsc::channel(Limit::StreamQueue.of(QUEUE_CAPACITY));
         let from = options.node.map_or(Party::Client(options.number), Party::Node);
         let route = Route { from, to: Party::Node(node), channel: Channel::Client };
         let hello = pb::ClientHello {
@@ -265,7 +266,7 @@ impl Task {
         {
             return Ok(stream);
         }
-        let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
+        let (frames, receiver) = mpsc::channel::<Bytes>(Limit::StreamQueue.of(FRAMES_PER_STREAM_MAX));
         let link = self.surroundings.link.clone();
         let hello = self.hello();
         let outbound = link.outbound(self.route, channel_frames(receiver));

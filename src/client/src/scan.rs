@@ -11,6 +11,7 @@ use prost::Message as _;
 use super::group::{Request, Router, read_operation};
 use super::shards::Shards;
 use super::{Client, ErrorCode, Outcome, Target, own, unexpected};
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceParent;
@@ -194,13 +195,13 @@ async fn whole_page(shards: &Shards, query: &Query, deadline: Moment) -> Outcome
         let query = query.clone();
         async move { page(shards, Some(ShardId(shard)), &query, deadline).await }
     });
-    let mut parts = futures_util::stream::iter(asked).buffered(SHARDS_AT_ONCE);
+    let mut parts = futures_util::stream::iter(asked).buffered(Limit::ConcurrentCalls.of(SHARDS_AT_ONCE));
     let (mut pages, mut bytes) = (Vec::new(), 0);
     while let Some(part) = parts.next().await {
         let Outcome::Ok(page) = part else { return part };
         bytes += page.bytes();
         pages.push(page);
-        if pages.len() == PAGES_MAX || bytes > PAGE_BYTES_MAX {
+        if pages.len() == Limit::MergedPages.of(PAGES_MAX) || bytes > PAGE_BYTES_MAX {
             (pages, bytes) = (vec![merge(pages, query.pairs_max)], 0);
         }
     }

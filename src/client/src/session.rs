@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::group::{Context, Request, Router};
 use super::{Outcome, Refused};
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_env::trace::{CommandId, TraceParent};
@@ -68,7 +69,8 @@ impl Drop for Number<'_> {
     fn drop(&mut self) {
         let mut state = self.session.lock();
         if state.generation == self.generation {
-            state.in_use.remove(&self.sequence);
+            let was_in_use = state.in_use.remove(&self.sequence);
+            debug_assert!(was_in_use, "the sequence number {} was released while in use", self.sequence);
         }
         drop(state);
         self.session.released.notify_waiters();
@@ -158,7 +160,10 @@ impl Session {
     pub(super) async fn close_all(sessions: &[Arc<Self>], router: &impl Router, deadline: Moment) {
         // The compiler cannot prove that this future is `Send` if it holds the iterator across the await.
         let closing: Vec<_> = sessions.iter().map(|session| session.close(router, deadline)).collect();
-        futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+        futures_util::stream::iter(closing)
+            .buffer_unordered(Limit::ConcurrentCalls.of(CLOSING_MAX))
+            .collect::<()>()
+            .await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -224,7 +229,8 @@ impl Session {
             return Taken::WindowFull;
         }
         state.next += 1;
-        state.in_use.insert(sequence);
+        let is_unused = state.in_use.insert(sequence);
+        debug_assert!(is_unused, "two operations share the sequence number {sequence}");
         let generation = state.generation;
         Taken::Number(Number { session: self, client, sequence, acknowledged_below, generation })
     }

@@ -94,6 +94,7 @@ points! {
     BootstrapWithoutId = "founding.without_id",
         "A group is bootstrapped without an ID, as in older versions, and has to agree on one through its \
          log.";
+    EarlyDeadline = "client.early_deadline", "The deadline of a write passes right after a failed attempt.";
 }
 
 #[cfg(madsim)]

@@ -5,6 +5,7 @@
 //! message is then lost, which all higher-level protocols tolerate.
 
 use bytes::{Bytes, BytesMut};
+use eraft_base::limits::Limit;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
@@ -42,7 +43,8 @@ impl Splitter {
     pub fn split(&mut self, message: &impl prost::Message) -> Vec<Bytes> {
         self.messages += 1;
         let bytes = message.encoded_len();
-        if (1..=FRAME_PAYLOAD_BYTES_MAX).contains(&bytes) {
+        let payload_max = Limit::FrameBytes.of(FRAME_PAYLOAD_BYTES_MAX);
+        if (1..=payload_max).contains(&bytes) {
             // Nearly all messages fit into one frame, and are encoded only once, directly into it.
             let header = Part { message: self.messages, part: 0, parts: 1, payload: Bytes::new() };
             let payload_header = key_len(PAYLOAD_TAG) + encoded_len_varint(bytes as u64);
@@ -55,10 +57,10 @@ impl Splitter {
             return vec![frame.into()];
         }
         let mut rest = Bytes::from(message.encode_to_vec());
-        let parts = rest.len().div_ceil(FRAME_PAYLOAD_BYTES_MAX).max(1) as u32;
+        let parts = rest.len().div_ceil(payload_max).max(1) as u32;
         (0..parts)
             .map(|part| {
-                let payload = rest.split_to(rest.len().min(FRAME_PAYLOAD_BYTES_MAX));
+                let payload = rest.split_to(rest.len().min(payload_max));
                 Part { message: self.messages, part, parts, payload }.encode_to_vec().into()
             })
             .collect()

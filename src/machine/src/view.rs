@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use eraft_base::limits::Limit;
+
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
@@ -68,6 +70,12 @@ pub struct PageLimit {
 }
 
 impl PageLimit {
+    /// Returns this limit, with fewer pairs if a simulation has lowered `limit`.
+    #[doc(hidden)]
+    pub fn lowered(self, limit: Limit) -> Self {
+        Self { pairs_max: limit.of(self.pairs_max), ..self }
+    }
+
     /// Whether another pair fits into a page that already holds `pairs` pairs and `bytes` bytes.
     pub fn has_room(&self, pairs: usize, bytes: usize) -> bool {
         pairs < self.pairs_max && (pairs == 0 || bytes < self.bytes_max)
@@ -205,7 +213,7 @@ pub fn collect(
             pairs_max: limit.pairs_max - pairs.len(),
             bytes_max: limit.bytes_max.saturating_sub(bytes),
         };
-        let page = view.page(&range, left)?;
+        let page = view.page(&range, left.lowered(Limit::StoragePage))?;
         let Some((last, _)) = page.last() else { return Ok((pairs, true)) };
         range = range.after(last);
         for (key, value) in page {

@@ -14,6 +14,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use self::batch::{Batch, Record, Sent};
 use crate::Connection;
 use crate::error::{Error, ErrorKind};
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_client::{Client, Outcome};
 use eraft_machine::ctrler::shard_of;
@@ -196,7 +197,7 @@ impl Loader {
 
     /// Sends the buffered batch of `shard`, if there is one.
     async fn send(&mut self, shard: ShardId) {
-        while self.in_flight.len() >= REQUESTS_MAX {
+        while self.in_flight.len() >= Limit::ConcurrentCalls.of(REQUESTS_MAX) {
             self.complete_one().await;
         }
         let Some(batch) = self.buffered.remove(&shard) else { return };

@@ -169,6 +169,9 @@ impl<'a> Attempts<'a> {
             Err(Lost::TurnedAway(detail) | Lost::Barred(detail)) => (None, detail),
         };
         self.note(format!("{}: {detail}", written(connection.address())));
+        if self.request.session.is_some() && self.context.surroundings.buggify.forces(Point::EarlyDeadline) {
+            self.deadline = self.context.clock().now();
+        }
         attempt.unwrap_or_else(|| {
             self.barred_at.insert(connection.address());
             if self.is_barred(group) { Attempt::Ended(self.turned_down()) } else { Attempt::Again(None) }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
 use crate::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
@@ -355,7 +356,7 @@ impl Coordinator {
             primary: self.parts[0].number(),
             others: self.parts[1..].iter().filter(|_| is_primary).map(Part::number).collect(),
             forget: (self.store.0.resolved.lock().extract_if(.., |(primary, _)| *primary == part.shard))
-                .take(PREPARED_MAX)
+                .take(Limit::StepItems.of(PREPARED_MAX))
                 .map(|(_, id)| id)
                 .collect(),
             ..prepare

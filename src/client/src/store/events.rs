@@ -18,6 +18,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use super::polls::{SharedPoll, send};
 use super::{CallOptions, Error, IntoBytes, Store};
 use crate::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_machine::kv::change_hash;
 use eraft_proto::txn as pb;
@@ -247,8 +248,10 @@ impl Store {
                 let poll = || pb::Poll { after: None, prefix: prefix.clone(), wait_ms: 0 };
                 let starts: Vec<_> =
                     shards.iter().map(|shard| send(client, *shard, poll(), deadline)).collect();
-                let started: Vec<pb::Events> =
-                    stream::iter(starts).buffered(STARTS_MAX).try_collect().await?;
+                let started: Vec<pb::Events> = stream::iter(starts)
+                    .buffered(Limit::ConcurrentCalls.of(STARTS_MAX))
+                    .try_collect()
+                    .await?;
                 Ok(Cursor { prefix: hash, shards: started.iter().map(position).collect::<Result<_, _>>()? })
             }
         }

@@ -22,6 +22,7 @@ use super::Error;
 use super::lanes::Lanes;
 use crate::group::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, unexpected};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
@@ -87,7 +88,7 @@ impl Feeds {
         let State { feeds, lanes } = &mut *self.0.lock();
         let feed = feeds.entry(shard).or_insert_with(|| {
             let client = lanes.take(client);
-            let reads = Arc::new(Semaphore::new(READS_MAX));
+            let reads = Arc::new(Semaphore::new(Limit::ConcurrentCalls.of(READS_MAX)));
             Feed { keys: BTreeMap::new(), reads, task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
         });
         let key = (change_hash(&key), key);

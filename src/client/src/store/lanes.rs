@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::Client;
+use eraft_base::limits::Limit;
 
 /// The number of polls that share connections. It stays below the nodes' limit of in-flight requests per stream.
 const POLLS_PER_LANE: usize = 128;
@@ -14,7 +15,11 @@ pub(super) struct Lanes(Vec<Arc<Client>>);
 impl Lanes {
     /// Returns a sibling of `client` for one poll at a time.
     pub(super) fn take(&mut self, client: &Client) -> Arc<Client> {
-        let free = self.0.iter().find(|lane| Arc::strong_count(lane) <= POLLS_PER_LANE).cloned();
+        let free = self
+            .0
+            .iter()
+            .find(|lane| Arc::strong_count(lane) <= Limit::LanePolls.of(POLLS_PER_LANE))
+            .cloned();
         free.unwrap_or_else(|| {
             let lane = Arc::new(client.sibling());
             self.0.push(lane.clone());

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{Error, Store};
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_machine::txn::STEP_LEASES_MAX;
@@ -57,7 +58,9 @@ impl Store {
         drop(renewed);
         let others: Vec<_> = renewals.queue(shard, |queue| {
             let all = std::iter::from_fn(|| queue.waiting.pop_front());
-            all.filter(|(_, reply)| !reply.is_closed()).take(STEP_LEASES_MAX - 1).collect()
+            all.filter(|(_, reply)| !reply.is_closed())
+                .take(Limit::StepItems.of(STEP_LEASES_MAX) - 1)
+                .collect()
         });
         let leases = others.iter().map(|(other, _)| *other).chain([lease]).collect();
         let live = self.step(shard, Kind::Renew(pb::Leases { leases }), deadline).await?.leases;

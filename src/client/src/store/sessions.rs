@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::group::Context;
 use crate::session::Session;
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 
 /// Another session is opened when all sessions of the shard have this many writes in flight.
@@ -32,7 +33,9 @@ impl SessionPool {
         let sessions = all.entry(shard).or_default();
         let writes = |session: &&Arc<Session>| Arc::strong_count(session) - 1;
         let is_usable = |session: &&Arc<Session>| session.overtaken() < OVERTAKEN_MAX;
-        let free = sessions.iter().find(|session| writes(session) < WRITES_PER_SESSION && is_usable(session));
+        let free = sessions.iter().find(|session| {
+            writes(session) < Limit::SessionWrites.of(WRITES_PER_SESSION) && is_usable(session)
+        });
         let usable = || sessions.iter().filter(is_usable);
         let least_used = || usable().min_by_key(writes).filter(|_| usable().count() >= SESSIONS_MAX);
         free.or_else(least_used).cloned().unwrap_or_else(|| {

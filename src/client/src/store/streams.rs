@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 
 use super::{CallOptions, Error, IntoBytes, Store};
+use eraft_base::limits::Limit;
 use eraft_proto::txn::Form;
 
 /// The maximum number of pairs that a scan requests at a time.
@@ -71,7 +72,7 @@ pub(super) fn pairs(
     Box::pin(async_stream::try_stream! {
         let mut after = None;
         loop {
-            let page = store.page_as(form, prefix.clone(), after, PAGE_PAIRS_MAX, CallOptions::default()).await?;
+            let page = store.page_as(form, prefix.clone(), after, Limit::ScanPage.of(PAGE_PAIRS_MAX), CallOptions::default()).await?;
             after = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
             for pair in page.pairs {
                 yield pair;

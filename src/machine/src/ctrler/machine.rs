@@ -23,6 +23,7 @@ use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits, registry, s
 use crate::StateMachine;
 use crate::session::{self, Reply, SessionCommand, load_table};
 use crate::view::{Batch, View, ViewError};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
@@ -156,6 +157,19 @@ impl CtrlerMachine {
         if !state.created && next.num != latest.num {
             put_config(batch, &latest);
         }
+        assert!(
+            !state.created || next.num == latest.num.next(),
+            "config {} would follow {}",
+            next.num,
+            latest.num
+        );
+        // A mutant must be detected by the oracles.
+        debug_assert!(
+            self.mutants.is_any() || next.check().is_ok(),
+            "config {} is invalid: {:?}",
+            next.num,
+            next.check()
+        );
         put_config(batch, &next);
         let state = State { latest: next.num, created: true, ..state };
         let state = self.compact(state, &progress, batch);
@@ -210,7 +224,9 @@ impl CtrlerMachine {
     fn compact(&self, state: State, progress: &BTreeMap<GroupId, ConfigNum>, batch: &mut Batch) -> State {
         let history = ConfigNum(state.latest.0.saturating_sub(self.limits.history_configs));
         let needed = progress.values().min().copied().unwrap_or(state.latest).min(history);
-        let oldest = needed.min(ConfigNum(state.oldest.0 + COMPACTED_PER_ENTRY_MAX)).max(state.oldest);
+        let oldest = needed
+            .min(ConfigNum(state.oldest.0 + Limit::ConfigCompaction.of(COMPACTED_PER_ENTRY_MAX)))
+            .max(state.oldest);
         for num in state.oldest.0..oldest.0 {
             delete_config(batch, ConfigNum(num));
         }
@@ -242,7 +258,14 @@ impl StateMachine for CtrlerMachine {
             Err(detail) => return malformed(detail),
         };
         let execute = |operation: mutation::Operation, batch: &mut Batch| match operation {
-            mutation::Operation::Change(change) => self.change(view, &change, batch),
+            mutation::Operation::Change(change) => {
+                let did = self.change(view, &change, batch)?;
+                debug_assert!(
+                    !matches!(did, Did::Refused(_)) || batch.is_empty(),
+                    "a rejected change writes: {did:?}"
+                );
+                Ok(did)
+            }
             _ => Ok(Did::Refused("the controllers keep no keys".to_owned())),
         };
         let (batch, reply) = session::apply(view, &self.limits.sessions, self.mutants, at, command, execute)?;

@@ -15,6 +15,7 @@ use prost::Message as _;
 
 use super::config::{Config, SHARDS_DEFAULT};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError};
+use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_messages::ctrler as pb;
 
@@ -50,6 +51,7 @@ pub(super) fn load_state(view: &dyn View) -> Result<State, ViewError> {
 }
 
 pub(super) fn put_state(batch: &mut Batch, state: State) {
+    assert!(state.oldest <= state.latest, "the latest config would be discarded");
     let record = pb::State { latest: state.latest.0, oldest: state.oldest.0 };
     batch.put(STATE_KEY, record.encode_to_vec());
 }
@@ -89,7 +91,7 @@ pub(super) fn load_progress(view: &dyn View) -> Result<BTreeMap<GroupId, ConfigN
     let mut range = KeyRange::prefix(PROGRESS_PREFIX);
     let mut groups = BTreeMap::new();
     loop {
-        let page = view.page(&range, PAGE)?;
+        let page = view.page(&range, PAGE.lowered(Limit::StoragePage))?;
         let Some((last, _)) = page.last() else { return Ok(groups) };
         range = range.after(last);
         for (key, record) in &page {

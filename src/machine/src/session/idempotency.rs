@@ -23,6 +23,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::table::{damaged, load, load_table};
 use crate::view::{Batch, View, ViewError};
+use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_messages::kv::mutation::Operation;
 use eraft_messages::kv::mutation_result::Result as Did;
@@ -152,7 +153,7 @@ pub(super) fn expire(
     stored_next: u64,
     batch: &mut Batch,
 ) -> Result<(), ViewError> {
-    let end = stored_next.min(table.expiry_first.saturating_add(EXPIRED_PER_ENTRY));
+    let end = stored_next.min(table.expiry_first.saturating_add(Limit::ExpiredRecords.of(EXPIRED_PER_ENTRY)));
     while table.expiry_first < end && table.expiry_due_ms <= table.time_ms {
         let expiry = oldest(view, table)?;
         table.expiry_due_ms = expiry.time_ms;
@@ -171,7 +172,9 @@ pub(super) fn expire_below(
     table: &mut SessionTable,
     batch: &mut Batch,
 ) -> Result<(), ViewError> {
-    let end = below.min(table.expiry_next).min(table.expiry_first.saturating_add(EXPIRED_PER_COMMAND));
+    let end = below
+        .min(table.expiry_next)
+        .min(table.expiry_first.saturating_add(Limit::ExpiredRecords.of(EXPIRED_PER_COMMAND)));
     while table.expiry_first < end {
         delete_oldest(&oldest(view, table)?, table, batch);
     }

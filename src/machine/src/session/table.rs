@@ -35,6 +35,7 @@ use super::SessionLimits;
 use super::idempotency::{self, Keyed};
 use super::record::{Kept, Session};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_base::limits::Limit;
 use eraft_base::types::Index;
 use eraft_base::types::Position;
 use eraft_messages::kv::{ClientId, MutationResult, SessionTable};
@@ -167,6 +168,12 @@ impl<'a> Sessions<'a> {
 
     /// Writes the client's session, active as of this entry.
     pub(super) fn save(&self, client: &ClientId, mut session: Session, batch: &mut Batch) {
+        // `decode_session` has checked the old record, and would refuse this one on every replica.
+        let oldest_reply = session.replies.first().map(|reply| reply.sequence);
+        assert!(
+            oldest_reply.is_none_or(|oldest| oldest >= session.acknowledged_below && !session.closed),
+            "a session would cache a discarded reply"
+        );
         session.active_index = self.at.index.0;
         session.active_time_ms = self.table.time_ms;
         batch.put(session_key(client), session.encode_to_vec());
@@ -190,6 +197,11 @@ impl<'a> Sessions<'a> {
     /// Deletes expired idempotency records, and writes the table if this entry changed it.
     pub(super) fn finish(mut self, batch: &mut Batch) -> Result<(), ViewError> {
         idempotency::expire(self.view, self.at.index, &mut self.table, self.stored.expiry_next, batch)?;
+        assert!(self.table.time_ms >= self.stored.time_ms, "the time of the sessions would go back");
+        debug_assert!(
+            self.table.expiry_first <= self.table.expiry_next,
+            "more idempotency records expired than were created"
+        );
         if self.table != self.stored {
             batch.put(TABLE_KEY, self.table.encode_to_vec());
         }
@@ -201,11 +213,11 @@ impl<'a> Sessions<'a> {
         let all = KeyRange::prefix(SESSION_PREFIX);
         let onward = all.after(&[SESSION_PREFIX, &self.table.sweep_cursor].concat());
         let from_the_start = KeyRange { start: all.start, end: Some(onward.start.clone()) };
-        let mut left = SWEEP_SESSIONS;
+        let mut left = Limit::SessionSweep.of(SWEEP_SESSIONS);
         for mut range in [onward, from_the_start] {
             while left > 0 {
                 // The view decides how much a page holds. The sessions that are examined must not depend on that.
-                let limit = PageLimit { pairs_max: left, bytes_max: SWEEP_PAGE_BYTES };
+                let limit = PageLimit { pairs_max: Limit::StoragePage.of(left), bytes_max: SWEEP_PAGE_BYTES };
                 let page = self.view.page(&range, limit)?;
                 let Some((last, _)) = page.last() else { break };
                 range = range.after(last);
@@ -289,8 +301,9 @@ pub fn load_table(view: &dyn View) -> Result<SessionTable, ViewError> {
 #[doc(hidden)]
 pub fn count_open(view: &dyn View) -> Result<u64, ViewError> {
     let (mut range, mut open) = (KeyRange::prefix(SESSION_PREFIX), 0);
+    let limit = PageLimit { pairs_max: Limit::StoragePage.of(usize::MAX), bytes_max: SWEEP_PAGE_BYTES };
     loop {
-        let page = view.page(&range, PageLimit { pairs_max: usize::MAX, bytes_max: SWEEP_PAGE_BYTES })?;
+        let page = view.page(&range, limit)?;
         let Some((last, _)) = page.last() else { return Ok(open) };
         range = range.after(last);
         for (key, record) in &page {

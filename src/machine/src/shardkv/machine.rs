@@ -23,6 +23,7 @@ use crate::session::SessionCommand;
 use crate::txn::{Recovery, floor_at};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine, hash_delta};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
@@ -242,7 +243,7 @@ impl ShardMachine {
             [] => everything,
             deleted_to => everything.after(deleted_to),
         };
-        let (pairs, all) = collect(&within, range, DELETE_LIMIT)?;
+        let (pairs, all) = collect(&within, range, DELETE_LIMIT.lowered(Limit::ShardDeletion))?;
         let last = pairs.last().map(|(key, _)| key.clone());
         let mut writes = Batch::new();
         for (key, _) in pairs {
@@ -336,6 +337,8 @@ impl StateMachine for ShardMachine {
                 ShardReply::Done
             }
         };
+        let is_rejected = matches!(reply, ShardReply::Refused(_) | ShardReply::NotServed { .. });
+        debug_assert!(!is_rejected || batch.is_empty(), "a rejected command writes: {reply:?}");
         Ok((batch, reply))
     }
 

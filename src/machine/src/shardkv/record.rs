@@ -44,6 +44,7 @@ pub(super) fn save_adopted(Adopted { config, shards, version_floor }: Adopted, b
 }
 
 pub(super) fn save_config(before: Adopted, config: &Config, encoded: &[u8], batch: &mut Batch) {
+    assert!(config.num > before.config, "config {} would be adopted after {}", config.num, before.config);
     save_adopted(Adopted { config: config.num, shards: config.shards.len(), ..before }, batch);
     batch.put(CONFIG_KEY, encoded);
 }
@@ -135,6 +136,18 @@ pub(super) fn save_tenures(shard: ShardId, before: &Tenures, tenures: &Tenures, 
         earlier.all(|tenure| matches!(tenure.next, Next::Group(_))),
         "two tenures of shard {shard} would be open"
     );
+    for old in before.0.values() {
+        match tenures.0.get(&old.born) {
+            Some(new) => assert!(
+                !matches!(old.next, Next::Group(_)) || new.next == old.next,
+                "the successor of a tenure of shard {shard} would change"
+            ),
+            None => assert!(
+                old.stage == Stage::Deleting || old.content == Content::default(),
+                "shard {shard} would be forgotten before its handover is confirmed"
+            ),
+        }
+    }
     if tenures.0.is_empty() {
         batch.delete(tenures_key(shard));
         return;

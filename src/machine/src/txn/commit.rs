@@ -13,6 +13,7 @@ use super::evaluate::outcome;
 use super::{PREPARED_MAX, claims, operations_of, read};
 use crate::kv::change_hash;
 use crate::view::ViewError;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_messages::txn::{self as pb, Decision};
 
@@ -34,7 +35,7 @@ impl Edit<'_> {
         let (part, claims) = (part.unwrap_or_default(), &self.pending.claims);
         // A hold lets the transactions finish that their primary has already admitted.
         let is_held = self.state.hold != 0 && !claim.others.is_empty();
-        if is_held || claims.len() >= PREPARED_MAX || self.must_wait(&claim) {
+        if is_held || claims.len() >= Limit::PreparedTransactions.of(PREPARED_MAX) || self.must_wait(&claim) {
             return Ok(None);
         }
         if self.has_queues() {

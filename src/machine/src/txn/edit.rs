@@ -116,6 +116,10 @@ impl<'a> Edit<'a> {
     pub fn finish(mut self, batch: &mut Batch) -> bool {
         let stored = |record: Vec<u8>| Some(record).filter(|record| !record.is_empty());
         if self.is_pending_changed {
+            debug_assert!(
+                self.pending.claims.is_sorted_by(|left, right| left.slot < right.slot),
+                "two prepared transactions share a slot"
+            );
             self.writes.insert(PENDING_KEY.to_vec(), stored(self.pending.encode_to_vec()));
         }
         batch.writes.extend(self.writes);
@@ -203,6 +207,10 @@ impl<'a> Edit<'a> {
             }
         }
         record.queued_ms = self.reschedule_key(key, &old, record.deadline_ms);
+        debug_assert!(
+            record.deadline_ms != 0 || record.queued_ms == 0,
+            "a key without a deadline is queued for expiry"
+        );
         self.add_event(key, value.as_deref(), version)?;
         self.writes.insert(record_key(key), value.is_some().then(|| record.encode_to_vec()));
         self.writes.insert([USER_PREFIX, key].concat(), value);

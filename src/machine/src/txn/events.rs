@@ -13,6 +13,7 @@ use super::recovery::VERSION_JUMP_MAX;
 use super::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::session::load;
 use crate::view::{PageLimit, View, ViewError};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_messages::txn as pb;
 
@@ -68,13 +69,11 @@ pub(super) fn take_histories(state: &mut pb::State) -> Vec<pb::History> {
 
 /// The inverse of [`take_histories`]. Drops the separate histories without a prefix.
 pub(super) fn put_histories(state: &mut pb::State, mut all: Vec<pb::History>) {
-    pb::History {
-        prefixes: state.prefixes,
-        first_event: state.first_event,
-        next_event: state.next_event,
-        event_bytes: state.event_bytes,
-        ..
-    } = all.pop().unwrap_or_default();
+    let shared = all.pop().unwrap_or_default();
+    state.prefixes = shared.prefixes;
+    state.first_event = shared.first_event;
+    state.next_event = shared.next_event;
+    state.event_bytes = shared.event_bytes;
     all.retain(|history| !history.prefixes.is_empty());
     state.histories = all;
 }
@@ -165,7 +164,7 @@ pub fn events_in(
     mutants: Mutants,
 ) -> Result<pb::Events, ViewError> {
     let limit = PageLimit {
-        pairs_max: REPLY_LIMIT.pairs_max.min(state.events_max.div_ceil(2) as usize),
+        pairs_max: Limit::EventPage.of(REPLY_LIMIT.pairs_max).min(state.events_max.div_ceil(2) as usize),
         ..REPLY_LIMIT
     };
     let (mut events, mut bytes) = (Vec::new(), 0);
@@ -188,7 +187,7 @@ pub fn events_in(
 fn add_prefix(prefixes: &mut Vec<Bytes>, prefix: &[u8]) {
     prefixes.retain(|kept| !kept.starts_with(prefix));
     prefixes.insert(prefixes.partition_point(|kept| &kept[..] < prefix), Bytes::copy_from_slice(prefix));
-    if prefixes.len() > PREFIXES_MAX {
+    if prefixes.len() > Limit::WatchedPrefixes.of(PREFIXES_MAX) {
         let common = |pair: &[Bytes]| {
             pair[0].slice(..pair[0].iter().zip(&pair[1]).take_while(|(a, b)| a == b).count())
         };
@@ -241,8 +240,9 @@ impl Edit<'_> {
         let (mut all, mut has_more) = (take_histories(&mut self.state), false);
         if let Some(history) = all.iter_mut().find(|history| history.slot == slot) {
             let events = end(history).number - history.first_event;
-            (0..events.min(UNTRACKED_MAX)).try_for_each(|_| self.trim(history))?;
-            has_more = events > UNTRACKED_MAX;
+            let deleted_max = Limit::EventPage.of(UNTRACKED_MAX);
+            (0..events.min(deleted_max)).try_for_each(|_| self.trim(history))?;
+            has_more = events > deleted_max;
             if !has_more {
                 history.prefixes.clear();
                 change_checksum(history, self.next_version());
@@ -254,6 +254,7 @@ impl Edit<'_> {
 
     /// Deletes the oldest event of a history that has one.
     fn trim(&mut self, history: &mut pb::History) -> Result<(), ViewError> {
+        debug_assert!(history.first_event < end(history).number, "an empty history is trimmed");
         let oldest = event_key(history, history.first_event);
         let bytes = self.peek(&oldest)?.map_or(0, |event| event.len() as u64);
         history.event_bytes = history.event_bytes.saturating_sub(bytes);

@@ -7,6 +7,7 @@
 use super::edit::{Edit, LOG_VERSION_OPEN_TURNS};
 use crate::kv::change_hash;
 use crate::view::ViewError;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_messages::txn::{self as pb, Action, compare::Expected};
 
@@ -61,7 +62,9 @@ impl Edit<'_> {
         if self.has_open_turns() {
             self.start_counting(queue);
             queue.handovers += 1;
-            if queue.handovers >= HANDOVERS_MAX && queue.next_open_ms <= self.state.clock_ms {
+            if queue.handovers >= Limit::LockHandovers.of(HANDOVERS_MAX)
+                && queue.next_open_ms <= self.state.clock_ms
+            {
                 (queue.handovers, queue.next_open_ms) = (0, self.state.clock_ms + INTERVAL_MS);
                 reserve(queue, ANYONE);
             }

@@ -5,6 +5,7 @@ use super::driver::ReplicaError;
 use super::log_store::LogStore;
 use super::pointer::{StatePointer, Trust};
 use super::state::{State, Summary};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::Mutants;
 use eraft_machine::DRIVER_PREFIX;
 use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError};
@@ -129,7 +130,7 @@ impl Inspection {
     pub fn pairs(&self, after: Option<&[u8]>) -> Result<Vec<Pair>, ViewError> {
         let Ok(state) = self.data() else { return Ok(Vec::new()) };
         let all = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
-        state.page(&after.map_or(all.clone(), |key| all.after(key)), PAGE)
+        state.page(&after.map_or(all.clone(), |key| all.after(key)), PAGE.lowered(Limit::StoragePage))
     }
 }
 

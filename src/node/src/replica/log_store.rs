@@ -8,6 +8,7 @@ use std::sync::Arc;
 use prost::Message as _;
 
 use super::wire::{self, Malformed};
+use eraft_base::limits::Limit;
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit};
 use eraft_proto::raft as pb;
@@ -67,7 +68,7 @@ impl LogStore {
         let mut entries = Vec::new();
         let mut range = KeyRange::prefix(&[ENTRY_PREFIX]);
         loop {
-            let page = store.page(&range, OPEN_PAGE).map_err(read)?;
+            let page = store.page(&range, OPEN_PAGE.lowered(Limit::StoragePage)).map_err(read)?;
             let Some((last, _)) = page.last() else { break };
             range = range.after(last);
             for (key, value) in page {
@@ -114,10 +115,12 @@ impl LogStore {
                 self.last = self.last.max(base.position.index);
             }
             if let Some(from) = persist.truncate {
+                assert!(from > self.base.position.index, "the stored log would end before its base");
                 self.delete(&mut batch, from, self.last);
                 self.last = from.previous();
             }
             for entry in &persist.append {
+                assert_eq!(entry.index, self.last.next(), "the stored log would have a gap or a stale tail");
                 batch.put(entry_key(entry.index), pb::Entry::from(entry).encode_to_vec());
                 self.last = entry.index;
             }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use super::state::LayerKey;
+use eraft_base::limits::Limit;
 use eraft_machine::view::{View, ViewError};
 
 /// The cache is emptied when it has this many keys.
@@ -44,8 +45,8 @@ impl ReadCache {
             return Ok(value.clone());
         }
         let value = store.get(key)?;
-        let (is_large, is_full) =
-            (key.len() + value.as_ref().map_or(0, Vec::len) > PAIR_BYTES_MAX, pairs.len() >= KEYS_MAX);
+        let is_large = key.len() + value.as_ref().map_or(0, Vec::len) > PAIR_BYTES_MAX;
+        let is_full = pairs.len() >= Limit::ReadCache.of(KEYS_MAX);
         if self.is_applying {
             *exceeds_limits |= is_large || is_full;
         } else if is_large {

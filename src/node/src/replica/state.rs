@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 use super::read_cache::ReadCache;
 use super::snapshots::Snapshot;
 use super::wire::{Malformed, position};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
@@ -147,7 +148,7 @@ impl State {
         for prefix in M::own_prefixes_in(self)? {
             let mut range = KeyRange::prefix(&prefix);
             loop {
-                let page = self.page(&range, WALK_PAGE)?;
+                let page = self.page(&range, WALK_PAGE.lowered(Limit::StoragePage))?;
                 let Some((last, _)) = page.last() else { break };
                 range = range.after(last);
                 self.own = page.iter().fold(self.own, |own, (key, value)| own.with(key, value));
@@ -173,7 +174,10 @@ impl State {
         let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
         let mut content = Content::default();
         loop {
-            let page = self.store.page(&range, WALK_PAGE).map_err(|error| bad(error.to_string()))?;
+            let page = self
+                .store
+                .page(&range, WALK_PAGE.lowered(Limit::StoragePage))
+                .map_err(|error| bad(error.to_string()))?;
             let Some((last, _)) = page.last() else { break };
             range = range.after(last);
             content = page.iter().fold(content, |content, (key, value)| content.with(key, value));
@@ -242,6 +246,7 @@ impl State {
     /// Starts a flush of everything applied so far. The caller reports its end with [`State::flushed`] and starts no
     /// other one before.
     pub fn flush(&mut self) -> (Summary, BoxFuture<Result<(), StorageError>>) {
+        assert!(self.flushing.is_empty(), "reads would miss the writes of the flush that is in flight");
         let summary = self.now.clone();
         let layer = Arc::new(std::mem::take(&mut self.recent));
         self.recent_bytes = 0;
@@ -259,9 +264,12 @@ impl State {
 
     /// Notes that the flush of `summary` is durable.
     pub fn flushed(&mut self, summary: Summary) {
+        assert!(
+            summary.base.position.index <= self.now.base.position.index,
+            "unapplied entries would count as flushed"
+        );
         let flushed = std::mem::take(&mut self.flushing);
-        // The simulator reads from its disk, so that faults there show.
-        if cfg!(not(madsim)) {
+        if is_caching() {
             (self.flushed, self.cache) = (flushed, ReadCache::default());
         }
         self.durable = summary;
@@ -301,6 +309,11 @@ impl State {
     }
 }
 
+/// Whether flushed pairs are read from memory. Most simulated runs read from their disks instead, so that they meet the faults there.
+fn is_caching() -> bool {
+    cfg!(not(madsim)) || Limit::ReadCache.lowered().is_some()
+}
+
 impl View for State {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
         Ok(self.peek(key)?.map(Cow::into_owned))
@@ -310,8 +323,7 @@ impl View for State {
         let layers = [&self.recent, &*self.flushing, &*self.flushed];
         match layers.into_iter().find_map(|layer| layer.get(key)) {
             Some(value) => Ok(value.as_deref().map(Cow::Borrowed)),
-            // The simulator bypasses the cache, so that reads meet the faults of its disk.
-            None if cfg!(madsim) => self.store.peek(key),
+            None if !is_caching() => self.store.peek(key),
             None => Ok(self.cache.get(&*self.store, key)?.map(Cow::Owned)),
         }
     }

@@ -1,5 +1,6 @@
 //! Computes the checksum of a whole state in the background.
 
+use eraft_base::limits::Limit;
 use eraft_env::timers::Clock;
 use eraft_machine::view::{KeyRange, PageLimit, View, ViewError};
 use eraft_machine::{Content, DRIVER_PREFIX};
@@ -20,7 +21,7 @@ pub(super) async fn sum_of(state: &(dyn View + Sync), clock: &Clock) -> Result<C
     let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
     loop {
         let begun = clock.now();
-        let page = state.page(&range, PAGE)?;
+        let page = state.page(&range, PAGE.lowered(Limit::StoragePage))?;
         let Some((last, _)) = page.last() else { return Ok(content) };
         range = range.after(last);
         content = page.iter().fold(content, |content, (key, value)| content.with(key, value));

@@ -30,6 +30,7 @@ use super::identity::Identity;
 use super::membership_state::MembershipState;
 use super::options::{Options, ms};
 use eraft_base::errors::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 #[cfg(not(madsim))]
@@ -319,7 +320,7 @@ impl Outbound {
             return Ok(opened);
         }
         let timeout = ms(self.options.connect_timeout_ms);
-        let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
+        let (frames, receiver) = mpsc::channel::<Bytes>(Limit::StreamQueue.of(FRAMES_PER_STREAM_MAX));
         let outbound = link.outbound(self.route, channel_frames(receiver));
         let outbound = outgoing(hello, outbound, |payload| pb::Frame { payload });
         let (permitted, dialing) = (link.connect(self.route), link.dial(address));
@@ -417,7 +418,7 @@ impl Outbound {
                     }
                     alarm = Box::pin(clock.sleep(silence / 2));
                 }
-                taken = self.queue.recv_many(&mut buffer, MESSAGES_PER_FRAME_MAX) => {
+                taken = self.queue.recv_many(&mut buffer, Limit::FrameMessages.of(MESSAGES_PER_FRAME_MAX)) => {
                     if taken == 0 {
                         return Ok(());
                     }

@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{ClientService, DEADLINE_MS_MAX, Served};
 use crate::replica::{Decision, Denial, StateCopy};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::caller::Caller;
@@ -56,7 +57,7 @@ impl<M: Served> Backup for ClientService<M> {
                 "{id} is already serving the maximum of {COPIES_MAX} concurrent backups; try again later"
             ))
         })?;
-        let (frames, receiver) = mpsc::channel(FRAMES_PER_STREAM_MAX);
+        let (frames, receiver) = mpsc::channel(Limit::StreamQueue.of(FRAMES_PER_STREAM_MAX));
         let silence_max = if waits { WAITING_SILENCE_MAX } else { SILENCE_MAX };
         let splitter = Splitter::default();
         let mut copy = Copy {
@@ -224,7 +225,7 @@ impl<M: Served> Copy<M> {
         range: &mut KeyRange,
         prefix: &[u8],
     ) -> Result<Option<Vec<pb::Pair>>, String> {
-        let page = self.readable(state.page(range, CHUNK_LIMIT)).await?;
+        let page = self.readable(state.page(range, CHUNK_LIMIT.lowered(Limit::BackupChunk))).await?;
         let Some((last, _)) = page.last() else { return Ok(None) };
         *range = range.after(last);
         let read = page.len();

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::replies::{accepted, denied, read, refusal_of};
 use super::{Action, ClientService, Refusal, Served};
 use crate::replica::{Denial, Service};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Env;
@@ -127,8 +128,13 @@ impl ChangeLogs {
         let logs = &mut self.lock().logs;
         match change {
             Change::Keys(shard, hashes) => match logs.get_mut(&shard) {
-                Some(log) if log.end - log.polled + hashes.len() as u64 <= CAPACITY as u64 => {
-                    log.hashes.drain(..(log.hashes.len() + hashes.len()).saturating_sub(CAPACITY));
+                Some(log)
+                    if log.end - log.polled + hashes.len() as u64
+                        <= Limit::ChangeRing.of(CAPACITY) as u64 =>
+                {
+                    log.hashes.drain(
+                        ..(log.hashes.len() + hashes.len()).saturating_sub(Limit::ChangeRing.of(CAPACITY)),
+                    );
                     log.end += hashes.len() as u64;
                     log.hashes.extend(hashes);
                     log.changed.notify_waiters();

@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::Served;
 use super::records::RecordBytes;
 use crate::replica::{Decision, Handle};
+use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_env::timers::Clock;
 use eraft_machine::StateMachine;
@@ -69,7 +70,7 @@ pub(super) async fn run<M: Served>(machine: M, handle: Handle<M>, records: Arc<R
         for (shard, numbers) in history.advance(queues) {
             let operation = Some(command::Operation::Expire(pb::Expire { below: numbers.end }));
             let entry = machine.entry(pb::Command { time_ms: 0, limits: machine.limits(), operation }, shard);
-            for _ in numbers.step_by(EXPIRED_PER_COMMAND as usize) {
+            for _ in numbers.step_by(Limit::ExpiredRecords.of(EXPIRED_PER_COMMAND) as usize) {
                 let may_propose =
                     handle.leadership().term().is_some() && handle.all_apply(LOG_VERSION_EXPIRE);
                 if !may_propose || !matches!(handle.propose(entry.clone(), until).await, Decision::Done(..)) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::chain::Chain;
 use super::rest::Rest;
 use crate::error::Error;
+use eraft_base::limits::Limit;
 use eraft_machine::Content;
 use eraft_proto::backup::{Pair, Range};
 
@@ -73,7 +74,13 @@ struct Ranges {
 
 impl Default for Ranges {
     fn default() -> Self {
-        Self { closed: Vec::new(), closed_bytes: 0, open: None, size: SIZE_MIN, is_full: false }
+        Self {
+            closed: Vec::new(),
+            closed_bytes: 0,
+            open: None,
+            size: Limit::BackupBytes.of(SIZE_MIN),
+            is_full: false,
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 
 use crate::Connection;
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_client::{ErrorCode, Store};
 use eraft_env::timers::Moment;
@@ -122,8 +123,11 @@ impl Hold {
             };
             (shard, answer)
         };
-        let mut answers: Vec<_> =
-            stream::iter(shards).map(send).buffer_unordered(REQUESTS_MAX).collect().await;
+        let mut answers: Vec<_> = stream::iter(shards)
+            .map(send)
+            .buffer_unordered(Limit::ConcurrentCalls.of(REQUESTS_MAX))
+            .collect()
+            .await;
         answers.sort_by_key(|(shard, _)| *shard);
         answers
     }

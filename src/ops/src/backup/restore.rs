@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_client::store::CallOptions;
 use eraft_client::{Client, ErrorCode, Store};
@@ -196,7 +197,8 @@ async fn raise_versions(connection: &Connection, version_min: u64, reporter: &Re
         Error::new(kind, format!("cannot continue the backup's key versions: {}", error.message()))
     };
     let (store, mut is_upgraded) = (Store::from(connection.client(None)), true);
-    for shards in store.shards().await.map_err(failed)?.chunks(SHARDS_AT_ONCE_MAX) {
+    for shards in store.shards().await.map_err(failed)?.chunks(Limit::ConcurrentCalls.of(SHARDS_AT_ONCE_MAX))
+    {
         let deadline = store.deadline(CallOptions::default());
         let track = || Kind::Track(Track { version_min, ..Track::default() });
         for result in join_all(shards.iter().map(|shard| store.step(*shard, track(), deadline))).await {
@@ -316,7 +318,7 @@ impl Checks<'_> {
 /// Returns the number of shards to load concurrently for a chain of `files` files. This determines the key order that
 /// [`RestoreOptions::skip`] relies on.
 fn shards_at_once(files: usize) -> usize {
-    (PLACES_MAX / files).clamp(1, SHARDS_AT_ONCE_MAX)
+    (PLACES_MAX / files).clamp(1, Limit::ConcurrentCalls.of(SHARDS_AT_ONCE_MAX))
 }
 
 /// Iterates over the pairs of all shards, alternating between several shards in a deterministic order.

@@ -13,6 +13,7 @@ use super::frames::{self, Compression, Kind};
 use super::manifest::{FORMAT_DEADLINES, Manifest, Part, Sum};
 use super::reader::{END, MAGIC};
 use crate::error::{Error, ErrorKind};
+use eraft_base::limits::Limit;
 use eraft_machine::Content;
 use eraft_proto::backup::{Chunk, Pair};
 
@@ -101,7 +102,7 @@ impl Writer {
         self.open.bytes += pair.key.len() + pair.value().len();
         self.has_deadlines |= pair.deadline_ms != 0;
         self.open.pairs.push(pair);
-        if self.open.bytes >= FRAME_BYTES { self.write_chunk(false) } else { Ok(()) }
+        if self.open.bytes >= Limit::BackupBytes.of(FRAME_BYTES) { self.write_chunk(false) } else { Ok(()) }
     }
 
     /// Completes the current part. `state` is the digest of the shard at log index `index` of `group`.

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use crate::error::{Error, outcome};
 use crate::text::shown;
+use eraft_base::limits::Limit;
 use eraft_client::{Client, ErrorCode, Outcome, Refused};
 
 /// A batch is sent when it has this many keys, or bytes. Other clients of the group wait while it is applied.
@@ -70,7 +71,7 @@ impl Batch {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.records.len() >= KEYS_MAX || self.bytes >= BYTES_MAX
+        self.records.len() >= Limit::BackupChunk.of(KEYS_MAX) || self.bytes >= BYTES_MAX
     }
 
     /// Writes the records, with one request if `is_batching`. If that is rejected, single puts find out which record is at

@@ -12,6 +12,7 @@ use crate::kv::USER_PREFIX;
 use crate::shardkv::machine::DELETE_LIMIT;
 use crate::shardkv::record::{damaged, journal_key, journal_prefix};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_messages::shardkv as pb;
@@ -54,6 +55,12 @@ impl Journal {
     }
 
     fn save(&self, batch: &mut Batch) {
+        let pb::Journal { sealed, floor, trimmed, sequence, .. } = self.state;
+        debug_assert!(
+            sealed <= sequence && trimmed <= floor && floor <= sequence,
+            "the journal is inconsistent: {:?}",
+            self.state
+        );
         batch.put(journal_key(self.shard, self.born), self.state.encode_to_vec());
     }
 
@@ -154,7 +161,8 @@ impl Journal {
     pub fn delete(mut self, view: &dyn View, batch: &mut Batch) -> Result<bool, ViewError> {
         let prefix = journal_prefix(self.shard, self.born);
         let range = KeyRange::all().after(&self.state.deleted_to);
-        let (pairs, is_all) = collect(&Within::new(view, &prefix), range, DELETE_LIMIT)?;
+        let (pairs, is_all) =
+            collect(&Within::new(view, &prefix), range, DELETE_LIMIT.lowered(Limit::ShardDeletion))?;
         for (key, _) in pairs {
             batch.delete([&prefix[..], &key].concat());
             self.state.deleted_to = key.into();

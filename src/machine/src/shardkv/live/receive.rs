@@ -8,6 +8,7 @@ use crate::shardkv::migrate::{ChunkSummary, Stage, Tenure, TenureId};
 use crate::shardkv::record::{data_prefix, load_config, load_tenures, save_tenures};
 use crate::view::{Batch, KeyRange, View, ViewError, Within, collect};
 use crate::{hash_delta, hash_deltas};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_messages::shardkv as pb;
@@ -86,7 +87,8 @@ impl ShardMachine {
     ) -> Result<(), ViewError> {
         let prefix = data_prefix(shard, tenure.born);
         let within = Within::new(view, &prefix);
-        let (pairs, is_all) = collect(&within, KeyRange::all().after(&cursor.key), DELETE_LIMIT)?;
+        let (pairs, is_all) =
+            collect(&within, KeyRange::all().after(&cursor.key), DELETE_LIMIT.lowered(Limit::ShardDeletion))?;
         let mut writes = Batch::new();
         for (key, _) in pairs {
             cursor.key = key.clone().into();
@@ -117,7 +119,7 @@ impl ShardMachine {
         let prefix = data_prefix(shard, tenure.born);
         let within = Within::new(view, &prefix);
         let sessions = KeyRange { start: KeyRange::prefix(USER_PREFIX).end.unwrap_or_default(), end: None };
-        let (records, is_all) = collect(&within, sessions, CHUNK_LIMIT)?;
+        let (records, is_all) = collect(&within, sessions, CHUNK_LIMIT.lowered(Limit::ShardChunk))?;
         let mut writes = Batch::new();
         records.iter().for_each(|(key, _)| writes.delete(key.clone()));
         let whole = is_all.then_some((tenure.content.after(hash_delta(&within, &writes)?), 0));

@@ -8,6 +8,7 @@ use crate::shardkv::migrate::{Next, Stage, Tenure, TenureId};
 use crate::shardkv::query::Pulled;
 use crate::shardkv::record::{load_adopted, load_tenures};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_messages::shardkv::{self as pb, CopyPhase, command::Operation};
@@ -41,7 +42,7 @@ pub(in crate::shardkv) fn needed(freeze: pb::Freeze, cursor: &pb::CopyCursor, li
         return Operation::Freeze(freeze);
     }
     let pb::Freeze { shard, epoch, by } = freeze;
-    let spare_entries = SPARE_CHUNKS.saturating_mul(limit.pairs_max as u64);
+    let spare_entries = Limit::SpareJournal.of(SPARE_CHUNKS.saturating_mul(limit.pairs_max as u64));
     Operation::Track(pb::Track { shard, epoch, by, change: cursor.change, spare_entries })
 }
 
@@ -155,7 +156,7 @@ fn is_small(
     after: u64,
 ) -> Result<bool, ViewError> {
     let limit = PageLimit {
-        pairs_max: request.limit.pairs_max.min(CUTOVER_LIMIT.pairs_max),
+        pairs_max: request.limit.pairs_max.min(Limit::Cutover.of(CUTOVER_LIMIT.pairs_max)),
         bytes_max: request.limit.bytes_max.min(CUTOVER_LIMIT.bytes_max),
     };
     let (changes, is_all) = journal.changes(view, after, u64::MAX, limit)?;

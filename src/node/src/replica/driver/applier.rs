@@ -17,7 +17,7 @@ use eraft_env::observe::{Event as Observed, Measured};
 use eraft_env::timers::Moment;
 use eraft_machine::StateMachine;
 use eraft_machine::view::ViewError;
-use eraft_raft::{Entry, Log, Membership, Payload, Position};
+use eraft_raft::{Entry, Log, Membership, Payload, Position, Raft};
 use eraft_storage::{StorageError, Store};
 
 /// One write of the overlay to the state store.
@@ -71,6 +71,31 @@ impl<M: StateMachine> Applier<M> {
 
     pub fn replica_hash(&self) -> u64 {
         self.state.now().content.hash
+    }
+
+    /// Asserts that the state, in memory and on disk, continues into the log of `raft`. A restart or a snapshot relies on that.
+    pub fn assert_matches(&self, raft: &Raft) {
+        if raft.lacks_state() {
+            return;
+        }
+        let handed_over = self.backlog.back().map_or(self.applied().index, |entry| entry.index);
+        assert_eq!(handed_over, raft.applying(), "the state machine misses committed entries");
+        for base in [&self.state.now().base, &self.state.durable().base] {
+            let Position { index, term } = base.position;
+            assert_eq!(
+                raft.log().term_at(index),
+                Some(term),
+                "the log does not have the state's entry {index}"
+            );
+            // An empty state has the latest membership of the log that it was opened with.
+            if index != Index(0) {
+                assert_eq!(
+                    &base.membership,
+                    raft.log().membership_at(index),
+                    "the state at entry {index} has the wrong members"
+                );
+            }
+        }
     }
 
     /// Counts the state machine's internal keys, which the status and the quota exclude. Must be called for each newly opened state.
@@ -231,7 +256,7 @@ impl<M: StateMachine> Applier<M> {
         membership: &Membership,
         timers: &mut Timers,
     ) -> Result<(), ReplicaError> {
-        debug_assert!(self.flush.is_idle(), "a flush to the previous store is in flight");
+        assert!(self.flush.is_idle(), "a flush to the previous store is in flight");
         self.state.replace(store, membership)?;
         self.count_internal_keys()?;
         timers.disarm(Alarm::Flush);

@@ -6,6 +6,7 @@
 
 use super::context::Context;
 use super::snapshot_sender::{SnapshotSender, log_bytes_max_with_snapshot};
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
 use eraft_env::buggify::Point;
@@ -58,7 +59,7 @@ impl Compactor {
                 snapshots.release();
             }
         }
-        self.batch(log, through, BATCH_ENTRIES_MAX, context)
+        self.batch(log, through, Limit::LogCompaction.of(BATCH_ENTRIES_MAX), context)
     }
 
     /// Returns the next batch of the compaction in progress. Called after each log write.
@@ -67,7 +68,7 @@ impl Compactor {
         // The batch grows by the number of entries appended since the previous one, so the log shrinks under any load.
         let appended = log.last().index.0.saturating_sub(last.0);
         // The flushed index has moved back if the state has been discarded since, and the rebuild needs the log.
-        self.batch(log, through.min(flushed), BATCH_ENTRIES_MAX + appended, context)
+        self.batch(log, through.min(flushed), Limit::LogCompaction.of(BATCH_ENTRIES_MAX) + appended, context)
     }
 
     /// Returns a batch of at most `entries_max` entries up to `through`, and remembers the remainder.

@@ -120,8 +120,7 @@ impl<M: StateMachine> Driver<M> {
             }
             // The store ID is checked for each message, because the previous message may have changed the records.
             if !message.body.is_counted() || self.raft.knows(from, store) {
-                let regression =
-                    self.members.check_log_regression(from, &message.body, &self.raft, &self.context);
+                let regression = self.members.check_log_regression(from, &message, &self.raft, &self.context);
                 self.step_if_some(regression);
                 self.step(Input::Message { from, message });
             }

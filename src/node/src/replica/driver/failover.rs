@@ -14,6 +14,7 @@ use super::context::Context;
 use super::inbox::Event;
 use super::timers::{Alarm, Timers};
 use crate::replica::options::ms;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Position, Term};
 use eraft_env::link::{Channel, Party, Route};
@@ -132,7 +133,7 @@ impl<M: StateMachine> Failover<M> {
         let needs_leader = matches!(event, Event::Propose { .. } | Event::Query { stale: false, .. });
         // A new request must not overtake those that are about to be released.
         let is_holding = !self.held.is_empty() || timers.is_armed(Alarm::ReleaseRequests);
-        if !(needs_leader && is_holding && self.held.len() < HELD_MAX) {
+        if !(needs_leader && is_holding && self.held.len() < Limit::HeldRequests.of(HELD_MAX)) {
             return Some(event);
         }
         self.held.push(event);

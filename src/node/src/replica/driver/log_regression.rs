@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
-use eraft_base::types::{Index, NodeId};
+use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::timers::Moment;
-use eraft_raft::{Body, Input, Raft, Role};
+use eraft_raft::{Body, Input, Message, Raft, Role};
 
 /// The minimum duration of the rejections, in maximum election timeouts.
 const REJECTED_FOR_TIMEOUTS: u64 = 4;
@@ -27,13 +27,25 @@ struct Rejections {
 
 /// Counts, for each follower, its rejections of entries that it has already acknowledged to this leader.
 #[derive(Default)]
-pub(super) struct LogRegression(BTreeMap<NodeId, Rejections>);
+pub(super) struct LogRegression {
+    rejections: BTreeMap<NodeId, Rejections>,
+    /// The latest term whose leader was reported to lack a committed entry.
+    reported_term: Term,
+}
 
 impl LogRegression {
     /// Inspects a message from a follower. If it confirms a regression, returns the input that makes the core resend
     /// the lost entries.
-    pub fn check(&mut self, from: NodeId, body: &Body, raft: &Raft, context: &Context) -> Option<Input> {
-        let (Body::AppendRejected { previous, .. }, Role::Leader(leader)) = (body, raft.role()) else {
+    pub fn check(
+        &mut self,
+        from: NodeId,
+        message: &Message,
+        raft: &Raft,
+        context: &Context,
+    ) -> Option<Input> {
+        self.check_leader(from, message, raft, context);
+        let (Body::AppendRejected { previous, .. }, Role::Leader(leader)) = (&message.body, raft.role())
+        else {
             return None;
         };
         let matched = leader.progress.get(&from)?.matched;
@@ -42,7 +54,7 @@ impl LogRegression {
         }
         let now = context.now();
         let new_series = || Rejections { matched, since: now, count: 0 };
-        let rejections = self.0.entry(from).or_insert_with(new_series);
+        let rejections = self.rejections.entry(from).or_insert_with(new_series);
         if rejections.matched != matched {
             *rejections = new_series();
         }
@@ -52,7 +64,7 @@ impl LogRegression {
         {
             return None;
         }
-        self.0.remove(&from);
+        self.rejections.remove(&from);
         tracing::warn!(
             target: "eraft::node", node = %context.id, member = %from, acknowledged = matched.0,
             "log regression: the member lost acknowledged entries, probably because an older copy of its data \
@@ -61,5 +73,22 @@ impl LogRegression {
              with an empty one instead"
         );
         Some(Input::Forgot { node: from })
+    }
+
+    /// Reports, once per term, a leader whose log contradicts an entry that this node has committed.
+    fn check_leader(&mut self, from: NodeId, message: &Message, raft: &Raft, context: &Context) {
+        if let Body::Append { entries, .. } = &message.body
+            && message.term >= raft.hard().term
+            && message.term > self.reported_term
+            && let Some(index) = raft.contradicted_commit(entries)
+        {
+            self.reported_term = message.term;
+            tracing::error!(
+                target: "eraft::node", node = %context.id, leader = %from, index = index.0,
+                "log regression: the leader lacks an entry that this node has committed, so the group has lost \
+                 writes. This node ignores the leader's entries. Stop it and keep its data directory, which has \
+                 the lost writes"
+            );
+        }
     }
 }

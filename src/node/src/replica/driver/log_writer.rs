@@ -75,6 +75,7 @@ impl LogWriter {
 
     /// Records that `write` has succeeded, which releases the messages that depend on it. Returns its ID for the core.
     pub fn mark_durable(&mut self, write: LogWrite, context: &Context) -> WriteId {
+        assert!(write.id > self.durable, "log writes complete in order");
         self.durable = write.id;
         context.finish_timing(Measured::LogSync, write.started);
         write.id
@@ -95,7 +96,7 @@ impl LogWriter {
 
     /// Prepares for a new core, which numbers its writes from the start. No write may be pending.
     pub fn reset_write_ids(&mut self) {
-        debug_assert!(!self.has_pending_writes(), "a write of the previous core is pending");
+        assert!(!self.has_pending_writes(), "a write of the previous core is pending");
         self.durable = WriteId(0);
     }
 }

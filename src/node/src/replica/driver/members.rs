@@ -83,11 +83,11 @@ impl Members {
     pub fn check_log_regression(
         &mut self,
         from: NodeId,
-        body: &Body,
+        message: &Message,
         raft: &Raft,
         context: &Context,
     ) -> Option<Input> {
-        self.log_regression.check(from, body, raft, context)
+        self.log_regression.check(from, message, raft, context)
     }
 
     /// On a leader, plans an operator's `change`. Replies immediately if the change is invalid or has no effect.

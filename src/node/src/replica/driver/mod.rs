@@ -222,6 +222,10 @@ impl<M: StateMachine> Driver<M> {
                 fence::persist(by, &self.context).await?;
                 return self.stop().await.map(|()| Some(by));
             }
+            // A mutant must be detected by the oracles.
+            if cfg!(debug_assertions) && !self.context.mutants.is_any() {
+                self.applier.assert_matches(&self.raft);
+            }
             self.log_writer.submit(&self.context);
             self.applier.flush_if_full(&mut self.timers, &self.context);
             self.snapshot_sender.report_load(

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::inbox::{Answer, Decision, Denial, TransferError, TransferReply};
+use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
 use eraft_raft::{Raft, Refusal, RequestId, Role};
 
@@ -65,7 +66,7 @@ impl Transfers {
     }
 
     fn send_or_hold(&mut self, leader: Option<NodeId>, send: impl FnOnce(Option<NodeId>) + Send + 'static) {
-        if leader.is_none() && self.is_holding && self.held.len() < HELD_REPLIES_MAX {
+        if leader.is_none() && self.is_holding && self.held.len() < Limit::HeldRequests.of(HELD_REPLIES_MAX) {
             self.held.push(Box::new(send));
         } else {
             send(leader);

@@ -15,6 +15,7 @@ use super::super::options::{Options, ms};
 use super::throttle::{Load, Throttle};
 use super::{Snapshot, Travelled, bytes_of, checksum};
 use eraft_base::errors::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::buggify::{Buggify, Point};
 use eraft_env::frames::{Joiner, Splitter};
@@ -228,7 +229,10 @@ fn contents<'a>(
     buggify: &'a Buggify,
     wanted: pb::SnapshotWanted,
 ) -> impl Iterator<Item = Result<Content, SendError>> + use<'a> {
-    let limit = PageLimit { pairs_max: CHUNK_PAIRS_MAX, bytes_max: options.snapshot_chunk_bytes_max };
+    let limit = PageLimit {
+        pairs_max: Limit::SnapshotChunk.of(CHUNK_PAIRS_MAX),
+        bytes_max: options.snapshot_chunk_bytes_max,
+    };
     // The driver's own records come first.
     let machine = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
     let mut range = Some(if wanted.pairs == 0 { machine } else { machine.after(&wanted.after) });

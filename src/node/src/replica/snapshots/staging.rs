@@ -17,6 +17,7 @@ use prost::Message as _;
 
 use super::super::state::{APPLIED_KEY, Summary};
 use super::checksum;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 #[cfg(feature = "mutants")]
 use eraft_machine::session::SESSION_PREFIX;
@@ -101,7 +102,7 @@ impl Staging {
     }
 
     fn is_small(&self) -> bool {
-        self.summary.content.bytes <= SMALL_BYTES
+        self.summary.content.bytes <= Limit::SnapshotProgress.of(SMALL_BYTES)
     }
 
     /// Adds the pairs that came after the progress was noted.
@@ -111,7 +112,7 @@ impl Staging {
         }
         let mut range = KeyRange::all().after(&self.after);
         loop {
-            let page = self.store.page(&range, PAGE)?;
+            let page = self.store.page(&range, PAGE.lowered(Limit::StoragePage))?;
             let Some((last, _)) = page.last() else { return Ok(()) };
             range = range.after(last);
             self.after = Bytes::copy_from_slice(last);
@@ -152,7 +153,11 @@ impl Staging {
                 SnapshotSessionsMissing if pair.key.starts_with(SESSION_PREFIX) => ());
         }
         let Content { hash, keys: pairs, bytes } = self.content;
-        if self.is_small() || self.noted_bytes.is_none_or(|noted| bytes >= noted + NOTE_EVERY_BYTES) {
+        if self.is_small()
+            || self
+                .noted_bytes
+                .is_none_or(|noted| bytes >= noted + Limit::SnapshotProgress.of(NOTE_EVERY_BYTES))
+        {
             let (state, after) = (Some(self.summary.record()), self.after.clone());
             let progress = pb::SnapshotProgress { state, after, hash, pairs, bytes };
             batch.put(PROGRESS_KEY, progress.encode_to_vec());

@@ -13,6 +13,7 @@ use prost::Message as _;
 
 use crate::service::{Action, Refusal, Served, of_reply};
 use eraft_base::errors::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::kv::KvMachine;
 use eraft_machine::session::ExpiryQueue;
@@ -226,7 +227,7 @@ fn tenures_of_move(
 fn limit_of(pairs_max: u64) -> PageLimit {
     let wanted = usize::try_from(pairs_max).unwrap_or(usize::MAX);
     let pairs_max = if wanted == 0 { CHUNK_LIMIT.pairs_max } else { wanted.min(CHUNK_LIMIT.pairs_max) };
-    PageLimit { pairs_max, ..CHUNK_LIMIT }
+    PageLimit { pairs_max, ..CHUNK_LIMIT }.lowered(Limit::ShardChunk)
 }
 
 /// Encodes an entry of the group's log.

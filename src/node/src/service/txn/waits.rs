@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_machine::txn::{PREPARED_MAX, conflicts, is_locked, must_wait};
@@ -215,7 +216,7 @@ impl Waits {
             queue.forgets.retain(|(_, taken)| !taken.is_closed());
             let is_busy = queue.pending.claims.iter().any(|claim| claim.decision() == Decision::None)
                 || queue.requests.iter().any(Request::is_prepare);
-            (is_busy && queue.forgets.len() < PREPARED_MAX).then(|| {
+            (is_busy && queue.forgets.len() < Limit::StepItems.of(PREPARED_MAX)).then(|| {
                 let (taken, is_taken) = oneshot::channel();
                 queue.forgets.push((id, taken));
                 is_taken
@@ -226,7 +227,10 @@ impl Waits {
     /// Adds the deferred commits to a `prepare` that is about to be proposed.
     pub fn attach_forgets(&self, shard: Option<ShardId>, prepare: &mut Prepare) {
         self.change(shard, |queue, _| {
-            let count = PREPARED_MAX.saturating_sub(prepare.forget.len()).min(queue.forgets.len());
+            let count = Limit::StepItems
+                .of(PREPARED_MAX)
+                .saturating_sub(prepare.forget.len())
+                .min(queue.forgets.len());
             let awaited =
                 queue.forgets.drain(..count).filter_map(|(id, taken)| taken.send(()).ok().map(|()| id));
             prepare.forget.extend(awaited);

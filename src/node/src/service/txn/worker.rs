@@ -10,6 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use super::{Monitor, stamp, step_result};
 use crate::replica::{Decision, Handle};
 use crate::service::Served;
+use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_client::{Client, Store};
@@ -208,7 +209,8 @@ impl<M: Served> Worker<M> {
             }
         }
         let end_hold = (shard, Task::EndHold(state.hold));
-        if may_work && state.hold != 0 && tasks.age(end_hold, now) >= HOLD_PATIENCE {
+        if may_work && state.hold != 0 && tasks.age(end_hold, now) >= Limit::BackupHold.of_time(HOLD_PATIENCE)
+        {
             let end = Kind::Hold(pb::Hold { id: state.hold, ends: true });
             tasks.start(end_hold, || self.store.step(shard, end, now.after(HOLD_PATIENCE)));
         }
@@ -220,14 +222,14 @@ impl<M: Served> Worker<M> {
                 .sum(),
             ..pb::Status::default()
         };
+        let patience = Limit::LockPatience.of_time(LOCK_PATIENCE);
         for claim in pending.claims {
             let (pb::TransactionId { high, low }, is_decided) =
                 (claim.id.unwrap_or_default(), claim.decision != 0);
             let id = (shard, Task::Recover(high, low));
             let age = tasks.age(id, now);
             let heartbeat = || self.monitor.waits.last_heartbeat(shard, pb::TransactionId { high, low });
-            if may_work && age >= LOCK_PATIENCE && heartbeat().is_none_or(|at| now.since(at) >= LOCK_PATIENCE)
-            {
+            if may_work && age >= patience && heartbeat().is_none_or(|at| now.since(at) >= patience) {
                 tasks.start(id, || self.store.recover(shard, claim));
             }
             if !is_decided {

@@ -13,6 +13,7 @@ use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
 use super::registration::Checked;
 use crate::replica::Decision;
 use eraft_base::errors::ErrorCode;
+use eraft_base::limits::Limit;
 use eraft_base::types::ConfigNum;
 use eraft_client::{Found, Which};
 use eraft_env::buggify::Point;
@@ -160,7 +161,7 @@ impl Worker {
         }
         let latest = found.latest;
         let told = reported.map_or(ConfigNum(0), |reported| reported.reached);
-        let is_far = progress.reached.0 >= told.0 + REPORT_EVERY_CONFIGS;
+        let is_far = progress.reached.0 >= told.0 + Limit::ConfigsPerReport.of(REPORT_EVERY_CONFIGS);
         if conflict.is_none() && *reported != Some(progress) && (progress.reached >= latest || is_far) {
             let (group, reached, holds) = (self.group.0, progress.reached.0, progress.holds);
             let report =
