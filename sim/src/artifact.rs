@@ -170,11 +170,11 @@ impl RunRequest {
 /// Returns the prefix of a scenario's artifact names: the scenario name, plus the file stem if it differs. Copies of a
 /// scenario often keep the original name.
 pub(crate) fn scenario_words(name: &str, file: &str) -> String {
-    match scenario::stem(file) {
-        // The dense scenarios have their directory in their names.
-        stem if stem == name || name.strip_prefix("dense_") == Some(&stem) => name.to_owned(),
-        stem => format!("{name}-{stem}"),
-    }
+    let stem = scenario::stem(file);
+    // A name may include the file's directory, to differ from a file with the same stem elsewhere.
+    let directory = Path::new(file).parent().and_then(Path::file_name).unwrap_or_default();
+    let is_named_after_file = name == stem || name == format!("{}_{stem}", directory.display());
+    if is_named_after_file { name.to_owned() } else { format!("{name}-{stem}") }
 }
 
 impl Artifact {

@@ -1,13 +1,12 @@
 //! Compares an artifact's recorded run with a replay: finds the first event that differs, and the parts of the plan
 //! that no longer occur.
 
-use eraft::env::buggify::Point;
 use eraft_testbed_core::comparison::Recorded;
 pub use eraft_testbed_core::comparison::{Difference, Told};
 
 use crate::artifact::Artifact;
 use crate::outcome::{Hit, Outcome};
-use crate::scenario::oracles;
+use crate::scenario::{buggify_catalogue, oracles};
 
 impl Artifact {
     /// Compares the artifact's run with a replay of it. Returns `None` if they do not differ.
@@ -45,7 +44,7 @@ impl Artifact {
     /// In words: the settings, buggify points and oracles of the plan that this build does not know.
     pub fn foreign(&self) -> Vec<String> {
         let settings = self.unknown.iter().map(|setting| format!("this build has no setting {setting}"));
-        let is_point = |point: &&String| Point::ALL.iter().any(|known| known.id() == point.as_str());
+        let is_point = |point: &&String| buggify_catalogue().any(|(known, _)| known == point.as_str());
         let points = self.plan.configuration.buggify.keys().filter(|point| !is_point(point));
         let points = points.map(|point| format!("this build has no buggify point {point}"));
         let is_oracle = |check: &&String| oracles::ids().any(|known| known == check.as_str());

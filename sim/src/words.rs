@@ -6,6 +6,7 @@ use crate::scenario::fault::{Decision, seconds};
 use crate::scenario::places::{self, OPERATORS, SURVIVORS};
 use crate::scenario::{Command, FaultKind, Network, Target, Trigger};
 use crate::schedule::{FaultEvent, Operation, Plan};
+use eraft_base::limits::Limit;
 
 /// The maximum number of operations listed per client. Longer lists are shown as a count.
 const OPERATIONS_LISTED_MAX: usize = 12;
@@ -67,6 +68,7 @@ pub(crate) fn of_run(
     ));
     for (point, chance) in &plan.configuration.buggify {
         sentences.push(match *chance < 1.0 {
+            _ if Limit::named(point).is_some() => format!("The limit {point} is lowered to {chance}."),
             true => format!("Buggify point {point} fires with probability {}%.", chance * 100.0),
             false => format!("Buggify point {point} always fires."),
         });

@@ -249,7 +249,7 @@ pub(super) fn execute(
         runs.push(run.line_alone());
     };
     let summary = if head.is_default_campaign() {
-        layers::fuzz(simulate, &campaign, each)?
+        layers::fuzz(simulate, &campaign, &head, each)?
     } else {
         fuzz(simulate, &campaign, each)?
     };

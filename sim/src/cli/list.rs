@@ -4,7 +4,6 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eraft::buggify::Point;
 use serde::Serialize;
 
 use super::Failure;
@@ -82,7 +81,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             .iter()
             .map(|kind| FaultEntry { id: kind.id(), about: kind.about(), parameters: kind.parameters() })
             .collect(),
-        buggify: Point::ALL.iter().map(|point| Entry { id: point.id(), about: point.about() }).collect(),
+        buggify: scenario::buggify_catalogue().map(|(id, about)| Entry { id, about }).collect(),
         invariants: ORACLES
             .iter()
             .map(|oracle| OracleEntry { id: oracle.id, about: oracle.about, source: oracle.source })
@@ -131,15 +130,15 @@ fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Resul
 }
 
 fn scenarios(directory: &Path) -> Vec<ScenarioEntry> {
+    let entry = |Source { file, scenario, .. }| ScenarioEntry {
+        file,
+        name: scenario.name,
+        about: scenario.about,
+        error: None,
+    };
     // An installed simulator has only the scenarios that are built in.
     if directory == Path::new("scenarios") && !directory.exists() && scenario::elsewhere(directory).is_none()
     {
-        let entry = |Source { file, scenario, .. }| ScenarioEntry {
-            file,
-            name: scenario.name,
-            about: scenario.about,
-            error: None,
-        };
         return layers::sources().map(entry).collect();
     }
     let unreadable = |file: &Path, error: String| ScenarioEntry {
@@ -157,9 +156,7 @@ fn scenarios(directory: &Path) -> Vec<ScenarioEntry> {
     }
     files.sort();
     entries.extend(files.iter().map(|file| match Source::read(file) {
-        Ok(Source { file, scenario, .. }) => {
-            ScenarioEntry { file, name: scenario.name, about: scenario.about, error: None }
-        }
+        Ok(source) => entry(source),
         Err(error) => unreadable(file, error),
     }));
     entries

@@ -1,7 +1,6 @@
 //! The `eraft-sim` command line. It exits with 0 on success, 1 for a violation, 2 for a usage error or malformed input,
 //! 5 for an undecided verdict and 70 for an internal error.
 
-mod calls;
 mod ci;
 mod core;
 mod corpus;

@@ -175,7 +175,7 @@ pub(super) fn execute(
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
     smaller.write(&path)?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
-    let calls = super::calls::of(simulate, &shrunk.request);
+    let calls = crate::explain::calls::of(simulate, &shrunk.request)?;
     let report = Report {
         artifact: path,
         oracle: violation.oracle.clone(),
@@ -291,7 +291,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             ("seed", seed),
             ("faults", change(before.faults as u64, after.faults as u64) + " planned"),
             // The number is a bound: a run may end before it has done all planned operations.
-            ("operations", format!("up to {} -> up to {}", before.operations, after.operations)),
+            ("operations", format!("{} -> {} planned", before.operations, after.operations)),
             ("nodes", change(before.nodes, after.nodes)),
             ("clients", change(before.clients, after.clients)),
             ("simulated", format!("{:.3} s -> {:.3} s", before.sim_seconds, after.sim_seconds)),

@@ -143,7 +143,7 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
     ] {
         let text = read(file);
         let mut is_fenced = false;
-        for line in text.lines() {
+        for line in text.replace("$(SIM)", "cargo sim").lines() {
             is_fenced ^= line.starts_with("```");
             let is_document = file.ends_with(".md");
             if !is_document || is_fenced {

@@ -3,6 +3,7 @@
 //! The artifact is replayed with a [`Scene`], which records the events that are normally only hashed into the
 //! digest. Recording adds no events, so the digest is unchanged.
 
+pub(crate) mod calls;
 mod evidence;
 #[cfg(madsim)]
 pub(crate) mod finding;
@@ -44,6 +45,8 @@ pub fn draw(
     let outcome = runner::run(simulate, request, &options)?;
     let Artifact { shrunk_from, original_seed, .. } = *artifact;
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
+    // A run that has not been shrunk has too many calls to list.
+    let calls = if shrunk_from.is_some() { calls::of(simulate, request)? } else { None };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
     // A violation during the run is its last event, so the timeline keeps the end. The history is checked
@@ -63,7 +66,7 @@ pub fn draw(
     }
     scene.happenings.sort_by_key(|event| event.at);
     Ok(Drawing {
-        page: page(&shown, label, &scene, &operations),
+        page: page::content(&shown, label, calls).page(&scene, &operations),
         messages: scene.flights.len(),
         operations: operations.len(),
         is_same: outcome.digest == artifact.digest,

@@ -12,7 +12,7 @@ use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::Violation;
 use crate::scenario::places;
 use crate::scene::{STATE_NUMBERS, Scene};
-use crate::words;
+use crate::words::{self, ClientEvent};
 
 /// The fields of a node's state in a scene.
 const STATE: [&str; STATE_NUMBERS] =
@@ -32,16 +32,24 @@ const ROLES: [(&str, Colour); 4] = [
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
 /// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
+    content(artifact, file, None).page(scene, operations)
+}
+
+/// Describes the run of `artifact`, with the clients' `calls` if they are known.
+pub(super) fn content<'a>(
+    artifact: &'a Artifact,
+    file: &str,
+    calls: Option<Vec<ClientEvent>>,
+) -> Content<'a> {
     let violation = artifact.violation.as_ref();
     let found = violation.map(|violation| (violation, artifact.sim_seconds));
-    let content = Content {
+    Content {
         title: format!("{}, seed {}", artifact.scenario, artifact.seed_in_words()),
         violation,
-        story: words::of_plan(&artifact.plan, &artifact.hits, found),
+        story: words::of_run(&artifact.plan, &artifact.hits, calls, found),
         again: again(artifact, file),
         nodes: artifact.plan.configuration.names().0,
-    };
-    content.page(scene, operations)
+    }
 }
 
 /// The parts of a page that depend on the kind of artifact.

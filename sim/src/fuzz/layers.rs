@@ -1,4 +1,4 @@
-//! The default campaign, which tests the whole store in layers: both schedulers, the dense scenarios and the combined ones.
+//! The default campaign, which tests the whole store in layers: the schedulers, the dense scenarios and the combined ones.
 //!
 //! Each seed belongs to one layer. The assignment follows from fixed shares and typical costs, and not from measured times, so the
 //! same seeds give the same results on any machine, with any number of jobs or shards, and after a resume.
@@ -43,19 +43,23 @@ fn parsed(file: &str, text: &str) -> Subject {
 
 static LAYERS: LazyLock<Vec<Layer>> = LazyLock::new(|| {
     vec![
-        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 6, cost_ms: 35 },
+        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 5, cost_ms: 30 },
         Layer { subject: Subject::Scheduler(Scheduler::Shard), percent: 6, cost_ms: 40 },
-        Layer { subject: scenario!("dense/raft.toml"), percent: 8, cost_ms: 95 },
-        Layer { subject: scenario!("dense/snapshots.toml"), percent: 9, cost_ms: 95 },
+        Layer { subject: Subject::Scheduler(Scheduler::Transactions), percent: 4, cost_ms: 40 },
+        Layer { subject: scenario!("dense/raft.toml"), percent: 8, cost_ms: 80 },
+        Layer { subject: scenario!("dense/snapshots.toml"), percent: 11, cost_ms: 90 },
         Layer { subject: scenario!("dense/membership.toml"), percent: 7, cost_ms: 95 },
-        Layer { subject: scenario!("dense/sessions.toml"), percent: 7, cost_ms: 120 },
-        Layer { subject: scenario!("dense/migration.toml"), percent: 11, cost_ms: 260 },
-        Layer { subject: scenario!("dense/transactions.toml"), percent: 11, cost_ms: 420 },
+        Layer { subject: scenario!("dense/sessions.toml"), percent: 6, cost_ms: 110 },
+        Layer { subject: scenario!("dense/controllers.toml"), percent: 2, cost_ms: 70 },
+        Layer { subject: scenario!("dense/watches.toml"), percent: 5, cost_ms: 220 },
+        Layer { subject: scenario!("dense/retries.toml"), percent: 7, cost_ms: 190 },
+        Layer { subject: scenario!("dense/migration.toml"), percent: 8, cost_ms: 290 },
+        Layer { subject: scenario!("dense/transactions.toml"), percent: 7, cost_ms: 450 },
         Layer { subject: scenario!("dense/recovery.toml"), percent: 6, cost_ms: 190 },
-        Layer { subject: scenario!("dense/backups.toml"), percent: 6, cost_ms: 240 },
-        Layer { subject: scenario!("dense/autoscaler.toml"), percent: 4, cost_ms: 470 },
-        Layer { subject: scenario!("swarm/combined.toml"), percent: 8, cost_ms: 600 },
-        Layer { subject: scenario!("swarm/shard_combined.toml"), percent: 11, cost_ms: 1100 },
+        Layer { subject: scenario!("dense/backups.toml"), percent: 5, cost_ms: 230 },
+        Layer { subject: scenario!("dense/autoscaler.toml"), percent: 3, cost_ms: 400 },
+        Layer { subject: scenario!("swarm/combined.toml"), percent: 4, cost_ms: 550 },
+        Layer { subject: scenario!("swarm/shard_combined.toml"), percent: 6, cost_ms: 1200 },
     ]
 });
 
@@ -103,6 +107,7 @@ pub(crate) fn head(campaign: &Campaign) -> Head {
 pub(crate) fn fuzz(
     simulate: Simulate,
     campaign: &Campaign,
+    head: &Head,
     each: impl FnMut(&Run),
 ) -> Result<Summary, RunError> {
     let cycle = cycle();
@@ -114,7 +119,7 @@ pub(crate) fn fuzz(
             Subject::Cluster(source) => super::run_scenario(simulate, campaign, source, seed),
         })
     };
-    super::drive(campaign, &head(campaign), work, each)
+    super::drive(campaign, head, work, each)
 }
 
 #[cfg(test)]

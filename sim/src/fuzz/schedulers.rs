@@ -9,6 +9,7 @@ use std::time::Instant;
 use eraft::mutants::{MutantId, Mutants};
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::transactions;
 use eraft_testbed_core::campaign::DETERMINISM;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,6 +24,7 @@ use crate::shards;
 pub(crate) enum Scheduler {
     Raft,
     Shard,
+    Transactions,
 }
 
 /// The result of a batch, which ends at its first violation.
@@ -38,6 +40,7 @@ impl Scheduler {
         match self {
             Self::Raft => "raft_scheduler",
             Self::Shard => "shard_scheduler",
+            Self::Transactions => "txn_scheduler",
         }
     }
 
@@ -46,12 +49,15 @@ impl Scheduler {
         match self {
             Self::Raft => "src/raft",
             Self::Shard => "src/machine",
+            Self::Transactions => "src/machine/src/txn",
         }
     }
 
     /// Whether `line` is the result of a batch. The run's `judged` then has the batch's counts.
     pub(crate) fn has_produced(line: &Line) -> bool {
-        [Self::Raft, Self::Shard].iter().any(|scheduler| scheduler.directory() == line.scenario_file)
+        [Self::Raft, Self::Shard, Self::Transactions]
+            .iter()
+            .any(|scheduler| scheduler.directory() == line.scenario_file)
     }
 
     fn batch(self, seed: u64, mutants: Mutants) -> Batch {
@@ -70,6 +76,15 @@ impl Scheduler {
                     ("commits", report.commits),
                 ];
                 Batch { counts, violation: report.violation }
+            }
+            Self::Transactions => {
+                let (total, violation) = transactions::run(&options(40));
+                let counts = [
+                    ("schedules", total.schedules),
+                    ("entries", total.entries),
+                    ("prepares", total.prepares),
+                ];
+                Batch { counts, violation }
             }
             Self::Shard => {
                 let report = shards::run(&options(5));
@@ -130,6 +145,7 @@ impl Scheduler {
                 let counterexample = match self {
                     Self::Raft => Counterexample::of_raft_seed(found.seed, mutants),
                     Self::Shard => Counterexample::of_shard_seed(found.seed, mutants),
+                    Self::Transactions => Counterexample::of_transaction_seed(found.seed),
                 };
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok(path) => line.artifact = Some(path),

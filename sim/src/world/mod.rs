@@ -19,6 +19,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use eraft::history;
 use eraft::mutants::{MutantId, Mutants};
+use eraft_base::limits::Lowered;
 pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
@@ -77,6 +78,8 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
             Mutants::with(id.parse::<MutantId>().map_err(|error| RunError::Internal(error.to_string()))?)
         }
     };
+    let buggify = &request.plan.configuration.buggify;
+    let _limits = Lowered::new(|limit| buggify.get(limit.id()).map(|value| *value as u16));
     // The run is put where this function can reach it before the run begins, because a panic unwinds everything else.
     let slot: Arc<Mutex<Option<Arc<Run>>>> = Arc::default();
     let inner = slot.clone();

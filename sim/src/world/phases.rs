@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eraft::env::buggify::Point;
 use eraft::env::link::Party;
-use eraft::types::NodeId;
+use eraft::types::{Index, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
@@ -27,6 +27,10 @@ use eraft_sim_cluster::world::{End, Exit, Phase, Pulse, World, is_led, lock};
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The time between two rounds that prune madsim's list of tasks and look for tasks that wait for ever.
 const LOOK_AFTER_EVERY: Duration = Duration::from_secs(2);
+
+/// The faults after which a group may continue with lost or corrupt data, which the premises of sharding rule out.
+const DESTRUCTIVE_FAULTS: [FaultKind; 4] =
+    [FaultKind::OpsRecover, FaultKind::OpsDataLost, FaultKind::OpsCompare, FaultKind::DiskBitrot];
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +56,9 @@ pub(crate) async fn drive(
     }
     if world.plans(FaultKind::OpsRecover) || world.plans(FaultKind::OpsDataLost) {
         world.watcher.track_logs();
+    }
+    if !DESTRUCTIVE_FAULTS.into_iter().any(|kind| world.plans(kind)) {
+        world.watcher.track_shard_premises(world.mutants);
     }
     world.prepare_api_clients();
     world.start_nodes();
@@ -109,6 +116,8 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     for healthy in &healthy {
         leader_after = leader(world, healed_at, healthy).await;
     }
+    let applied_when_healed: Vec<Index> =
+        healthy.iter().map(|nodes| applied_by_leader(world, nodes)).collect();
     let steward = world.spawn(run.operators.clone().keep_joined());
     settle(&run).await;
     let rest = Duration::from_millis(configuration.phases.liveness_ms);
@@ -130,6 +139,9 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     steward.abort();
     world.check_old_members().await;
     no_leak(&run, &healthy.concat()).await;
+    for (nodes, index) in healthy.iter().zip(applied_when_healed) {
+        caught_up(world, nodes, index).await;
+    }
     run.checks().check_idle(&healthy.concat()).await;
     if let Some(client) = idle_client {
         run.clients.check_idle_client(client).await;
@@ -306,4 +318,38 @@ fn who_is_apart(watcher: &Watcher, healthy: &[NodeId]) -> String {
             several => format!("{} do", several.join(", ")),
         }
     )
+}
+
+/// The last entry that the leader among the `healthy` nodes of a group has applied.
+fn applied_by_leader(world: &World, healthy: &[NodeId]) -> Index {
+    let leader = world.leader_of(healthy).and_then(|leader| world.watcher.views().remove(&leader));
+    leader.map(|view| view.applied).unwrap_or_default()
+}
+
+/// Waits until each healthy voter that follows a leader has applied entry `index`. Clients need only a majority, so they do not
+/// notice a member that stays behind.
+async fn caught_up(world: &World, healthy: &[NodeId], index: Index) {
+    let within_ms = world.plan.configuration.phases.settle_ms;
+    let deadline = world.time.elapsed() + Duration::from_millis(within_ms);
+    while world.watcher.checks("sim.liveness") {
+        let is_voter =
+            |node: NodeId| world.watcher.voters(Place::of(node)).is_none_or(|voters| voters.contains(&node));
+        let mut views = world.watcher.views();
+        views.retain(|node, _| {
+            healthy.contains(node) && is_voter(*node) && !world.may_have_retired_disk(*node)
+        });
+        let Some((node, view)) =
+            views.into_iter().find(|(_, view)| view.leader.is_some() && view.applied < index)
+        else {
+            return;
+        };
+        if world.time.elapsed() > deadline {
+            let (name, applied) = (places::name(node), view.applied);
+            let message = format!(
+                "{name} follows its leader, but has applied only {applied} of {index} entries {within_ms} ms after the faults had stopped"
+            );
+            return world.watcher.violate(Violation::new("sim.liveness", message));
+        }
+        sleep(LOOK_EVERY).await;
+    }
 }

@@ -52,7 +52,7 @@ const EXAM: [(MutantId, &str, u64); 39] = [
 /// and the number of seeds. The core's own assertions always judge too.
 const CONSEQUENCES: [(MutantId, &str, &str, u64); 3] = [
     (MutantId::ElectionVoteTwice, "raft.election_safety", "raft.election_safety", 500),
-    (MutantId::ElectionVoteWithoutLogCheck, "raft.monotonic", "sim.panic", 2000),
+    (MutantId::ElectionVoteWithoutLogCheck, "raft.state_machine_safety", "raft.state_machine_safety", 2000),
     (MutantId::ReplicationQuorumOffByOne, "raft.leader_completeness", "raft.leader_completeness", 500),
 ];
 

@@ -5,7 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use eraft_sim::fuzz::{Source, merge};
+use eraft_sim::outcome::Outcome;
 use eraft_sim::runner::{RunOptions, run};
+use eraft_sim::scenario::Scenario;
+use eraft_sim::schedule::Configuration;
 use tempfile::TempDir;
 
 /// Runs a shell command that must exit with `code`, and returns its output.
@@ -27,6 +30,7 @@ fn default_campaign_prints_commands_that_repeat_a_failure_of_any_layer() {
     for (mutant, layer) in [
         ("election.vote_twice", "raft_scheduler"),
         ("shardkv.skip_config", "shard_scheduler"),
+        ("lease.cleanup_misses_key", "txn_scheduler"),
         ("async.deadline_without_timer", "dense_"),
     ] {
         let home = TempDir::new().unwrap();
@@ -84,19 +88,61 @@ fn shrink_lists_the_calls_that_ran_in_order_with_the_faults() {
     let times =
         shrunk.lines().filter_map(|line| line.strip_prefix("At ")?.split(' ').next()?.parse::<f64>().ok());
     assert!(times.is_sorted(), "{shrunk}");
+
+    let draw = rows(&shrunk, "timeline")[0];
+    shell(&home, draw, 0);
+    let page = std::fs::read_to_string(home.path().join(draw.rsplit(' ').next().unwrap())).unwrap();
+    assert!(page.contains(" starts: "));
+}
+
+/// Runs seeds of a dense scenario, each with and without a part of its plan, until the outcomes show the `difference`.
+fn differs_without(
+    (file, mutant): (&str, Option<&str>),
+    remove: fn(&mut Configuration),
+    difference: fn(&Outcome, &Outcome) -> bool,
+) -> bool {
+    let source = Source::read(&Path::new("../scenarios/dense").join(file)).unwrap();
+    (0..100).any(|seed| {
+        let mut requests = [source.request(seed, mutant), source.request(seed, mutant)];
+        remove(&mut requests[1].plan.configuration);
+        let [with, without] =
+            requests.map(|request| run(eraft_sim::world::run, &request, &RunOptions::default()).unwrap());
+        difference(&with, &without)
+    })
 }
 
 #[test]
 fn premises_report_a_broken_rule_in_a_run_that_otherwise_passes() {
-    let source = Source::read(Path::new("../scenarios/dense/raft.toml")).unwrap();
-    let only_premises_fail = |seed| {
-        let with = source.request(seed, Some("election.vote_without_log_check"));
-        let mut without = with.clone();
-        without.plan.configuration.checks.retain(|id| id != "raft.premises");
-        let fails = |request| {
-            run(eraft_sim::world::run, request, &RunOptions::default()).unwrap().violation.is_some()
-        };
-        fails(&with) && !fails(&without)
+    assert!(differs_without(
+        ("raft.toml", Some("election.vote_without_log_check")),
+        |configuration| configuration.checks.retain(|id| id != "raft.premises"),
+        |with, without| with.violation.is_some() && without.violation.is_none(),
+    ));
+}
+
+#[test]
+fn shard_premises_report_a_broken_rule_before_its_consequence() {
+    assert!(differs_without(
+        ("migration.toml", Some("shardkv.live_write_lost")),
+        |configuration| configuration.checks.retain(|id| id != "shard.premises"),
+        |with, without| with.violation.is_some() && with.sim_seconds < without.sim_seconds,
+    ));
+}
+
+#[test]
+fn lowered_limit_reaches_the_state_machines_of_a_run() {
+    assert!(differs_without(
+        ("migration.toml", None),
+        |configuration| _ = configuration.buggify.remove("limits.shard_deletion"),
+        |with, without| with.digest != without.digest,
+    ));
+}
+
+#[test]
+fn buggify_section_selects_limits_only_by_their_prefix() {
+    let has_limits = |pattern| {
+        let scenario = Scenario::parse("s.toml", &format!("[buggify]\npoints = ['{pattern}']")).unwrap();
+        scenario.buggify.unwrap().points.contains(&"limits.shard_chunk")
     };
-    assert!((0..100).any(only_premises_fail));
+    assert_eq!(["*", "l*", "limits.*", "limits.shard_chunk"].map(has_limits), [false, false, true, true]);
 }

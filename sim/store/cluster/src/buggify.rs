@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use eraft_base::limits::Limit;
 use eraft_env::buggify::{Point, Switchboard};
 use eraft_env::link::Party;
 use eraft_env::random::Draws;
@@ -23,18 +24,21 @@ pub struct Points {
 #[derive(Default)]
 struct State {
     passed: BTreeMap<(Point, Party), u64>,
-    forced: BTreeMap<Point, u64>,
+    forced: BTreeMap<&'static str, u64>,
 }
 
 impl Points {
     /// The points of a plan. A name that this build does not know is from another version, and forces nothing.
     pub fn new(seed: u64, chances: &BTreeMap<String, f64>) -> Self {
         let known = |point: &Point| chances.get(point.id()).map(|chance| (*point, *chance));
+        // A lowered limit holds for the whole run, and counts as forced once.
+        let limits = chances.keys().filter_map(|id| Limit::named(id));
+        let forced = limits.map(|limit| (limit.id(), 1)).collect();
         Self {
             draws: Draws::new(seed, "buggify"),
             chances: Point::ALL.iter().filter_map(known).collect(),
             is_over: AtomicBool::new(false),
-            state: Mutex::default(),
+            state: Mutex::new(State { forced, ..State::default() }),
         }
     }
 
@@ -46,7 +50,7 @@ impl Points {
     /// How often each point was forced.
     pub fn forced(&self) -> BTreeMap<String, u64> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.forced.iter().map(|(point, count)| (point.id().to_owned(), *count)).collect()
+        state.forced.iter().map(|(id, count)| ((*id).to_owned(), *count)).collect()
     }
 }
 
@@ -65,7 +69,7 @@ impl Switchboard for Points {
         };
         let is_forced = self.draws.draw(point.id(), number, *passed).chance(*chance);
         if is_forced {
-            *state.forced.entry(point).or_default() += 1;
+            *state.forced.entry(point.id()).or_default() += 1;
         }
         is_forced
     }

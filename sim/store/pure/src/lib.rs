@@ -1,17 +1,30 @@
 //! The part of eraft's simulator that needs no node: invariants, random schedulers for the pure Raft core and the shard
 //! state machines, and models for the model checker. The `eraft-sim` crate re-exports these modules.
 
+/// Returns a violation of `$oracle` unless the condition holds.
+macro_rules! require {
+    ($holds:expr, $oracle:expr, $($message:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            return Err(($oracle, format!($($message)+)));
+        }
+    };
+}
+
 pub mod core;
 #[doc(hidden)]
 pub mod counterexample;
 pub mod coverage;
 pub mod cpu;
 pub mod invariants;
+mod minimize;
 pub mod model;
 pub mod outcome;
 #[doc(hidden)] // shared with eraft-sim
 pub mod reference;
 pub mod shards;
+#[doc(hidden)] // a layer of the default campaign
+pub mod transactions;
 
 #[doc(inline)]
 pub use eraft_testbed_core::{digest, trace};

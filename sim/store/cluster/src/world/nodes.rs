@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
@@ -210,6 +211,9 @@ impl World {
                 peer_silence_ms: cluster.peer_silence_ms,
                 snapshot_chunk_bytes_max: bytes(cluster.snapshot_chunk_bytes),
                 quota_bytes: cluster.quota_bytes,
+                snapshot_hold_ms: Limit::SnapshotHold.of(Options::default().snapshot_hold_ms),
+                compare_every_ms: Limit::CompareInterval.lowered().map_or(0, u64::from),
+                inbox_batch_max: Limit::InboxBatch.of(Options::default().inbox_batch_max),
                 ..Options::default()
             },
             identity,
@@ -249,7 +253,8 @@ impl World {
 
     /// `process` is a number that no other start of any node has.
     fn ctrler_machine(&self, process: u64) -> CtrlerMachine {
-        let limits = CtrlerLimits { sessions: self.session_limits(), ..CtrlerLimits::default() };
+        let history_configs = Limit::ConfigHistory.of(CtrlerLimits::default().history_configs);
+        let limits = CtrlerLimits { sessions: self.session_limits(), history_configs };
         CtrlerMachine::new(limits, self.mutants.in_process(process))
     }
 

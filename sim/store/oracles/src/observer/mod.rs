@@ -28,10 +28,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, Term};
 use eraft_env::observe::{Event, Observer};
 use eraft_machine::ctrler::Config;
 use eraft_raft::{Membership, Raft};
+use eraft_sim_pure::shards::Mirror;
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, oneshot};
 
@@ -39,6 +41,7 @@ use crate::coverage::Placement;
 use crate::invariants::configs::{Asked, Configs, Open, Told};
 use crate::invariants::shards::{Known, Shards};
 use crate::outcome::Violation;
+use crate::scenario::oracles::SHARD_PREMISES;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Cluster, Trigger};
 use crate::scene::Stage;
@@ -69,6 +72,8 @@ struct State {
     groups: BTreeMap<Place, Group>,
     configs: Configs,
     shards: Shards,
+    /// The state of `shard.premises`; only in a run that it checks.
+    mirror: Option<Mirror>,
     checks: BTreeSet<String>,
     /// Whether `kv.replicas_equal` and `kv.exactly_once` are among the checks. They are fields because every event asks
     /// for them.
@@ -125,6 +130,7 @@ impl Watcher {
             groups: places.iter().map(|(place, _)| (*place, Group::new(&ids))).collect(),
             configs: Configs::default(),
             shards: Shards::default(),
+            mirror: None,
             checks: checks.iter().cloned().collect(),
             compares_replicas: ids.contains(&"kv.replicas_equal"),
             counts_effects: ids.contains(&"kv.exactly_once"),
@@ -278,6 +284,13 @@ impl Watcher {
     /// Whether `oracle` is enabled for this run.
     pub fn checks(&self, oracle: &str) -> bool {
         self.lock().checks.contains(oracle)
+    }
+
+    /// Starts to check the rules of sharding, if the run names that oracle. Call this before the nodes start.
+    #[doc(hidden)]
+    pub fn track_shard_premises(&self, mutants: Mutants) {
+        let mut state = self.lock();
+        state.mirror = state.checks.contains(SHARD_PREMISES).then(|| Mirror::new(mutants));
     }
 
     /// Begins to count for a script.
@@ -499,6 +512,13 @@ impl State {
             let checks = |oracle: &str| self.checks.contains(oracle);
             self.configs.applied(node, entry, batch, &checks).map_err(renamed)?;
             self.note_former_owners();
+        }
+        if let (Event::Applied { entry, batch, .. }, Some(mirror)) = (event, &mut self.mirror) {
+            match Place::of(node) {
+                Place::Ctrlers => mirror.controller_applied(entry, self.configs.kept())?,
+                Place::Group(group) => mirror.group_applied(group, entry, batch)?,
+                Place::Alone => {}
+            }
         }
         if let (Event::Applied { entry, batch, .. }, Place::Group(group)) = (event, Place::of(node)) {
             let checks = |oracle: &str| self.checks.contains(oracle);

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::{Watcher, canonical};
 use crate::coverage::Coverage;
 use crate::outcome::Violation;
-use crate::scenario::oracles::{GATEWAY_IDEMPOTENCY, KV_MODEL};
+use crate::scenario::oracles::{GATEWAY_IDEMPOTENCY, KV_MODEL, SHARD_PREMISES};
 use crate::scenario::places::Place;
 use crate::trace::Record;
 
@@ -47,6 +47,9 @@ impl Watcher {
             .chain(state.shards.judged())
         {
             *judged.entry(id.to_owned()).or_default() += count;
+        }
+        if let Some(mirror) = &state.mirror {
+            judged.insert(SHARD_PREMISES.to_owned(), mirror.judged());
         }
         if let Some(ledger) = &state.ledger {
             judged.insert("sim.script".to_owned(), ledger.judged);

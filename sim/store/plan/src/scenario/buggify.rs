@@ -1,7 +1,9 @@
-//! The `[buggify]` section, which selects the buggify points (rare but legal code paths) that a run may force.
+//! The `[buggify]` section, which selects the buggify points (rare but legal code paths) that a run may force, and the limits
+//! that it may lower.
 
 use std::collections::BTreeMap;
 
+use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
 use eraft_env::random::Draws;
 
@@ -13,6 +15,18 @@ use super::setting::Setting;
 
 /// Points in the code of sharded stores.
 const OF_SHARDS: [&str; 2] = ["shards.", "router."];
+
+/// Only a pattern with this prefix selects limits, so `*` means the same runs as it did before there were any.
+const OF_LIMITS: &str = "limits.";
+
+/// A lowered limit is one of these multiples of its lowest value.
+const LIMIT_FACTORS: [u16; 4] = [1, 1, 2, 3];
+
+/// Returns the names and descriptions of all points and limits.
+pub fn catalogue() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let points = Point::ALL.iter().map(|point| (point.id(), point.about()));
+    points.chain(Limit::ALL.iter().map(|limit| (limit.id(), limit.about())))
+}
 
 pub(super) const KEYS: &[&str] = &["points", "share", "chance"];
 
@@ -50,10 +64,12 @@ impl Buggify {
             return Ok(None);
         }
         let section = root.section("buggify", KEYS)?;
-        let names = || Point::ALL.iter().map(|point| point.id());
+        let names = || catalogue().map(|(id, _)| id);
         let patterns = section.texts("points")?.unwrap_or_else(|| vec!["*"]);
         let matches = |pattern: &str, name: &str| match pattern.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
+            Some(prefix) => {
+                name.starts_with(prefix) && name.starts_with(OF_LIMITS) == prefix.starts_with(OF_LIMITS)
+            }
             None => name == pattern,
         };
         for pattern in &patterns {
@@ -73,13 +89,19 @@ impl Buggify {
         }))
     }
 
-    /// The points of one run, with their probabilities.
+    /// The points of one run, with their probabilities, and its lowered limits, with their values.
     pub fn draw(&self, swarm: &Draws) -> BTreeMap<String, f64> {
         let is_on = |point: &&str| {
             let share = self.share.draw(swarm, "buggify.share", 0, 0);
             swarm.draw(point, 0, 0).chance(share)
         };
-        let with_chance = |point: &str| (point.to_owned(), self.chance.draw(swarm, point, 0, 1));
-        self.points.iter().copied().filter(is_on).map(with_chance).collect()
+        let value_of = |point: &str| match Limit::named(point) {
+            Some(limit) => {
+                let factor = swarm.draw(point, 0, 1).pick(&LIMIT_FACTORS).expect("there are factors");
+                f64::from(factor * limit.lowest())
+            }
+            None => self.chance.draw(swarm, point, 0, 1),
+        };
+        self.points.iter().copied().filter(is_on).map(|point| (point.to_owned(), value_of(point))).collect()
     }
 }

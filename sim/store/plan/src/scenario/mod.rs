@@ -34,6 +34,8 @@ mod text;
 mod who;
 
 pub use buggify::Buggify;
+#[doc(hidden)]
+pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
 pub use fault::MessageKind;
 pub use fault::{Action, Direction, FaultKind, Numbers, Profile, RotStore, Shape, Stores, Trigger};

@@ -21,6 +21,9 @@ const ADJACENT_MAJORITIES: &str = "raft.adjacent_majorities";
 
 /// The rules of each Raft step. It checks only scenarios that name it, because it ends a failing run before other oracles would.
 const RAFT_PREMISES: &str = "raft.premises";
+/// The same for each entry of the controllers and the shard groups.
+#[doc(hidden)]
+pub const SHARD_PREMISES: &str = "shard.premises";
 
 /// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
 #[doc(hidden)]
@@ -257,6 +260,11 @@ pub const ORACLES: &[Oracle] = &[
         id: "shard.single_owner",
         about: "at most one group serves a shard and accepts its writes in any epoch",
         source: "MIT 6.824, lab 4B",
+    },
+    Oracle {
+        id: SHARD_PREMISES,
+        about: "every config and migration step follows the protocol's rules; a broken rule is reported under the property that depends on it",
+        source: "MIT 6.824 lab 4",
     },
     Oracle {
         id: "shard.no_loss",
@@ -577,7 +585,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
-        AVAILABILITY_FAILOVER | RAFT_PREMISES => false,
+        AVAILABILITY_FAILOVER | RAFT_PREMISES | SHARD_PREMISES => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
         REPLICA_DRILL => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
@@ -777,8 +785,12 @@ mod tests {
             include_str!("../../../../tests/simulator/default_campaign.rs"),
             "premises_report_a_broken_rule_in_a_run_that_otherwise_passes",
         ),
+        (
+            SHARD_PREMISES,
+            include_str!("../../../../tests/simulator/default_campaign.rs"),
+            "shard_premises_report_a_broken_rule_before_its_consequence",
+        ),
         (SCRIPT, include_str!("../../../../tests/simulator/script.rs"), "every_claim_can_fail"),
-        // A mutant panics too, but only the core's scheduler runs it.
         (
             "sim.panic",
             include_str!("../../../../tests/simulator/determinism.rs"),

@@ -50,7 +50,7 @@ pub struct Configuration {
     pub phases: Phases,
     /// Which nodes are healthy again after the faults.
     pub heal: Heal,
-    /// The points of the product's code that are forced, each with its probability.
+    /// The points of the product's code that are forced, each with its probability, and the lowered limits, each with its value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub buggify: BTreeMap<String, f64>,
     /// The oracles that check the run.

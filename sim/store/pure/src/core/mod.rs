@@ -153,7 +153,7 @@ impl Tally for Stats {
 /// Returns the invariants with these IDs, and the scheduler's premises if `raft.premises` is among them.
 #[doc(hidden)] // shared with the observer of simulated clusters
 pub fn suite_of(ids: &[&str]) -> Suite {
-    Suite::only(ids).extended_if_named(premises::Premises::default(), ids)
+    Suite::only(ids).extended(premises::Premises::default())
 }
 
 /// One seed's run.

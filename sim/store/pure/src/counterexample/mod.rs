@@ -55,6 +55,7 @@ enum Plan {
 enum Scheduler {
     Raft,
     Shard,
+    Transactions,
 }
 
 impl Scheduler {
@@ -64,6 +65,7 @@ impl Scheduler {
         let found = match self {
             Self::Raft => crate::core::run(&options).violation,
             Self::Shard => crate::shards::run(&options).violation,
+            Self::Transactions => crate::transactions::run(&options).1,
         };
         found.map(|found| found.violation)
     }
@@ -135,6 +137,11 @@ impl Counterexample {
         )
     }
 
+    /// Refers to a seed of the transaction scheduler, whose violations list their own minimized steps.
+    pub fn of_transaction_seed(seed: u64) -> Self {
+        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed })
+    }
+
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
     fn verified(scheduler: Scheduler, seed: u64, mutants: Mutants, recorded: Replay) -> Self {
         match recorded.violation == scheduler.run(seed, mutants) {
@@ -155,6 +162,7 @@ impl Counterexample {
         match &self.0 {
             Plan::Raft { .. } | Plan::Seed { scheduler: Scheduler::Raft, .. } => "core raft".to_owned(),
             Plan::Shard { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => "core shard".to_owned(),
+            Plan::Seed { scheduler: Scheduler::Transactions, .. } => "core transactions".to_owned(),
             Plan::Model { name, .. } => format!("model {name}"),
         }
     }

@@ -158,15 +158,15 @@ pub trait Invariant {
 pub struct Suite {
     facts: Facts,
     invariants: Vec<Box<dyn Invariant + Send>>,
-    /// Whether the suite was restricted to some of its invariants.
-    is_filtered: bool,
+    /// The IDs to which the suite is restricted, if it is.
+    selected: Option<Vec<String>>,
 }
 
 impl Default for Suite {
     fn default() -> Self {
         Self {
             facts: Facts::default(),
-            is_filtered: false,
+            selected: None,
             invariants: vec![
                 Box::<vote_once::VoteOnce>::default(),
                 Box::<election_safety::ElectionSafety>::default(),
@@ -192,26 +192,15 @@ impl Default for Suite {
 impl Suite {
     /// A suite of the invariants with these ids; unknown ids are ignored.
     pub fn only(ids: &[&str]) -> Self {
-        let mut suite = Self { is_filtered: true, ..Self::default() };
+        let selected = Some(ids.iter().map(|id| (*id).to_owned()).collect());
+        let mut suite = Self { selected, ..Self::default() };
         suite.invariants.retain(|invariant| ids.contains(&invariant.id()));
         suite
     }
 
-    /// Adds `invariant` after the others, unless the suite was made by [`Suite::only`].
+    /// Adds `invariant` after the others, unless [`Suite::only`] has left it out.
     pub(crate) fn extended(mut self, invariant: impl Invariant + Send + 'static) -> Self {
-        if !self.is_filtered {
-            self.invariants.push(Box::new(invariant));
-        }
-        self
-    }
-
-    /// Adds `invariant` after the others, if its ID is among `ids`.
-    pub(crate) fn extended_if_named(
-        mut self,
-        invariant: impl Invariant + Send + 'static,
-        ids: &[&str],
-    ) -> Self {
-        if ids.contains(&invariant.id()) {
+        if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == invariant.id())) {
             self.invariants.push(Box::new(invariant));
         }
         self

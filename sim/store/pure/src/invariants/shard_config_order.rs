@@ -2,7 +2,8 @@
 //!
 //! Source: MIT 6.824 lab 4B ("process re-configurations one at a time, in order"), TestMissChange. A group may skip
 //! configs that gave it nothing, if it holds nothing. A group that has lost its disks may also skip an earlier membership whose
-//! shards it had all handed over, because it is then a new group that reuses an ID.
+//! shards it had all handed over, because it is then a new group that reuses an ID. In place of the configs that the controllers
+//! have discarded, such a group adopts synthetic ones.
 
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::Config;
@@ -41,6 +42,10 @@ impl ConfigOrder {
         };
         if after < before {
             return Err(format!("g{group} goes back from config {before} to config {after}"));
+        }
+        let has_lost_disks = self.finished.is_some_and(|(lost, _)| lost == group);
+        if has_lost_disks && after.0 < adopt.oldest {
+            return Ok(());
         }
         let skipped = (before.0 + 1..after.0).map(ConfigNum);
         let holds = step.before.tenures.values().any(|tenures| !tenures.is_empty());

@@ -60,7 +60,9 @@ impl NoLoss {
             .as_ref()
             .map(|source| Source { group: GroupId(source.group), epoch: ConfigNum(source.epoch) });
         self.judged += 1;
-        if source == found {
+        // A group that has lost its disks cannot know the source if the controllers have discarded the config.
+        let is_discarded = matches!(step.operation, Operation::Adopt(adopt) if now.epoch < adopt.oldest);
+        if source == found || (is_discarded && self.lost.contains(&[step.group.0], now.epoch)) {
             return Ok(());
         }
         Err(format!(

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use eraft_base::limits::Limit;
 use eraft_machine::kv::{ETag, change_hash, key_of};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
@@ -35,6 +36,8 @@ const SWEPT: usize = 32;
 const CLOSED_KEPT: (u64, u64) = (120_000, 1_000);
 /// The number of idempotency records that one command may delete.
 const EXPIRED_MAX: u64 = 4;
+/// The same for the leader's `Expire` command.
+const EXPIRED_BY_LEADER_MAX: usize = 256;
 
 pub type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -86,7 +89,8 @@ impl<'a> Step<'a> {
             command::Operation::OpenSession(open) => step.open(&session_key(open.client?)),
             command::Operation::CloseSession(close) => step.close(&session_key(close.client?)),
             command::Operation::Execute(execute) => step.execute(execute)?,
-            command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_) => {
+            command::Operation::Expire(expire) => step.expire_below(expire.below),
+            command::Operation::Report(_) | command::Operation::Step(_) => {
                 return None;
             }
         };
@@ -138,7 +142,7 @@ impl<'a> Step<'a> {
         let passed =
             sessions.partition_point(|(key, _)| key[SESSIONS.len()..] <= self.table.sweep_cursor[..]);
         sessions.rotate_left(passed);
-        for (key, record) in sessions.into_iter().take(SWEPT) {
+        for (key, record) in sessions.into_iter().take(Limit::SessionSweep.of(SWEPT)) {
             self.table.sweep_cursor = Bytes::copy_from_slice(&key[SESSIONS.len()..]);
             let session = Session::decode(record).unwrap_or_default();
             let (most_ms, most_entries) = if session.closed { CLOSED_KEPT } else { (u64::MAX, u64::MAX) };
@@ -226,9 +230,26 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// Deletes the idempotency records before the one with the number `below`, whatever their age.
+    fn expire_below(&mut self, below: u64) -> Reply {
+        let numbers = self.table.expiry_first..below.min(self.table.expiry_next);
+        for number in numbers.take(Limit::ExpiredRecords.of(EXPIRED_BY_LEADER_MAX)) {
+            let expiry: IdempotencyExpiry = self.load(&queue_key(number)).unwrap_or_default();
+            self.delete_record(number, &expiry);
+        }
+        Reply::Closed
+    }
+
+    fn delete_record(&mut self, number: u64, expiry: &IdempotencyExpiry) {
+        self.changes.extend([([RECORDS, &expiry.id].concat(), None), (queue_key(number), None)]);
+        self.table.expiry_first = number + 1;
+    }
+
     /// Deletes the expired idempotency records that earlier commands have queued before `queue_end`.
     fn expire(&mut self, queue_end: u64) {
-        for number in self.table.expiry_first..queue_end.min(self.table.expiry_first + EXPIRED_MAX) {
+        for number in self.table.expiry_first
+            ..queue_end.min(self.table.expiry_first + Limit::ExpiredRecords.of(EXPIRED_MAX))
+        {
             if self.table.expiry_due_ms > self.table.time_ms {
                 return;
             }
@@ -237,8 +258,7 @@ impl<'a> Step<'a> {
             if expiry.time_ms > self.table.time_ms || expiry.index > self.position {
                 return;
             }
-            self.changes.extend([([RECORDS, &expiry.id].concat(), None), (queue_key(number), None)]);
-            self.table.expiry_first = number + 1;
+            self.delete_record(number, &expiry);
         }
     }
 

@@ -20,7 +20,7 @@ use super::group::{Group, Map};
 use super::judge::{self, Ledger, Seen};
 use super::placement;
 use super::premises::controllers::Retention;
-use super::premises::migration::Applied;
+use super::premises::migration::{Applied, ClusterView};
 
 /// All controllers, groups and clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -94,7 +94,14 @@ impl Cluster {
         let (adopted, before) = (self.seen[place].adopted, &self.seen[place].held.clone());
         let entered = self.apply(place, operation.clone())?;
         let (seen, operation) = (&self.seen[place], &operation);
-        Applied { cluster: self, seen, operation, entered: &entered, adopted, before }.check()?;
+        let cluster = ClusterView {
+            groups: &self.seen,
+            configs: &self.controllers.configs,
+            keys: &self.clients.keys,
+            has_journal_overflow: false,
+        };
+        Applied { cluster, seen, operation, reply: &entered.reply, wrote: entered.wrote, adopted, before }
+            .check()?;
         Ok(entered)
     }
 

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, Index, Term};
 use eraft_machine::StateMachine as _;
+use eraft_machine::ctrler::registry::look_up;
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery, CtrlerReply};
 use eraft_machine::session::Reply;
 use eraft_machine::view::Batch;
@@ -149,6 +150,13 @@ impl Controllers {
     pub(super) fn records(&self, report: pb::Report) -> bool {
         let (batch, _) = self.leader.dry_run(&encode(command::Operation::Report(report)));
         batch.writes.iter().any(|(key, _)| key.starts_with(b"g/"))
+    }
+
+    /// The leader's record of `group`, and the version floor.
+    pub(super) fn registry(&self, group: u64) -> pb::Registry {
+        let answer = look_up(&self.leader.map, &[group], Default::default())
+            .expect("what the machine wrote can be read");
+        answer.registry.unwrap_or_default()
     }
 
     /// The number of configs in the leader's store.

@@ -20,6 +20,7 @@ pub mod group;
 pub mod judge;
 pub mod placement;
 mod premises;
+mod records;
 mod stats;
 pub(crate) mod steps;
 mod store;
@@ -31,6 +32,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+#[doc(hidden)] // shared with the observer of simulated clusters
+pub use premises::mirror::Mirror;
 pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
@@ -66,13 +69,14 @@ pub fn run(options: &Options) -> ShardsReport {
             let result = result.and_then(|()| {
                 store::seeds_after(seed).try_for_each(|seed| store::run(seed, options.mutants))
             });
+            let result = result.and_then(|()| records::run(seed, options.mutants));
             (world.stats, result.map_err(violation))
         })
     });
     report(searched)
 }
 
-fn violation((oracle, message): clients::Wrong) -> Violation {
+pub(crate) fn violation((oracle, message): clients::Wrong) -> Violation {
     Violation { oracle: oracle.to_owned(), fingerprint: oracle.to_owned(), message }
 }
 

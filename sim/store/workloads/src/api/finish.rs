@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::addresses::Addresses;
+use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
 use eraft_client::{ErrorCode, Topology, discover};
 use eraft_env::caller::Caller;
@@ -47,7 +48,8 @@ impl ApiClient {
 
     /// In some runs, scans across a value that fills a page, so that the page of one shard ends before the others.
     async fn check_full_page(&self) -> Result<(), String> {
-        let has_small_chunks = self.world.plan.configuration.cluster.snapshot_chunk_bytes < 4_096;
+        let has_small_chunks = self.world.plan.configuration.cluster.snapshot_chunk_bytes < 4_096
+            || Limit::FrameBytes.lowered().is_some();
         if has_small_chunks || self.world.draws.draw("full page", 0, 0).chance(0.6) {
             return Ok(());
         }

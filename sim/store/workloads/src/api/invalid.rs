@@ -1,6 +1,7 @@
 //! Sends requests that a node must refuse, and requests just within the same bounds, for api.refusal.
 
 use bytes::Bytes;
+use eraft_base::limits::Limit;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_client::{Client, ClientOptions, ErrorCode, Outcome};
 use eraft_env::frames::FRAME_PAYLOAD_BYTES_MAX;
@@ -167,7 +168,8 @@ impl ApiClient {
             let result = self.at_gateway(node, |mut api| async move { api.scan(scan).await }).await;
             self.check_validity(&format!("a scan with limit {limit}"), result.err(), limit > SCAN_LIMIT_MAX);
         }
-        let put = Operation::Put(pb::Put { key: KEY, value: vec![b'.'; FRAME_PAYLOAD_BYTES_MAX + 9].into() });
+        let frame_bytes = Limit::FrameBytes.of(FRAME_PAYLOAD_BYTES_MAX);
+        let put = Operation::Put(pb::Put { key: KEY, value: vec![b'.'; frame_bytes + 9].into() });
         self.write(Frontend::Client, put).await.map(drop)
     }
 

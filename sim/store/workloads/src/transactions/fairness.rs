@@ -142,10 +142,15 @@ impl Caller {
         let hot_shard = draw.below(shards);
         let other_shard = (hot_shard + draw.between(1, shards - 1)) % shards;
         let hot = self.key_in(&format!("v/{attempt}h"), |shard| shard == Some(hot_shard)).await?;
+        let is_hot_first = draw.chance(0.5);
         let transact = async |number: u64, on_hot: Op| {
             let own =
                 self.key_in(&format!("v/{attempt}.{number}."), |shard| shard == Some(other_shard)).await?;
-            self.store.transact(Transaction::new().then(on_hot).then(Op::put(own, ""))).await
+            let transaction = match is_hot_first {
+                true => Transaction::new().then(on_hot).then(Op::put(own, "")),
+                false => Transaction::new().then(Op::put(own, "")).then(on_hot),
+            };
+            self.store.transact(transaction).await
         };
         let first = if victim == Victim::Expiry {
             Op::put_with_ttl(hot.clone(), "", HOT_TTL)
@@ -162,7 +167,8 @@ impl Caller {
             while !is_over.load(Relaxed) {
                 let is_later = has_arrived.load(Relaxed);
                 let on_hot = if rivals_write { Op::put(hot.clone(), "") } else { Op::get(hot.clone()) };
-                let has_expired = transact(number, on_hot).await?.results[0].is_none();
+                let has_expired =
+                    transact(number, on_hot).await?.results[usize::from(!is_hot_first)].is_none();
                 commits.fetch_add(1, Relaxed);
                 let overtakes = overtakes.fetch_add((is_later && !is_over.load(Relaxed)).into(), Relaxed);
                 is_over.fetch_or(has_expired || overtakes >= OVERTAKES_MAX, Relaxed);

@@ -215,22 +215,26 @@ impl Caller {
             LastWrite::CompareAndSet => _ = store.compare_and_set(key.clone(), "first", "last").await?,
             LastWrite::ConditionalDelete => _ = store.delete_if(key.clone(), "first").await?,
             LastWrite::Batch => {
-                let puts = [self.neighbor(key).await?, key.clone()].map(|key| (key, Bytes::from("last")));
+                let mut puts =
+                    [self.neighbor(key, draw).await?, key.clone()].map(|key| (key, Bytes::from("last")));
+                draw.shuffle(&mut puts);
                 let (site, deadline_ms) = (format!("batch {key:?}"), 2 * PROMPTLY.as_millis() as u64);
                 let client = Self::client(&self.world, self.number, &site, deadline_ms);
                 client.put_batch(puts).await.into_result().map_err(|_| Unmeasured)?;
             }
             LastWrite::Transaction => {
                 let write = if draw.chance(0.5) { put } else { operation(Action::Delete, key.clone()) };
-                self.write_and_apply(
-                    key,
-                    [write, operation(Action::Get, format!("{EXTRA}{}", draw.below(10)))],
-                )
-                .await?;
+                let other = match draw.chance(0.5) {
+                    true => operation(Action::Get, format!("{EXTRA}{}", draw.below(10))),
+                    false => operation(Action::Put, self.neighbor(key, draw).await?),
+                };
+                let mut operations = [write, other];
+                draw.shuffle(&mut operations);
+                self.write_and_apply(key, operations).await?;
             }
             LastWrite::KeyExpiry | LastWrite::KeyExpiryInIdleShard => {
                 if let LastWrite::KeyExpiryInIdleShard = kind {
-                    let (far, ttl_ms) = (self.neighbor(key).await?, LONG_TTL.as_millis() as u64);
+                    let (far, ttl_ms) = (self.neighbor(key, draw).await?, LONG_TTL.as_millis() as u64);
                     self.write_and_apply(
                         &far,
                         [pb::Operation { ttl_ms, ..operation(Action::Put, far.clone()) }],
@@ -287,9 +291,12 @@ impl Caller {
     }
 
     /// Returns another key of the same shard.
-    async fn neighbor(&self, key: &Bytes) -> Result<Bytes, Error> {
+    async fn neighbor(&self, key: &Bytes, draw: &mut Draw) -> Result<Bytes, Error> {
         let shard = self.shard_of(key).await?;
-        self.key_in(&format!("{EXTRA}n{}", key.slice(EXTRA.len()..).escape_ascii()), |it| it == shard).await
+        // The watched keys continue with a digit, so the neighbor sorts before or after them.
+        let side = if draw.chance(0.5) { '-' } else { 'n' };
+        self.key_in(&format!("{EXTRA}{side}{}", key.slice(EXTRA.len()..).escape_ascii()), |it| it == shard)
+            .await
     }
 
     /// Executes a recorded transaction that writes `key`. The read waits for its second phase.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use eraft_base::limits::Limit;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
 use eraft_env::observe::Event;
@@ -95,7 +96,8 @@ impl Compaction {
         }
         let base = log.base().index;
         let deleted = base.0.saturating_sub(std::mem::replace(&mut watched.base, base).0);
-        watched.is_batched |= self.is_short || (is_compaction && deleted >= BATCH_ENTRIES);
+        watched.is_batched |=
+            self.is_short || (is_compaction && deleted >= Limit::LogCompaction.of(BATCH_ENTRIES));
         let may_delete_more = self.is_eager || watched.is_batched;
         if is_compaction
             && deleted > 0

@@ -48,6 +48,7 @@ const CLIENT_POINTS: &[Point] = &[
     Point::StaleRoute,
     Point::ForgottenGroup,
     Point::HastyClient,
+    Point::EarlyDeadline,
     Point::ForgetfulClient,
 ];
 

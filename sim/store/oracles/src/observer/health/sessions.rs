@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eraft_base::limits::Limit;
 use eraft_base::types::Index;
 use eraft_machine::session::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SESSION_PREFIX, SWEEP_SESSIONS};
 use eraft_machine::view::Batch;
@@ -151,7 +152,7 @@ impl Table {
         };
         self.time_ms = self.time_ms.max(command.time_ms);
         let Some(id) = id else { return Ok(()) };
-        let is_swept = opens && self.sessions.len() <= SWEEP_SESSIONS;
+        let is_swept = opens && self.sessions.len() <= Limit::SessionSweep.of(SWEEP_SESSIONS);
         for (evicted, _) in records.iter().filter(|(_, record)| record.is_none()) {
             if let Some(last) = self.sessions.remove(evicted)
                 && self.is_idle(last, at, limits) == Some(false)

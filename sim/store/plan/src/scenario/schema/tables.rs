@@ -81,7 +81,7 @@ struct Phases {
 #[derive(JsonSchema)]
 #[schemars(inline, deny_unknown_fields, transform = optional_keys)]
 struct Buggify {
-    /// The buggify points to enable; `driver.*` selects a group. Defaults to all.
+    /// The buggify points to enable; `driver.*` selects a group. Defaults to all but `limits.*`.
     points: OneOrMany<PointPattern>,
     #[schemars(transform = of(buggify::SHARE))]
     share: Setting<f64>,

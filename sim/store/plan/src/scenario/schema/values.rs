@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 
-use eraft_env::buggify::Point;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
@@ -11,7 +10,7 @@ use super::transforms::{bounded, described};
 use crate::scenario::oracles::ORACLES;
 use crate::scenario::parameters::{Choice, Flag, Indexed, Parameter};
 use crate::scenario::step::WORDS;
-use crate::scenario::{FaultKind, Number, Setting, Target};
+use crate::scenario::{FaultKind, Number, Setting, Target, buggify};
 
 /// Matches the only key of a setting's table form.
 pub const CHOICES: &str = "^choices$";
@@ -89,7 +88,7 @@ computed! {
     FaultId => names(fault_ids());
     FaultPattern => or_matching(PATTERN, names(fault_groups().into_iter().chain(fault_ids())));
     OracleId => names(ORACLES.iter().map(|oracle| (oracle.id.into(), oracle.about)));
-    PointPattern => or_matching(PATTERN, names(Point::ALL.iter().map(|point| (point.id().into(), point.about()))));
+    PointPattern => or_matching(PATTERN, names(buggify::catalogue().map(|(id, about)| (id.into(), about))));
     StepName => names(WORDS.iter().map(|word| (word.word.into(), word.about.trim())));
     // The parser checks all targets other than plain roles.
     TargetName => or_matching("", json_schema!({ "type": "string", "enum": Target::ROLES.map(|(role, _)| role) }));

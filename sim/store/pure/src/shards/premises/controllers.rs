@@ -87,21 +87,10 @@ impl Retention {
     pub fn changed(&mut self, controllers: &Controllers, before: &Config, change: &Of) -> Result<(), Wrong> {
         self.check_reports()?;
         let (retained, after) = (&controllers.configs[self.oldest.0 as usize..], controllers.latest());
-        let expected = Intent::after(before, change, retained);
-        let found = (after.num != before.num).then(|| Intent::of(after)).map(|found| Intent {
-            owners: found.owners.filter(|_| expected.as_ref().is_some_and(|it| it.owners.is_some())),
-            ..found
-        });
-        require!(
-            found == expected,
-            "ctrler.refused",
-            "{change:?} turns config {} into {found:?}, expected {expected:?}",
-            before.num
-        );
-        if found.is_none() {
+        check_change(before, change, after, retained)?;
+        if after.num == before.num {
             return self.check(controllers);
         }
-        check_sources(before, after)?;
         for group in after.groups.keys() {
             self.needs.entry(*group).or_insert(before.num);
         }
@@ -161,8 +150,29 @@ impl Retention {
     }
 }
 
+/// Checks that `change` had to turn the config `before` into `after`, which is the same one if the change was rejected.
+pub(super) fn check_change(
+    before: &Config,
+    change: &Of,
+    after: &Config,
+    retained: &[Config],
+) -> Result<(), Wrong> {
+    let expected = Intent::after(before, change, retained);
+    let found = (after.num != before.num).then(|| Intent::of(after)).map(|found| Intent {
+        owners: found.owners.filter(|_| expected.as_ref().is_some_and(|it| it.owners.is_some())),
+        ..found
+    });
+    require!(
+        found == expected,
+        "ctrler.refused",
+        "{change:?} turns config {} into {found:?}, expected {expected:?}",
+        before.num
+    );
+    found.map_or(Ok(()), |_| check_sources(before, after))
+}
+
 /// A shard's source is its last owner before the current one, and the config keeps the addresses of sources that left.
-fn check_sources(before: &Config, after: &Config) -> Result<(), Wrong> {
+pub(super) fn check_sources(before: &Config, after: &Config) -> Result<(), Wrong> {
     let mut departed = BTreeSet::new();
     for ((shard, was), is) in before.placements().zip(&after.shards) {
         let last_owner = was.owner.filter(|_| was.owner != is.owner);

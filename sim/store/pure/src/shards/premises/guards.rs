@@ -9,25 +9,26 @@ use eraft_machine::shardkv::{
 use eraft_machine::view::PageLimit;
 use eraft_proto::shardkv::{self as pb, command::Operation};
 
-use super::migration::successor;
+use super::migration::{ClusterView, successor};
 use crate::shards::clients::{Request, Wants, Wrong};
-use crate::shards::cluster::{Cluster, place_of};
 use crate::shards::group::{Group, is_served};
 use crate::shards::judge::Seen;
 
 /// Checks each copy of `seen` whose state differs from that in `before`.
-pub(super) fn check(cluster: &Cluster, seen: &Seen, before: &[Held]) -> Result<(), Wrong> {
+pub(super) fn check(cluster: ClusterView<'_>, seen: &Seen, before: &[Held]) -> Result<(), Wrong> {
     let name = |held: &Held| (held.shard, held.born, held.state);
     for copy in seen.held.iter().filter(|copy| !before.iter().any(|old| name(old) == name(copy))) {
-        let next = successor(&cluster.controllers.configs, copy.shard, seen.group.id, copy.epoch);
+        let next = successor(cluster.configs, copy.shard, seen.group.id, copy.epoch);
         let next = next.filter(|next| next.epoch <= seen.adopted);
         handover(seen, copy, next)?;
         skipped_configs(cluster, seen, copy)?;
         if is_served(copy.state) {
             foreign_key(cluster, seen, copy)?;
         }
-        if let Some(next) = next.filter(|_| copy.state == ShardState::BePulling) {
-            corrupt_chunks(&seen.group, &cluster.seen[place_of(next.group)].group, copy, next)?;
+        if let Some(next) = next.filter(|_| copy.state == ShardState::BePulling)
+            && let Some(receiver) = cluster.group(next.group)
+        {
+            corrupt_chunks(&seen.group, &receiver.group, copy, next)?;
         }
     }
     Ok(())
@@ -97,8 +98,8 @@ fn handover(seen: &Seen, copy: &Held, next: Option<TenureId>) -> Result<(), Wron
 }
 
 /// A group that holds data skips no config, even if a proposal claims that the controllers have discarded it.
-fn skipped_configs(cluster: &Cluster, seen: &Seen, copy: &Held) -> Result<(), Wrong> {
-    let latest = cluster.controllers.latest();
+fn skipped_configs(cluster: ClusterView<'_>, seen: &Seen, copy: &Held) -> Result<(), Wrong> {
+    let latest = cluster.configs.last().expect("a copy comes from a config");
     if copy.state != ShardState::Deleting && latest.num > seen.adopted.next() {
         without_effect(&seen.group, copy, Operation::Adopt(adopt(latest, latest.num)))
             .map_err(|(_, message)| ("shard.config_order", message))?;
@@ -107,8 +108,8 @@ fn skipped_configs(cluster: &Cluster, seen: &Seen, copy: &Held) -> Result<(), Wr
 }
 
 /// A key is neither written nor read under another shard.
-fn foreign_key(cluster: &Cluster, seen: &Seen, copy: &Held) -> Result<(), Wrong> {
-    let (keys, shard) = (&cluster.clients.keys, copy.shard);
+fn foreign_key(cluster: ClusterView<'_>, seen: &Seen, copy: &Held) -> Result<(), Wrong> {
+    let (keys, shard) = (cluster.keys, copy.shard);
     let key = &keys[(shard.0 as usize + 1) % keys.len()];
     let request = Request { client: 1, shard, wants: Wants::Append { sequence: 0, acknowledged_below: 0 } };
     let Some(command) = request.command(key).filter(|_| keys.len() > 1) else { return Ok(()) };

@@ -27,7 +27,7 @@ fn cursor_of(group: &Group, copy: &Held) -> Option<pb::CopyCursor> {
     })
 }
 
-/// No group of the scheduler loses data and no client deletes a key, so no copy has a reason to restart.
+/// A copy has no reason to restart unless a group has lost data or a journal has overflowed.
 pub(super) fn check_no_restart(chunk: &pb::Chunk, reply: &ShardReply) -> Result<(), Wrong> {
     let next = chunk.live.as_ref().and_then(|live| live.next.as_ref());
     require!(
@@ -64,7 +64,7 @@ pub(super) fn check_copy(
             ours.get(key) == theirs.get(key)
                 || changes.get(key).is_some_and(|number| *number > cursor.change),
             "shard.no_loss",
-            "group {} has an outdated `{}` of shard {} at {cursor:?}, which group {} will not send again",
+            "group {} has an outdated `{}` of shard {}, which group {} will not send again",
             group.id,
             key.escape_ascii(),
             copy.shard,

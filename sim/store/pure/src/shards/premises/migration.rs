@@ -1,5 +1,7 @@
 //! The state transitions that each command of a shard group must cause, and the conditions for them in other groups.
 
+use std::collections::BTreeMap;
+
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, Source};
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, ShardState, TenureId, data_of_key};
@@ -9,7 +11,6 @@ use prost::Message as _;
 
 use super::{guards, live};
 use crate::shards::clients::Wrong;
-use crate::shards::cluster::{Cluster, Entered, place_of};
 use crate::shards::group::{Group, is_served, is_whole};
 use crate::shards::judge::{self, Seen};
 
@@ -36,13 +37,33 @@ pub(super) fn pairs<'a>(group: &'a Group, copy: &'a Held) -> impl Iterator<Item 
     })
 }
 
+/// The state of a whole cluster, as far as the rules depend on it.
+#[derive(Clone, Copy)]
+pub(in crate::shards) struct ClusterView<'a> {
+    pub groups: &'a [Seen],
+    /// All configs by number.
+    pub configs: &'a [Config],
+    /// One key of each shard.
+    pub keys: &'a [Vec<u8>],
+    /// Whether deleted keys have made a journal overflow, which restarts its copy.
+    pub has_journal_overflow: bool,
+}
+
+impl<'a> ClusterView<'a> {
+    pub fn group(self, id: GroupId) -> Option<&'a Seen> {
+        self.groups.iter().find(|seen| seen.group.id == id)
+    }
+}
+
 /// One applied entry.
 pub(in crate::shards) struct Applied<'a> {
     /// The cluster after the entry.
-    pub cluster: &'a Cluster,
+    pub cluster: ClusterView<'a>,
     pub seen: &'a Seen,
     pub operation: &'a Operation,
-    pub entered: &'a Entered,
+    pub reply: &'a ShardReply,
+    /// Whether the entry has written anything.
+    pub wrote: bool,
     /// The group's adopted config before the entry.
     pub adopted: ConfigNum,
     /// The group's copies before the entry.
@@ -52,7 +73,7 @@ pub(in crate::shards) struct Applied<'a> {
 impl Applied<'_> {
     pub fn check(&self) -> Result<(), Wrong> {
         self.check_reply()?;
-        if matches!(self.operation, Operation::Client(_)) && !self.entered.wrote {
+        if matches!(self.operation, Operation::Client(_)) && !self.wrote {
             return Ok(());
         }
         let mut has_changed = self.before.len() != self.seen.held.len();
@@ -74,7 +95,7 @@ impl Applied<'_> {
     }
 
     fn configs(&self) -> &[Config] {
-        &self.cluster.controllers.configs
+        self.cluster.configs
     }
 
     /// The placement of `shard` in config `num`.
@@ -85,7 +106,7 @@ impl Applied<'_> {
     /// The group that `copy` is pulled from, and that group's copy if it still has one.
     fn source_of(&self, copy: &Held) -> Option<(&Seen, Option<&Held>)> {
         let source = self.placement(copy.born, copy.shard).source?;
-        let seen = &self.cluster.seen[place_of(source.group)];
+        let seen = self.cluster.group(source.group)?;
         Some((seen, seen.of(copy.shard).find(|held| held.epoch == source.epoch)))
     }
 
@@ -108,7 +129,7 @@ impl Applied<'_> {
     }
 
     fn check_reply(&self) -> Result<(), Wrong> {
-        let (me, reply, adopted) = (self.me(), &self.entered.reply, self.adopted);
+        let (me, reply, adopted) = (self.me(), self.reply, self.adopted);
         match self.operation {
             Operation::Client(client) => {
                 let shard = ShardId(client.shard);
@@ -137,7 +158,7 @@ impl Applied<'_> {
                     "group {me} is at config {adopted}, and replies {reply:?} to config {num}"
                 );
             }
-            Operation::Insert(_) => {
+            Operation::Insert(_) if !self.cluster.has_journal_overflow => {
                 self.live_chunk().map_or(Ok(()), |chunk| live::check_no_restart(chunk, reply))?
             }
             // The new owner forgets the source once it has this reply.
@@ -164,7 +185,7 @@ impl Applied<'_> {
         let same = [Some(old.state)];
         let (allowed, is_written): (&[Option<ShardState>], bool) = match (self.operation, old.state) {
             (Operation::Client(client), state) => (&same, client.shard == shard.0 && is_served(state)),
-            (Operation::Adopt(adopt), state) if self.entered.wrote => {
+            (Operation::Adopt(adopt), state) if self.wrote => {
                 let placement = self.placement(self.seen.adopted, shard);
                 let is_owner = placement.owner == Some(me);
                 let source = placement.source.filter(|source| source.group == me);
@@ -187,7 +208,7 @@ impl Applied<'_> {
                 (&[Some(BePulling)], false)
             }
             (Operation::Insert(insert), Pulling)
-                if names(insert.shard, insert.born) && self.entered.reply == ShardReply::Inserted(true) =>
+                if names(insert.shard, insert.born) && *self.reply == ShardReply::Inserted(true) =>
             {
                 let is_last = insert.chunk.as_ref().is_some_and(|chunk| chunk.whole.is_some());
                 let placement = self.placement(self.adopted, shard);
@@ -211,6 +232,9 @@ impl Applied<'_> {
             }
             (Operation::Delete(delete), Deleting) if names(delete.shard, delete.born) => {
                 (&[Some(Deleting), None], true)
+            }
+            (Operation::Delete(delete), Pulling) if names(delete.shard, delete.born) => {
+                (&same, self.cluster.has_journal_overflow)
             }
             _ => (&same, false),
         };
@@ -257,6 +281,9 @@ impl Applied<'_> {
         let Some((source, Some(frozen))) = self.source_of(new) else {
             return Err(("shard.no_loss", format!("group {me} receives {new:?}, whose source has no copy")));
         };
+        if new.state == ShardState::Pulling && self.cluster.has_journal_overflow {
+            return Ok(()); // The copy may restart, so it is compared only once it is complete.
+        }
         if let Some(chunk) = self.live_chunk().filter(|_| new.state == ShardState::Pulling) {
             return live::check_copy(chunk, (&self.seen.group, new), (&source.group, frozen));
         }
@@ -268,18 +295,26 @@ impl Applied<'_> {
         if new.state == ShardState::Pulling {
             return Ok(());
         }
-        let is_user = |(key, _): &(&[u8], &[u8])| key.starts_with(b"k/");
-        let (ours, theirs) = (|| pairs(&self.seen.group, new), || pairs(&source.group, frozen));
+        let ours: BTreeMap<_, _> = pairs(&self.seen.group, new).collect();
+        let theirs: BTreeMap<_, _> = pairs(&source.group, frozen).collect();
+        let is_user = |key: &[u8]| key.starts_with(b"k/");
+        // The users' keys sort before the sessions, so a lost write is reported as such.
+        let differing =
+            ours.keys().chain(theirs.keys()).filter(|key| ours.get(*key) != theirs.get(*key)).min();
+        if let Some(key) = differing {
+            let oracle = if is_user(key) { "shard.no_loss" } else { "kv.exactly_once" };
+            let (shard, key, from) = (new.shard, key.escape_ascii(), source.group.id);
+            return Err((
+                oracle,
+                format!(
+                    "group {me} has received shard {shard}, but its `{key}` differs from that of group {from}"
+                ),
+            ));
+        }
         require!(
-            ours().filter(is_user).eq(theirs().filter(is_user))
-                && ours().filter(is_user).count() as u64 == new.user_keys,
+            ours.keys().filter(|key| is_user(key)).count() as u64 == new.user_keys,
             "shard.no_loss",
-            "group {me} has received {new:?}, whose keys differ from those of {frozen:?}"
-        );
-        require!(
-            ours().eq(theirs()),
-            "kv.exactly_once",
-            "group {me} has received {new:?}, whose sessions differ from those of {frozen:?}"
+            "group {me} has received {new:?}, and miscounts its keys"
         );
         judge::stored(self.seen)
     }
@@ -288,8 +323,8 @@ impl Applied<'_> {
     fn check_handed_over(&self, old: &Held) -> Result<(), Wrong> {
         let successor = successor(self.configs(), old.shard, self.me(), old.epoch);
         let has_arrived = successor.is_some_and(|by| {
-            let seen = &self.cluster.seen[place_of(by.group)];
-            seen.of(old.shard).any(|held| held.born == by.epoch && held.state != ShardState::Pulling)
+            let mut copies = self.cluster.group(by.group).into_iter().flat_map(|seen| seen.of(old.shard));
+            copies.any(|held| held.born == by.epoch && held.state != ShardState::Pulling)
         });
         require!(
             has_arrived,

@@ -13,6 +13,7 @@ use eraft_base::mutants::Mutants;
 
 use super::clients::Wrong;
 use crate::core::dice::Dice;
+use crate::minimize::first_violation;
 use crate::reference::Model;
 use target::Target;
 use workload::{Setup, Step};
@@ -27,22 +28,8 @@ pub(super) fn seeds_after(seed: u64) -> Range<u64> {
 pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Wrong> {
     let mut dice = Dice::new(!seed);
     let setup = Setup::sample(&mut dice);
-    let mut steps = workload::sample(&setup, &mut dice);
-    let Err(mut wrong) = execute(&setup, &steps, mutants) else { return Ok(()) };
-    let mut size = steps.len();
-    while size > 1 {
-        size = size.div_ceil(2);
-        let mut at = 0;
-        while at < steps.len() {
-            let fewer = [&steps[..at], &steps[steps.len().min(at + size)..]].concat();
-            match execute(&setup, &fewer, mutants) {
-                Err(same) if same.0 == wrong.0 => (steps, wrong) = (fewer, same),
-                _ => at += size,
-            }
-        }
-    }
-    let steps: Vec<String> = steps.iter().map(Step::to_string).collect();
-    Err((wrong.0, format!("{}, in a new store with {:?} after: {}", wrong.1, setup.limits, steps.join("; "))))
+    let steps = workload::sample(&setup, &mut dice);
+    first_violation(steps, &setup.limits, |steps| execute(&setup, steps, mutants))
 }
 
 fn execute(setup: &Setup, steps: &[Step], mutants: Mutants) -> Result<(), Wrong> {

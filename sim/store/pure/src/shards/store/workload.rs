@@ -124,6 +124,7 @@ pub(super) fn sample(setup: &Setup, dice: &mut Dice) -> Vec<Step> {
                 continue;
             }
             15..=18 => command::Operation::CloseSession(pb::CloseSession { client }),
+            19..=21 => command::Operation::Expire(pb::Expire { below: dice.pick(&[0, 1, 2, 4, 8, 1000]) }),
             _ if dice.percent(open_percent) => command::Operation::OpenSession(pb::OpenSession { client }),
             _ => {
                 let sequence = (*next + dice.pick(&[0, 1, 2, 2, 3, 3, 3, 3, 4])).saturating_sub(3);

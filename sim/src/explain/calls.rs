@@ -1,10 +1,12 @@
-//! Finds the calls that the clients of a run really made, for the output of `shrink`.
+//! Finds the calls that the clients of a run really made, for the description of a shrunk run.
 
 use std::collections::VecDeque;
 use std::io::BufReader;
 
+use tempfile::NamedTempFile;
+
 use crate::artifact::RunRequest;
-use crate::runner::{self, RunOptions, Simulate};
+use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::fault::seconds;
 use crate::scenario::places;
 use crate::trace::Reader;
@@ -14,11 +16,17 @@ use crate::words::ClientEvent;
 const LISTED_MAX: usize = 24;
 
 /// Runs `request` again with a trace. Returns `None` if that cannot be stored, because a plan can also be described without it.
-pub(super) fn of(simulate: Simulate, request: &RunRequest) -> Option<Vec<ClientEvent>> {
-    let trace = tempfile::NamedTempFile::new().ok()?;
+pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Option<Vec<ClientEvent>>, RunError> {
+    let Ok(trace) = NamedTempFile::new() else { return Ok(None) };
     let options = RunOptions { trace: Some(trace.path().to_owned()), ..RunOptions::default() };
-    runner::run(simulate, request, &options).ok()?;
+    match runner::run(simulate, request, &options) {
+        Ok(_) => Ok(read(trace)),
+        Err(RunError::Trace { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
 
+fn read(trace: NamedTempFile) -> Option<Vec<ClientEvent>> {
     let mut reader = Reader::new(BufReader::new(trace)).ok()?;
     let mut events = VecDeque::new();
     let mut omitted = 0;

@@ -1,0 +1,241 @@
+//! Generates the steps of one run. They use very few keys and leases, so that most of them interact.
+
+use std::fmt;
+
+use bytes::Bytes;
+use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
+use eraft_proto::txn::{Action, Compare, Decision, Operation, Transaction, compare::Expected};
+
+use crate::core::dice::Dice;
+
+pub(super) const KEYS: [&str; 3] = ["a", "ab", "b"];
+const PREFIXES: [&str; 4] = ["", "a", "ab", "b"];
+const TTLS_MS: [u64; 4] = [100, 100, 600, 3_000];
+const WAITS_MS: [u64; 6] = [1, 99, 100, 101, 600, 1_500];
+/// Leases with this ID or a higher one belong to another shard. This shard has only their keys.
+pub(super) const REMOTE_LEASES: u64 = 1_000;
+
+/// The settings of one run. A size of 0 selects that of production.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub log_version: u32,
+    pub events_max: u64,
+    pub expired_max: u64,
+    /// The value of all other limits.
+    pub limit: Option<u16>,
+}
+
+impl Setup {
+    pub fn sample(dice: &mut Dice) -> Self {
+        Self {
+            log_version: dice.pick(&[LOG_VERSION_QUEUES, LOG_VERSION_OPEN_TURNS, LOG_VERSION_OPEN_TURNS]),
+            events_max: dice.pick(&[0, 2, 3, 4, 8]),
+            expired_max: dice.pick(&[0, 1, 2]),
+            limit: dice.pick(&[None, Some(1), Some(2)]),
+        }
+    }
+}
+
+/// One step of a run. It is skipped if no correct client or leader would take it in the current state.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Execute(Transaction),
+    Prepare { id: u64, is_primary: bool, part: Transaction },
+    Decide { id: u64, decision: Decision },
+    Forget(u64),
+    Grant { lease: u64, ttl_ms: u64 },
+    Renew(u64),
+    Revoke(u64),
+    Release(u64),
+    Acquire { key: &'static str, lease: u64 },
+    Wait(u64),
+    Tick,
+    Failover,
+    Watch(&'static str),
+    Poll,
+    Untrack(u32),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Execute(transaction) => write!(f, "execute {}", words(transaction)),
+            Self::Prepare { id, is_primary, part } => {
+                let role = if *is_primary { "primary" } else { "secondary" };
+                write!(f, "prepare transaction {id} as its {role} shard: {}", words(part))
+            }
+            Self::Decide { id, decision } => write!(f, "decide transaction {id}: {decision:?}"),
+            Self::Forget(id) => write!(f, "forget transaction {id}"),
+            Self::Grant { lease, ttl_ms } => write!(f, "grant lease {lease} for {ttl_ms} ms"),
+            Self::Renew(lease) => write!(f, "renew lease {lease}"),
+            Self::Revoke(lease) => write!(f, "revoke lease {lease}"),
+            Self::Release(lease) => write!(f, "delete the keys of the ended lease {lease}"),
+            Self::Acquire { key, lease } => write!(f, "lease {lease} requests the lock {key}"),
+            Self::Wait(ms) => write!(f, "{ms} ms pass"),
+            Self::Tick => write!(f, "the leader expires what is due"),
+            Self::Failover => write!(f, "another node becomes leader"),
+            Self::Watch(prefix) => write!(f, "a watch of `{prefix}` starts"),
+            Self::Poll => write!(f, "the watches poll"),
+            Self::Untrack(slot) => write!(f, "the leader deletes event history {slot}"),
+        }
+    }
+}
+
+fn words(transaction: &Transaction) -> String {
+    let operation = |it: &Operation| match it.action() {
+        Action::Attach => None,
+        _ if it.lease != 0 => Some(format!("Put {} with lease {}", it.key.escape_ascii(), it.lease)),
+        _ if it.ttl_ms != 0 => Some(format!("Put {} for {} ms", it.key.escape_ascii(), it.ttl_ms)),
+        action => Some(format!("{action:?} {}", it.key.escape_ascii())),
+    };
+    let branch =
+        |operations: &[Operation]| operations.iter().filter_map(operation).collect::<Vec<_>>().join(", ");
+    let (then, otherwise) = (branch(&transaction.then), branch(&transaction.otherwise));
+    match transaction.compares.first() {
+        Some(Compare { key, expected: Some(expected) }) => {
+            format!("if {} has {expected:?} then [{then}] else [{otherwise}]", key.escape_ascii())
+        }
+        _ => format!("[{then}]"),
+    }
+}
+
+/// The transactions and leases on which a step would have an effect now.
+#[derive(Default)]
+pub(super) struct Targets {
+    pub prepared: Vec<u64>,
+    pub live_leases: Vec<u64>,
+    /// The lease of each key that has one.
+    pub owners: Vec<u64>,
+}
+
+/// Draws the steps of a run. It leaves out some kinds of steps and favors others (swarm testing).
+pub(super) struct Generator<'a> {
+    kinds: Vec<Kind>,
+    targets: Targets,
+    dice: &'a mut Dice,
+    keys: &'static [&'static str],
+    remote_percent: usize,
+    transactions: u64,
+    leases: u64,
+    values: u64,
+}
+
+type Kind = fn(&mut Generator<'_>) -> Step;
+
+/// The kinds of steps, each with its usual weight.
+const KINDS: [(usize, Kind); 15] = [
+    (4, |it| Step::Execute(it.transaction())),
+    (3, |it| {
+        it.transactions += 1;
+        Step::Prepare { id: it.transactions, is_primary: it.dice.percent(50), part: it.transaction() }
+    }),
+    (3, |it| {
+        let decision = it.dice.pick(&[Decision::Then, Decision::Then, Decision::Otherwise, Decision::Abort]);
+        Step::Decide { id: target(it.dice, &it.targets.prepared, it.transactions), decision }
+    }),
+    (1, |it| Step::Forget(recent(it.dice, it.transactions))),
+    (3, |it| {
+        it.leases += 1;
+        Step::Grant { lease: it.leases, ttl_ms: it.dice.pick(&TTLS_MS) }
+    }),
+    (1, |it| Step::Renew(it.local_lease())),
+    (2, |it| Step::Revoke(target(it.dice, &it.targets.owners, it.leases))),
+    (2, |it| Step::Release(target(it.dice, &it.targets.owners, it.leases))),
+    (3, |it| Step::Acquire { key: it.dice.pick(it.keys), lease: it.local_lease() }),
+    (2, |it| Step::Wait(it.dice.pick(&WAITS_MS))),
+    (3, |_| Step::Tick),
+    (1, |_| Step::Failover),
+    (1, |it| Step::Watch(it.dice.pick(&PREFIXES))),
+    (1, |_| Step::Poll),
+    (1, |it| Step::Untrack(it.dice.pick(&[0, 0, 1, 2]))),
+];
+
+/// Returns one of the last IDs up to `latest`.
+fn recent(dice: &mut Dice, latest: u64) -> u64 {
+    latest.saturating_sub(dice.pick(&[0, 0, 1, 1, 2, 3])).max(1)
+}
+
+/// Mostly returns one of the `current` IDs, and otherwise a recent one, as a delayed or repeated request would have.
+fn target(dice: &mut Dice, current: &[u64], latest: u64) -> u64 {
+    if !current.is_empty() && dice.percent(80) { dice.pick(current) } else { recent(dice, latest) }
+}
+
+impl<'a> Generator<'a> {
+    pub fn new(dice: &'a mut Dice) -> Self {
+        let mut kinds = vec![KINDS[0].1];
+        for (weight, kind) in KINDS {
+            kinds.extend(std::iter::repeat_n(kind, weight * dice.pick(&[0, 1, 1, 1, 1, 3])));
+        }
+        let keys = &KEYS[..=dice.below(KEYS.len())];
+        let remote_percent = dice.pick(&[0, 50, 100]);
+        Self {
+            kinds,
+            targets: Targets::default(),
+            dice,
+            keys,
+            remote_percent,
+            transactions: 0,
+            leases: 0,
+            values: 0,
+        }
+    }
+
+    pub fn step(&mut self, targets: Targets) -> Step {
+        self.targets = targets;
+        self.dice.pick(&self.kinds)(self)
+    }
+
+    fn local_lease(&mut self) -> u64 {
+        target(self.dice, &self.targets.live_leases, self.leases)
+    }
+
+    fn lease(&mut self) -> u64 {
+        if self.dice.percent(self.remote_percent) {
+            // Other shards grant a lease for every few writes.
+            REMOTE_LEASES + recent(self.dice, self.values / 4)
+        } else {
+            self.local_lease()
+        }
+    }
+
+    fn transaction(&mut self) -> Transaction {
+        let then = self.branch();
+        if self.dice.percent(60) {
+            return Transaction { then, ..Transaction::default() };
+        }
+        let key = Bytes::from(self.dice.pick(self.keys));
+        let expected = match self.dice.below(4) {
+            0 => Expected::Version(0),
+            1 => Expected::Value(recent(self.dice, self.values).to_string().into()),
+            _ => Expected::Exists(self.dice.percent(50)),
+        };
+        let otherwise = if self.dice.percent(50) { self.branch() } else { Vec::new() };
+        Transaction { compares: vec![Compare { key, expected: Some(expected) }], then, otherwise }
+    }
+
+    fn branch(&mut self) -> Vec<Operation> {
+        let mut branch = Vec::new();
+        for _ in 0..self.dice.pick(&[1, 1, 2, 3]) {
+            self.values += 1;
+            let key = Bytes::from(self.dice.pick(self.keys));
+            let mut operation =
+                Operation { key, value: self.values.to_string().into(), ..Operation::default() };
+            operation.set_action(Action::Put);
+            match self.dice.below(9) {
+                0 => operation.set_action(Action::Get),
+                1 => operation.set_action(Action::Append),
+                2 => operation.set_action(Action::Delete),
+                3 => {}
+                4 | 5 => operation.ttl_ms = self.dice.pick(&TTLS_MS),
+                _ => operation.lease = self.lease(),
+            }
+            let lease = operation.lease;
+            branch.push(operation);
+            // The coordinator sends the attachment to the lease's own shard.
+            if (1..REMOTE_LEASES).contains(&lease) {
+                branch.push(Operation { action: Action::Attach.into(), lease, ..Operation::default() });
+            }
+        }
+        branch
+    }
+}
