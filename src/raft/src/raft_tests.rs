@@ -173,6 +173,15 @@ fn append_that_contradicts_a_committed_entry_is_dropped() {
 }
 
 #[test]
+fn rejection_beyond_the_leaders_log_is_ignored() {
+    let mut raft = leader();
+    acknowledge(&mut raft, &GROUP[1..], 0);
+    let conflict = Position { index: Index(3), term: Term(0) };
+    let effects = step(&mut raft, hears(Body::AppendRejected { previous: Index(3), conflict }));
+    assert!(effects.is_empty(), "{effects:?}");
+}
+
+#[test]
 fn snapshot_that_contradicts_the_commit_or_its_senders_term_is_refused() {
     let at = |index, term| Position { index: Index(index), term: Term(term) };
     for (position, is_valid) in [(at(3, 2), true), (at(3, 1), false), (at(4, 2), true), (at(4, 3), false)] {

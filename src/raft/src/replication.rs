@@ -164,6 +164,9 @@ impl Raft {
         progress.active = true;
         mutate!(self.config.mutants, (),
             ReplicationMatchFromRejection => return mutated::count_as_matched(self, from, previous, out));
+        if previous > self.log.last().index {
+            return; // A leader's log only grows, so this answers no append of the current term.
+        }
         // The follower's entries up to `previous` have at most the term in `conflict`, so none of them
         // matches a local entry of a later term. Resume from the last local entry of that term or an earlier
         // one, which skips a whole term per round trip.
