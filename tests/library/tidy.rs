@@ -116,7 +116,7 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 const PURE_SIM_LAYERS: Layers = &[
     &["digest", "trace", "cpu", "coverage", "outcome"],
     &["invariants", "reference"],
-    &["core", "shards", "model"],
+    &["core", "shards", "transactions", "model"],
     &["counterexample"],
 ];
 

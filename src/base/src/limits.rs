@@ -6,7 +6,8 @@
 //! Some limits decide what an entry writes, so all replicas must agree on them at all times. A simulation has its own thread, and
 //! lowers the limits of that thread before any node starts. To the code under test they remain constants.
 
-use std::time::Duration;
+// Unlike its counterpart in `std`, this module has no clock.
+use core::time::Duration;
 
 macro_rules! limits {
     ($($limit:ident = $name:literal, from $lowest:literal, $about:literal;)+) => {
@@ -153,21 +154,22 @@ mod simulated {
             VALUES.with(|values| values.iter().for_each(|value| value.set(None)));
         }
     }
+}
 
-    #[cfg(test)]
-    mod tests {
-        use super::*;
+#[cfg(test)]
+#[cfg(feature = "mutants")]
+mod tests {
+    use super::*;
 
-        #[test]
-        fn lowered_limit_applies_only_to_its_thread_and_lifetime() {
-            let chunk = || Limit::ShardChunk.of(100_u64);
-            let lowered = Lowered::new(|limit| (limit == Limit::ShardChunk).then_some(0));
-            assert_eq!(chunk(), u64::from(Limit::ShardChunk.lowest()));
-            assert_eq!(Limit::ShardChunk.of(1_u64), 1, "a limit is never raised");
-            assert_eq!(Limit::ScanPage.of(100_u64), 100);
-            assert_eq!(std::thread::spawn(chunk).join().unwrap(), 100);
-            drop(lowered);
-            assert_eq!(chunk(), 100);
-        }
+    #[test]
+    fn lowered_limit_applies_only_to_its_thread_and_lifetime() {
+        let chunk = || Limit::ShardChunk.of(100_u64);
+        let lowered = Lowered::new(|limit| (limit == Limit::ShardChunk).then_some(0));
+        assert_eq!(chunk(), u64::from(Limit::ShardChunk.lowest()));
+        assert_eq!(Limit::ShardChunk.of(1_u64), 1, "a limit is never raised");
+        assert_eq!(Limit::ScanPage.of(100_u64), 100);
+        assert_eq!(std::thread::spawn(chunk).join().unwrap(), 100);
+        drop(lowered);
+        assert_eq!(chunk(), 100);
     }
 }

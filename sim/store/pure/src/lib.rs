@@ -17,7 +17,6 @@ pub mod counterexample;
 pub mod coverage;
 pub mod cpu;
 pub mod invariants;
-mod minimize;
 pub mod model;
 pub mod outcome;
 #[doc(hidden)] // shared with eraft-sim

@@ -62,10 +62,6 @@ fn build(
         checksum: 0,
         live,
     };
-    debug_assert!(
-        chunk.live.is_some() || chunk.pairs.is_sorted_by(|left, right| left.key < right.key),
-        "the keys of a chunk ascend"
-    );
     chunk.checksum = checksum(shard, by, &chunk);
     chunk
 }

@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod controllers;
 pub mod group;
 pub mod judge;
+pub(crate) mod minimize;
 pub mod placement;
 mod premises;
 mod records;

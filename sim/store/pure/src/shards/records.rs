@@ -12,7 +12,7 @@ use eraft_proto::raft::{GroupIdentity, Identities};
 use super::clients::Wrong;
 use super::controllers::Controllers;
 use crate::core::dice::Dice;
-use crate::minimize::first_violation;
+use crate::shards::minimize::first_violation;
 
 /// The group whose records are checked.
 const GROUP: u64 = 1;

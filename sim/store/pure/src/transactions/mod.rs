@@ -14,8 +14,8 @@ use eraft_base::mutants::Mutants;
 
 use crate::core::dice::Dice;
 use crate::core::{CoreViolation, Options, seeds};
-use crate::minimize::first_violation;
 use crate::shards::clients::Wrong;
+use crate::shards::minimize::first_violation;
 use crate::shards::violation;
 use shard::Shard;
 use workload::{Generator, Setup, Step};

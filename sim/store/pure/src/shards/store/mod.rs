@@ -13,8 +13,8 @@ use eraft_base::mutants::Mutants;
 
 use super::clients::Wrong;
 use crate::core::dice::Dice;
-use crate::minimize::first_violation;
 use crate::reference::Model;
+use crate::shards::minimize::first_violation;
 use target::Target;
 use workload::{Setup, Step};
 
