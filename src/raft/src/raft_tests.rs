@@ -173,12 +173,13 @@ fn append_that_contradicts_a_committed_entry_is_dropped() {
 }
 
 #[test]
-fn rejection_beyond_the_leaders_log_is_ignored() {
+fn rejection_beyond_the_leaders_log_causes_a_probe_at_its_end() {
     let mut raft = leader();
     acknowledge(&mut raft, &GROUP[1..], 0);
     let conflict = Position { index: Index(3), term: Term(0) };
     let effects = step(&mut raft, hears(Body::AppendRejected { previous: Index(3), conflict }));
-    assert!(effects.is_empty(), "{effects:?}");
+    let probe = Message { term: Term(1), body: append(raft.log().last(), &[]) };
+    assert!(matches!(&effects[..], [Effect::Send { message, .. }] if *message == probe), "{effects:?}");
 }
 
 #[test]

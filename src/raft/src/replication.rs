@@ -164,9 +164,6 @@ impl Raft {
         progress.active = true;
         mutate!(self.config.mutants, (),
             ReplicationMatchFromRejection => return mutated::count_as_matched(self, from, previous, out));
-        if previous > self.log.last().index {
-            return; // A leader's log only grows, so this answers no append of the current term.
-        }
         // The follower's entries up to `previous` have at most the term in `conflict`, so none of them
         // matches a local entry of a later term. Resume from the last local entry of that term or an earlier
         // one, which skips a whole term per round trip.
@@ -180,6 +177,8 @@ impl Raft {
                 conflict.index.min(own.next())
             }
         };
+        // The rejected append may be from an earlier term of this leader, when its log was longer.
+        let next = next.min(self.log.last().index.next());
         if progress.rejected(previous, next) {
             mutate!(self.config.mutants, (),
                 ReplicationBacktrackingStopsShort => progress.next = previous.next());

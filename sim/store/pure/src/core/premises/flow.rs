@@ -106,7 +106,7 @@ impl Peer {
             term if term == candidate.term => candidate.index.next(),
             _ => candidate.index.next().min(conflict.index),
         };
-        self.next = next.clamp(self.matched.next(), previous);
+        self.next = next.clamp(self.matched.next(), previous).min(log.last.index.next());
         (self.mode, self.needs_probe) = (Mode::Probing, true);
     }
 
