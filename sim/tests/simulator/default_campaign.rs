@@ -81,8 +81,8 @@ fn list_names_the_built_in_scenarios_outside_a_checkout() {
 #[test]
 fn shrink_lists_the_calls_that_ran_in_order_with_the_faults() {
     let home = TempDir::new().unwrap();
-    let found =
-        shell(&home, "eraft-sim fuzz scenarios/dense/migration.toml --mutant shardkv.live_write_lost", 1);
+    // Only the retry of a write reveals this bug, so the shrunk run has both a call and a fault.
+    let found = shell(&home, "eraft-sim fuzz scenarios/dense/sessions.toml --mutant kv.no_dedup", 1);
     let shrunk = shell(&home, rows(&found, "shrink")[0], 0);
     assert!(shrunk.contains(" starts: ") && !shrunk.contains("Client c"), "{shrunk}");
     let times =
