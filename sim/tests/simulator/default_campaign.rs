@@ -11,6 +11,8 @@ use eraft_sim::scenario::Scenario;
 use eraft_sim::schedule::Configuration;
 use tempfile::TempDir;
 
+use crate::browser::{browser, document};
+
 /// Runs a shell command that must exit with `code`, and returns its output.
 fn shell(home: &TempDir, line: &str, code: i32) -> String {
     let programs = Path::new(env!("CARGO_BIN_EXE_eraft-sim")).parent().unwrap();
@@ -91,7 +93,8 @@ fn shrink_lists_the_calls_that_ran_in_order_with_the_faults() {
 
     let draw = rows(&shrunk, "timeline")[0];
     shell(&home, draw, 0);
-    let page = std::fs::read_to_string(home.path().join(draw.rsplit(' ').next().unwrap())).unwrap();
+    let Some(browser) = browser() else { return };
+    let page = document(&browser, &home.path().join(draw.rsplit(' ').next().unwrap()), "");
     assert!(page.contains(" starts: "));
 }
 
