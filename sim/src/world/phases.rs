@@ -344,7 +344,8 @@ async fn caught_up(world: &World, healthy: &[NodeId], index: Index) {
             return;
         };
         if world.time.elapsed() > deadline {
-            let (name, applied) = (places::name(node), view.applied);
+            let name = places::name(node);
+            let applied = view.applied;
             let message = format!(
                 "{name} follows its leader, but has applied only {applied} of {index} entries {within_ms} ms after the faults had stopped"
             );

@@ -195,7 +195,8 @@ impl Raft {
 
     /// Asserts the invariants that relate the log to the writes and to the members' progress.
     fn assert_consistent(&self) {
-        let (id, last) = (self.config.id, self.log.last().index);
+        let id = self.config.id;
+        let last = self.log.last().index;
         assert!(self.log.base().index <= self.commit, "{id} has compacted uncommitted entries");
         assert!(self.writes.durable() <= last, "{id} counts truncated entries as durable");
         assert!(self.log.membership_index() <= last, "{id} keeps the membership of a truncated entry");

@@ -15,11 +15,8 @@ pub(super) struct Lanes(Vec<Arc<Client>>);
 impl Lanes {
     /// Returns a sibling of `client` for one poll at a time.
     pub(super) fn take(&mut self, client: &Client) -> Arc<Client> {
-        let free = self
-            .0
-            .iter()
-            .find(|lane| Arc::strong_count(lane) <= Limit::LanePolls.of(POLLS_PER_LANE))
-            .cloned();
+        let polls_max = Limit::LanePolls.of(POLLS_PER_LANE);
+        let free = self.0.iter().find(|lane| Arc::strong_count(lane) <= polls_max).cloned();
         free.unwrap_or_else(|| {
             let lane = Arc::new(client.sibling());
             self.0.push(lane.clone());

@@ -125,16 +125,12 @@ impl ChangeLogs {
     }
 
     fn record(&self, change: Change) {
+        let capacity = Limit::ChangeRing.of(CAPACITY);
         let logs = &mut self.lock().logs;
         match change {
             Change::Keys(shard, hashes) => match logs.get_mut(&shard) {
-                Some(log)
-                    if log.end - log.polled + hashes.len() as u64
-                        <= Limit::ChangeRing.of(CAPACITY) as u64 =>
-                {
-                    log.hashes.drain(
-                        ..(log.hashes.len() + hashes.len()).saturating_sub(Limit::ChangeRing.of(CAPACITY)),
-                    );
+                Some(log) if log.end - log.polled + hashes.len() as u64 <= capacity as u64 => {
+                    log.hashes.drain(..(log.hashes.len() + hashes.len()).saturating_sub(capacity));
                     log.end += hashes.len() as u64;
                     log.hashes.extend(hashes);
                     log.changed.notify_waiters();

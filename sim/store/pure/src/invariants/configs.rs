@@ -87,11 +87,17 @@ impl Configs {
         batch: &Batch,
         checks: &dyn Fn(&str) -> bool,
     ) -> Result<(), Violation> {
-        let configs = || batch.writes.iter().filter(|(key, _)| key.starts_with(CONFIG_PREFIX));
-        // A group's report can discard configs too.
-        for (key, _) in configs().filter(|(_, value)| value.is_none()) {
-            let num = key[CONFIG_PREFIX.len()..].try_into().map(u64::from_be_bytes).unwrap_or_default();
-            self.oldest = self.oldest.max(ConfigNum(num + 1));
+        let mut written = Vec::new();
+        for (key, value) in batch.writes.iter().filter(|(key, _)| key.starts_with(CONFIG_PREFIX)) {
+            match value {
+                Some(value) => written.push((key, value)),
+                // A group's report can discard configs too.
+                None => {
+                    let num =
+                        key[CONFIG_PREFIX.len()..].try_into().map(u64::from_be_bytes).unwrap_or_default();
+                    self.oldest = self.oldest.max(ConfigNum(num + 1));
+                }
+            }
         }
         let Some(change) = change_of(entry) else { return Ok(()) };
         if let Some(change::Change::Stop(stop)) = change.change {
@@ -99,8 +105,7 @@ impl Configs {
         }
         let latest = self.kept.last_key_value().map(|(num, _)| *num);
         let mut made = None;
-        for (key, value) in configs() {
-            let Some(value) = value else { continue };
+        for (key, value) in written {
             let config = match config_of_pair(key, value) {
                 Some(Ok(config)) => config,
                 Some(Err(why)) => {

@@ -119,7 +119,8 @@ impl Model {
                 (Of::Resize(pb::Resize { config, change: Some(change) }), config == self.config)
             }
             Step::BeginStop { age } => {
-                let (config, id) = (self.config.saturating_sub(age), self.stops.len() as u64);
+                let config = self.config.saturating_sub(age);
+                let id = self.stops.len() as u64;
                 let stop = pb::Stop { group: GROUP, config, id, phase: StopPhase::Pending.into() };
                 (Of::Stop(stop), config == self.config && !self.is_joined)
             }
@@ -177,8 +178,8 @@ impl Model {
     }
 
     fn check_report(&mut self, report: pb::Report, found: &pb::Registry) -> Result<(), Wrong> {
-        let (sender, claim) =
-            (report.sender.and_then(|sender| sender.group).unwrap_or_default(), report.claim());
+        let sender = report.sender.and_then(|sender| sender.group).unwrap_or_default();
+        let claim = report.claim();
         let same_branch = self.identity.filter(|old| (old.id, old.nonce) == (sender.id, sender.nonce));
         let is_admitted = self.is_active
             && match (self.identity, claim) {

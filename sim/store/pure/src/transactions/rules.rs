@@ -92,7 +92,8 @@ impl Applied<'_> {
 
     fn check_key(&self, name: &str, branch: Branch<'_>) -> Result<(), Wrong> {
         let key = name.as_bytes();
-        let (old, new) = (self.before.key(key), self.after.key(key));
+        let old = self.before.key(key);
+        let new = self.after.key(key);
         let is_locked = self.prepared.iter().any(|part| keys_of(part).any(|locked| locked == key));
         require!(
             new == old || !is_locked,
@@ -151,7 +152,8 @@ impl Applied<'_> {
     /// Waiters keep their order, and leave the queue only with the lock or without a lease.
     fn check_queue(&self, name: &str) -> Result<(), Wrong> {
         let key = name.as_bytes();
-        let (old, new) = (self.before.waiting(key), self.after.waiting(key));
+        let old = self.before.waiting(key);
+        let new = self.after.waiting(key);
         let holder = self.after.key(key).state.lease;
         let must_stay = |lease: &u64| {
             old.contains(lease) && *lease != holder && self.after.is_live(*lease, self.clock_ms())

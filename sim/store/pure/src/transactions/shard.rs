@@ -292,7 +292,8 @@ impl Shard {
         write(&mut self.map, batch);
         let before = std::mem::replace(&mut self.stored, Stored::of(&self.map));
 
-        let (from_ms, to_ms) = (before.state.clock_ms, self.stored.state.clock_ms);
+        let from_ms = before.state.clock_ms;
+        let to_ms = self.stored.state.clock_ms;
         let waited_ms = std::mem::take(&mut self.waited_ms);
         require!(
             (from_ms..=from_ms + waited_ms).contains(&to_ms),

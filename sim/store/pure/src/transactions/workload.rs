@@ -90,7 +90,8 @@ fn words(transaction: &Transaction) -> String {
     };
     let branch =
         |operations: &[Operation]| operations.iter().filter_map(operation).collect::<Vec<_>>().join(", ");
-    let (then, otherwise) = (branch(&transaction.then), branch(&transaction.otherwise));
+    let then = branch(&transaction.then);
+    let otherwise = branch(&transaction.otherwise);
     match transaction.compares.first() {
         Some(Compare { key, expected: Some(expected) }) => {
             format!("if {} has {expected:?} then [{then}] else [{otherwise}]", key.escape_ascii())

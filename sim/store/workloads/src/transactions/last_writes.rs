@@ -234,7 +234,8 @@ impl Caller {
             }
             LastWrite::KeyExpiry | LastWrite::KeyExpiryInIdleShard => {
                 if let LastWrite::KeyExpiryInIdleShard = kind {
-                    let (far, ttl_ms) = (self.neighbor(key, draw).await?, LONG_TTL.as_millis() as u64);
+                    let far = self.neighbor(key, draw).await?;
+                    let ttl_ms = LONG_TTL.as_millis() as u64;
                     self.write_and_apply(
                         &far,
                         [pb::Operation { ttl_ms, ..operation(Action::Put, far.clone()) }],

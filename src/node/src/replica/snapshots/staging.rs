@@ -153,11 +153,8 @@ impl Staging {
                 SnapshotSessionsMissing if pair.key.starts_with(SESSION_PREFIX) => ());
         }
         let Content { hash, keys: pairs, bytes } = self.content;
-        if self.is_small()
-            || self
-                .noted_bytes
-                .is_none_or(|noted| bytes >= noted + Limit::SnapshotProgress.of(NOTE_EVERY_BYTES))
-        {
+        let interval_bytes = Limit::SnapshotProgress.of(NOTE_EVERY_BYTES);
+        if self.is_small() || self.noted_bytes.is_none_or(|noted| bytes >= noted + interval_bytes) {
             let (state, after) = (Some(self.summary.record()), self.after.clone());
             let progress = pb::SnapshotProgress { state, after, hash, pairs, bytes };
             batch.put(PROGRESS_KEY, progress.encode_to_vec());

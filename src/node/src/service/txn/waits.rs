@@ -227,10 +227,8 @@ impl Waits {
     /// Adds the deferred commits to a `prepare` that is about to be proposed.
     pub fn attach_forgets(&self, shard: Option<ShardId>, prepare: &mut Prepare) {
         self.change(shard, |queue, _| {
-            let count = Limit::StepItems
-                .of(PREPARED_MAX)
-                .saturating_sub(prepare.forget.len())
-                .min(queue.forgets.len());
+            let forgets_max = Limit::StepItems.of(PREPARED_MAX);
+            let count = forgets_max.saturating_sub(prepare.forget.len()).min(queue.forgets.len());
             let awaited =
                 queue.forgets.drain(..count).filter_map(|(id, taken)| taken.send(()).ok().map(|()| id));
             prepare.forget.extend(awaited);

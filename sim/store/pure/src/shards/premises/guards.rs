@@ -109,7 +109,8 @@ fn skipped_configs(cluster: ClusterView<'_>, seen: &Seen, copy: &Held) -> Result
 
 /// A key is neither written nor read under another shard.
 fn foreign_key(cluster: ClusterView<'_>, seen: &Seen, copy: &Held) -> Result<(), Wrong> {
-    let (keys, shard) = (cluster.keys, copy.shard);
+    let keys = cluster.keys;
+    let shard = copy.shard;
     let key = &keys[(shard.0 as usize + 1) % keys.len()];
     let request = Request { client: 1, shard, wants: Wants::Append { sequence: 0, acknowledged_below: 0 } };
     let Some(command) = request.command(key).filter(|_| keys.len() > 1) else { return Ok(()) };

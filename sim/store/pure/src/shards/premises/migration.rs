@@ -129,7 +129,9 @@ impl Applied<'_> {
     }
 
     fn check_reply(&self) -> Result<(), Wrong> {
-        let (me, reply, adopted) = (self.me(), self.reply, self.adopted);
+        let me = self.me();
+        let reply = self.reply;
+        let adopted = self.adopted;
         match self.operation {
             Operation::Client(client) => {
                 let shard = ShardId(client.shard);
@@ -303,7 +305,9 @@ impl Applied<'_> {
             ours.keys().chain(theirs.keys()).filter(|key| ours.get(*key) != theirs.get(*key)).min();
         if let Some(key) = differing {
             let oracle = if is_user(key) { "shard.no_loss" } else { "kv.exactly_once" };
-            let (shard, key, from) = (new.shard, key.escape_ascii(), source.group.id);
+            let shard = new.shard;
+            let key = key.escape_ascii();
+            let from = source.group.id;
             return Err((
                 oracle,
                 format!(
