@@ -98,12 +98,13 @@ impl Admin {
     ) -> Result<(), eraft_client::Error> {
         let (key, ttl_ms) = (Bytes::from(format!("{PREFIX}{number}")), draw.between(TTL_MS.0, TTL_MS.1));
         let (ttl, begun, choice) = (Duration::from_millis(ttl_ms), self.world.time.elapsed(), draw.below(7));
-        let op = match choice {
-            0 => Op::delete(key.clone()),
-            1 => Op::put(key.clone(), "saved"),
-            2 => Op::put_with_lease(key.clone(), "saved", store.grant(ttl).await?),
-            _ => Op::put_with_ttl(key.clone(), "saved", ttl),
+        let (op, words) = match choice {
+            0 => (Op::delete(key.clone()), "delete"),
+            1 => (Op::put(key.clone(), "saved"), "put"),
+            2 => (Op::put_with_lease(key.clone(), "saved", store.grant(ttl).await?), "put with a lease on"),
+            _ => (Op::put_with_ttl(key.clone(), "saved", ttl), "put with a time to live on"),
         };
+        self.world.watcher.note("operator", "client.call", &format!("{words} {}", key.escape_ascii()));
         store.transact(Transaction::new().then(op)).await?;
         // The read waits for the second phase of the commit.
         store.get(key.clone()).await?;

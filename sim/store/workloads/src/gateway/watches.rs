@@ -141,7 +141,12 @@ async fn write_at(
     if world.phases.now() == Phase::Safety {
         let write = progress.memory.question(kind, key, application.number, 0);
         let deadline = Duration::from_millis(world.plan.configuration.workload.deadline_ms);
-        let _ = application.execute(write, deadline).await;
+        let client = places::client_name(application.number);
+        let call = format!("{} {}", write.name(), write.key().escape_ascii());
+        world.watcher.note(&client, "client.call", &call);
+        let is_acknowledged = application.execute(write, deadline).await.into_result().is_ok();
+        let outcome = if is_acknowledged { "ok" } else { "not acknowledged" };
+        world.watcher.note(&client, "client.result", &format!("{call} {outcome}"));
     }
 }
 
