@@ -5,7 +5,8 @@
 //! - a rejected command changes nothing, except that the session caches the rejection;
 //! - a config is discarded only when every group that needs configs has reported a later one and more than
 //!   [`CtrlerLimits::history_configs`] newer configs exist. A group needs configs from the one that joins it until it
-//!   reports, at the latest config, that it is not joined and holds nothing.
+//!   reports, at the latest config, that it is not joined and holds nothing;
+//! - the config that began a handover is kept until the receiver reports its end.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,8 @@ use super::codec::decode_groups;
 use super::config::{Config, SHARDS_MAX};
 use super::past::{Past, past_of};
 use super::records::{
-    State, delete_config, delete_progress, load_config, load_progress, load_state, put_config, put_progress,
-    put_state,
+    Progress, State, delete_config, delete_progress, load_config, load_progress, load_state, put_config,
+    put_progress, put_state,
 };
 use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits, registry, stops};
 use crate::StateMachine;
@@ -150,8 +151,9 @@ impl CtrlerMachine {
         for group in next.groups.keys() {
             // A new group needs the configs from this one on. A group that still needs earlier ones keeps its place.
             progress.entry(*group).or_insert_with(|| {
-                put_progress(batch, *group, latest.num);
-                latest.num
+                let joined = Progress { reached: latest.num, needed: latest.num };
+                put_progress(batch, *group, joined);
+                joined
             });
         }
         if !state.created && next.num != latest.num {
@@ -205,13 +207,14 @@ impl CtrlerMachine {
         }
         registry::raise_floor(view, &report, &mut batch)?;
         let latest = latest_config(view, &state)?;
+        let advanced = known.after(&report);
         if !report.holds && reached == state.latest && !latest.groups.contains_key(&group) {
             delete_progress(&mut batch, group);
             registry::release(view, group, &mut batch)?;
             progress.remove(&group);
-        } else if reached > known {
-            put_progress(&mut batch, group, reached);
-            progress.insert(group, reached);
+        } else if advanced != known {
+            put_progress(&mut batch, group, advanced);
+            progress.insert(group, advanced);
         }
         let compacted = self.compact(state, &progress, &mut batch);
         if compacted != state {
@@ -221,9 +224,9 @@ impl CtrlerMachine {
     }
 
     /// Forgets some of the configs that neither groups nor operators need.
-    fn compact(&self, state: State, progress: &BTreeMap<GroupId, ConfigNum>, batch: &mut Batch) -> State {
+    fn compact(&self, state: State, progress: &BTreeMap<GroupId, Progress>, batch: &mut Batch) -> State {
         let history = ConfigNum(state.latest.0.saturating_sub(self.limits.history_configs));
-        let needed = progress.values().min().copied().unwrap_or(state.latest).min(history);
+        let needed = progress.values().map(|group| group.needed).fold(history, ConfigNum::min);
         let oldest = needed
             .min(ConfigNum(state.oldest.0 + Limit::ConfigCompaction.of(COMPACTED_PER_ENTRY_MAX)))
             .max(state.oldest);

@@ -543,8 +543,15 @@ impl Controllers {
     fn report_as(&mut self, (id, epoch): (u64, u64), claim: pb::Claim, reached: u64, holds: bool) -> bool {
         let group = Some(eraft_messages::raft::GroupIdentity { id, epoch, nonce: epoch });
         let sender = Some(eraft_messages::raft::Identities { group, cluster: None, log_version: 0 });
-        let report =
-            pb::Report { group: 1, reached, holds, sender, claim: claim.into(), node: 1, version: 0 };
+        let report = pb::Report {
+            group: 1,
+            reached,
+            holds,
+            sender,
+            claim: claim.into(),
+            node: 1,
+            ..Default::default()
+        };
         self.apply(command::Operation::Report(report)) == CtrlerReply::Reported
     }
 
@@ -646,5 +653,20 @@ fn version_floor_follows_reports_and_jumps_once_for_each_loss() {
         controllers.apply(command::Operation::Report(report));
         let answer = registry::look_up(&controllers.map, &[], Default::default()).unwrap();
         assert_eq!(answer.registry.unwrap().version_floor(), floor_day * DAY, "{case}");
+    }
+}
+
+#[test]
+fn compaction_keeps_the_config_of_an_unfinished_handover() {
+    let mut controllers = Controllers::with(CtrlerLimits { history_configs: 0, ..CtrlerLimits::default() });
+    controllers.change(join(&[1])).unwrap();
+    for shard in 0..5 {
+        controllers.change(move_to(shard, 1)).unwrap();
+    }
+    // The second report is a delayed one.
+    for (reached, receiving_since, oldest) in [(5, 3, 3), (4, 2, 3), (6, 3, 3), (6, 0, 6)] {
+        let report = pb::Report { group: 1, reached, holds: true, receiving_since, ..Default::default() };
+        controllers.apply(command::Operation::Report(report));
+        assert_eq!(controllers.query(CtrlerQuery::Latest).2, oldest, "{report:?}");
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn past_of(
     let is_joined = |num| -> Result<bool, ViewError> {
         Ok(load_config(view, state, num)?.is_some_and(|config| config.groups.contains_key(&group)))
     };
-    let reached = load_progress(view)?.get(&group).copied();
+    let reached = load_progress(view)?.get(&group).map(|progress| progress.reached);
     if reached.is_some_and(|reached| reached <= after) {
         return Ok(Past::Clear);
     }

@@ -86,8 +86,32 @@ pub(super) fn delete_config(batch: &mut Batch, num: ConfigNum) {
     batch.delete(config_key(num));
 }
 
-/// The groups that need configs, with the latest one that each has reached.
-pub(super) fn load_progress(view: &dyn View) -> Result<BTreeMap<GroupId, ConfigNum>, ViewError> {
+/// The progress of a group that needs configs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The latest config that the group has adopted.
+    pub reached: ConfigNum,
+    /// The oldest config to keep for it. This is before `reached` while the group receives a shard: if either side of that
+    /// handover loses its disks, it learns of the handover only by replaying the config that began it.
+    pub needed: ConfigNum,
+}
+
+impl Progress {
+    /// Returns the progress after `report`. A delayed report takes nothing back.
+    pub(super) fn after(self, report: &pb::Report) -> Self {
+        let needed = match report.receiving_since {
+            0 => report.reached,
+            since => since.min(report.reached),
+        };
+        Self {
+            reached: self.reached.max(ConfigNum(report.reached)),
+            needed: self.needed.max(ConfigNum(needed)),
+        }
+    }
+}
+
+/// The groups that need configs.
+pub(super) fn load_progress(view: &dyn View) -> Result<BTreeMap<GroupId, Progress>, ViewError> {
     let mut range = KeyRange::prefix(PROGRESS_PREFIX);
     let mut groups = BTreeMap::new();
     loop {
@@ -99,13 +123,19 @@ pub(super) fn load_progress(view: &dyn View) -> Result<BTreeMap<GroupId, ConfigN
             let group = group.map_err(|_| damaged(key, "the key contains no valid group ID"))?;
             let progress =
                 pb::Progress::decode(&record[..]).map_err(|error| damaged(key, &error.to_string()))?;
-            groups.insert(GroupId(group), ConfigNum(progress.reached));
+            let reached = ConfigNum(progress.reached);
+            groups.insert(
+                GroupId(group),
+                Progress { reached, needed: progress.needed.map_or(reached, ConfigNum) },
+            );
         }
     }
 }
 
-pub(super) fn put_progress(batch: &mut Batch, group: GroupId, reached: ConfigNum) {
-    batch.put(progress_key(group), pb::Progress { reached: reached.0 }.encode_to_vec());
+pub(super) fn put_progress(batch: &mut Batch, group: GroupId, Progress { reached, needed }: Progress) {
+    // Without an unfinished handover, the record has the same bytes as on members of earlier versions.
+    let record = pb::Progress { reached: reached.0, needed: (needed != reached).then_some(needed.0) };
+    batch.put(progress_key(group), record.encode_to_vec());
 }
 
 pub(super) fn delete_progress(batch: &mut Batch, group: GroupId) {

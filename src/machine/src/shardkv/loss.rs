@@ -5,6 +5,7 @@ use super::migrate::{Next, Stage};
 use super::record::{data_prefix, load_adopted, load_all_tenures};
 use crate::txn::load_state;
 use crate::view::{View, ViewError, Within};
+use eraft_base::types::ConfigNum;
 use eraft_messages::shardkv as pb;
 
 /// Returns the copies that the group may delete on its own once their next owners have the shards, each as the command that
@@ -25,6 +26,12 @@ pub fn disposable_copies(view: &dyn View, data_lost: bool) -> Result<Vec<pb::Con
         }
     }
     Ok(copies)
+}
+
+/// Returns the config that began the oldest unfinished handover to the group.
+pub fn receiving_since(view: &dyn View) -> Result<Option<ConfigNum>, ViewError> {
+    let tenures = load_all_tenures(view)?.into_iter().flat_map(|(_, tenures)| tenures.0.into_values());
+    Ok(tenures.filter(|tenure| !tenure.source_told).map(|tenure| tenure.born).min())
 }
 
 /// The key versions of a group.
@@ -89,6 +96,15 @@ mod tests {
             }
             assert_eq!(group.state(0) != [ShardState::BePulling], is_disposable, "{has_key} {data_lost}");
         }
+    }
+
+    #[test]
+    fn receiving_since_names_a_handover_until_it_ends() {
+        let mut world = frozen(true);
+        while world.adopt_next(2) {}
+        assert_eq!(receiving_since(&world.group(2).map), Ok(Some(ConfigNum(3))));
+        world.settle_all();
+        assert_eq!(receiving_since(&world.group(2).map), Ok(None));
     }
 
     #[test]

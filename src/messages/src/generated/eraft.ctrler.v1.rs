@@ -155,6 +155,9 @@ pub struct Report {
     /// a key version that the group has reached, or 0; raises `Registry.version_floor`
     #[prost(uint64, tag = "7")]
     pub version: u64,
+    /// the first config of an unfinished handover to the group, or 0; requires log version 11
+    #[prost(uint64, tag = "8")]
+    pub receiving_since: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Query {
@@ -259,6 +262,9 @@ pub struct State {
 pub struct Progress {
     #[prost(uint64, tag = "1")]
     pub reached: u64,
+    /// the oldest config to keep for the group; absent: `reached`
+    #[prost(uint64, optional, tag = "2")]
+    pub needed: ::core::option::Option<u64>,
 }
 /// The pending stops of one group, oldest first.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -21,6 +21,9 @@ use eraft_proto::shardkv::ConfirmRequest;
 /// The first log version with the version floor, for the controllers and for shard groups.
 pub(super) const LOG_VERSION_FLOOR: u32 = 10;
 
+/// The first log version whose controllers keep the configs of unfinished handovers.
+const LOG_VERSION_HANDOVERS: u32 = 11;
+
 /// The reason why a request failed an identity check: it was meant for another group, or came from the wrong group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Mismatch {
@@ -129,6 +132,9 @@ impl<M: Served> ClientService<M> {
         }
         if !self.handle.all_apply(LOG_VERSION_FLOOR) {
             report.version = 0;
+        }
+        if !self.handle.all_apply(LOG_VERSION_HANDOVERS) {
+            report.receiving_since = 0;
         }
         self.check_addressee(operation)
     }

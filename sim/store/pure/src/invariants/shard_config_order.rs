@@ -3,7 +3,7 @@
 //! Source: MIT 6.824 lab 4B ("process re-configurations one at a time, in order"), TestMissChange. A group may skip
 //! configs that gave it nothing, if it holds nothing. A group that has lost its disks may also skip an earlier membership whose
 //! shards it had all handed over, because it is then a new group that reuses an ID. In place of the configs that the controllers
-//! have discarded, such a group adopts synthetic ones.
+//! have discarded, such a group adopts synthetic ones, which must give it no shard of another group.
 
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::Config;
@@ -43,9 +43,17 @@ impl ConfigOrder {
         if after < before {
             return Err(format!("g{group} goes back from config {before} to config {after}"));
         }
+        let config = ctrler::Config::decode(adopt.config.as_ref()).map_err(|error| error.to_string())?;
+        let config = Config::try_from(config)?;
         let has_lost_disks = self.finished.is_some_and(|(lost, _)| lost == group);
         if has_lost_disks && after.0 < adopt.oldest {
-            return Ok(());
+            let home = |shard| step.kept.get(&after)?.placement(shard)?.home();
+            return match config.shards_of(group).find(|shard| home(*shard) != Some(group)) {
+                Some(shard) => {
+                    Err(format!("g{group} gives itself shard {shard} in its synthetic config {after}"))
+                }
+                None => Ok(()),
+            };
         }
         let skipped = (before.0 + 1..after.0).map(ConfigNum);
         let holds = step.before.tenures.values().any(|tenures| !tenures.is_empty());
@@ -61,8 +69,6 @@ impl ConfigOrder {
                 missed.num
             ));
         }
-        let config = ctrler::Config::decode(adopt.config.as_ref()).map_err(|error| error.to_string())?;
-        let config = Config::try_from(config)?;
         match step.kept.get(&after) {
             Some(made) if *made == config || (finished.is_some() && without(made, group) == config) => Ok(()),
             _ => Err(format!("g{group} adopts another config {after} than was made")),

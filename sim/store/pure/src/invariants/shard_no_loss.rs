@@ -60,9 +60,13 @@ impl NoLoss {
             .as_ref()
             .map(|source| Source { group: GroupId(source.group), epoch: ConfigNum(source.epoch) });
         self.judged += 1;
-        // A group that has lost its disks cannot know the source if the controllers have discarded the config.
-        let is_discarded = matches!(step.operation, Operation::Adopt(adopt) if now.epoch < adopt.oldest);
-        if source == found || (is_discarded && self.lost.contains(&[step.group.0], now.epoch)) {
+        // A group that has lost its disks replays finished handovers from synthetic configs. Their sources have nothing left to give.
+        let is_synthetic = matches!(step.operation, Operation::Adopt(adopt) if now.epoch < adopt.oldest);
+        let at_source = source
+            .and_then(|from| step.tenure(shard, &pb::TenureId { group: from.group.0, epoch: from.epoch.0 }));
+        let is_finished = at_source.is_none_or(is_deleting);
+        if source == found || (is_synthetic && is_finished && self.lost.contains(&[step.group.0], now.epoch))
+        {
             return Ok(());
         }
         Err(format!(

@@ -138,6 +138,7 @@ impl Model {
                     claim: claim.into(),
                     node: 0,
                     version,
+                    receiving_since: 0,
                 };
                 controllers.report(report);
                 return self.check_report(report, &controllers.registry(GROUP));

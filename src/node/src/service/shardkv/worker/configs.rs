@@ -18,7 +18,7 @@ use eraft_base::types::ConfigNum;
 use eraft_client::{Found, Which};
 use eraft_env::buggify::Point;
 use eraft_machine::ctrler::{CtrlerAnswer, CtrlerQuery, Past};
-use eraft_machine::shardkv::{Follow, Follower, ShardAnswer, ShardQuery, ShardReply};
+use eraft_machine::shardkv::{Follow, Follower, ShardAnswer, ShardQuery, ShardReply, receiving_since};
 use eraft_proto::ctrler::Report;
 use eraft_proto::shardkv::{self as pb, command};
 
@@ -163,9 +163,16 @@ impl Worker {
         let told = reported.map_or(ConfigNum(0), |reported| reported.reached);
         let is_far = progress.reached.0 >= told.0 + Limit::ConfigsPerReport.of(REPORT_EVERY_CONFIGS);
         if conflict.is_none() && *reported != Some(progress) && (progress.reached >= latest || is_far) {
-            let (group, reached, holds) = (self.group.0, progress.reached.0, progress.holds);
-            let report =
-                Report { group, reached, holds, sender: Some(self.handle.identities()), ..Report::default() };
+            // The end of a handover needs no report of its own, because only further configs make the controllers discard any.
+            let receiving = self.handle.inspect(receiving_since).await.ok_or("the replica has stopped")?;
+            let report = Report {
+                group: self.group.0,
+                reached: progress.reached.0,
+                holds: progress.holds,
+                sender: Some(self.handle.identities()),
+                receiving_since: receiving.unwrap_or_default().0,
+                ..Report::default()
+            };
             self.ctrlers.send_report(report).await.into_result()?;
             *reported = Some(progress);
         }

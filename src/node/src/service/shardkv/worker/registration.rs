@@ -93,7 +93,8 @@ impl Worker {
     /// Sends the controllers a `claim` and a key `version` that the group has reached, without reporting any progress.
     pub(super) async fn report(&self, own: Identities, claim: Claim, version: u64) -> Result<(), String> {
         let (group, node, claim) = (self.group.0, self.node.0, claim.into());
-        let report = Report { group, reached: 0, holds: true, sender: Some(own), claim, node, version };
+        let report =
+            Report { group, holds: true, sender: Some(own), claim, node, version, ..Report::default() };
         self.ctrlers.send_report(report).await.into_result()
     }
 
