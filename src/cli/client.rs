@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::failure::{Code, Failure};
@@ -67,6 +67,9 @@ pub(super) struct Reach {
     pub timeout: Duration,
     #[command(flatten)]
     tls: TlsArgs,
+    /// The ID of the cluster that `--endpoints` has led to.
+    #[arg(skip)]
+    pub discovered: OnceLock<u64>,
 }
 
 /// The flag for recording operations.
@@ -90,7 +93,7 @@ impl Reach {
         };
         connection.cluster_id.clone_from(&self.cluster_id);
         connection.timeout = self.timeout;
-        connection
+        connection.of_cluster(self.discovered.get().copied().unwrap_or_default())
     }
 
     /// Like [`Self::connection`], in a new environment. Fails if the TLS files are unusable.
@@ -132,7 +135,8 @@ impl CtrlersArgs {
 impl Ctrlers {
     /// Creates a client of the controllers. It connects when it is first used, and needs a runtime.
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::new(self.reach.options(self.addresses.nodes()), self.reach.surroundings()?, None))
+        let connection = self.reach.connect(&Target::Ctrlers(self.addresses.clone()))?;
+        Ok(connection.ctrlers().expect("the target is a sharded cluster"))
     }
 }
 

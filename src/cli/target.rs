@@ -16,6 +16,7 @@ use super::failure::{Code, Failure};
 use super::output::note;
 use super::values::Cluster;
 use crate::client::{Endpoints, Topology};
+use crate::ops::rpc::ANSWER_MAX;
 
 const ENDPOINTS: &str = "endpoints";
 const CTRLERS: &str = "ctrlers";
@@ -195,10 +196,12 @@ async fn discover(endpoints: &Endpoints, reach: &Reach) -> Result<Target, Failur
     if endpoints.requires_tls() && around.link.is_plain() {
         return Err(Failure::usage("--endpoints: the URL's scheme requires TLS; pass --tls-ca"));
     }
-    endpoints.discover(&around, reach.timeout).await.map(Target::from).map_err(|error| {
+    let found = endpoints.find("", &around, reach.timeout, ANSWER_MAX).await.map_err(|error| {
         let code = if error.is_retryable() { Code::Unavailable } else { Code::Refused };
         Failure::new(code, format!("--endpoints: {}", error.message()))
-    })
+    })?;
+    reach.discovered.get_or_init(|| found.id);
+    Ok(found.topology.into())
 }
 
 /// Returns the address at which `eraft up` without flags starts its first node, or the reason why commands must not use it.

@@ -45,7 +45,7 @@ pub async fn discover(endpoints: &Addresses, env: &Env, timeout: Duration) -> Re
 pub struct Discovered {
     pub topology: Topology,
     /// The cluster's ID, or 0 if it has no permanent one yet.
-    id: u64,
+    pub id: u64,
 }
 
 impl Discovered {
@@ -128,6 +128,7 @@ pub(crate) async fn ask_all(
     let (mut causes, mut is_retryable, mut fallback) = (Vec::new(), false, None);
     while let Some((address, answer)) = answers.next().await {
         let cause = match answer.map(|status| (expected.check(&status), status)) {
+            Ok((_, status)) if status.is_second_cluster() => status.notice,
             Ok((Err(mismatch), status)) => {
                 // A node that has no group yet has no cluster ID either.
                 is_retryable |= status.role == "waiting";

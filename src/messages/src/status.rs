@@ -1,6 +1,7 @@
 //! Interprets the string fields of a node's status.
 
 use crate::admin::Status;
+use crate::fencing::Relation;
 
 impl Status {
     /// The `role` of a fenced node. Other nodes and the command line compare it, so it must not change.
@@ -10,5 +11,12 @@ impl Status {
     /// Whether the node is fenced, because a forced recovery has replaced its group.
     pub fn is_fenced(&self) -> bool {
         self.role == Self::FENCED_ROLE
+    }
+
+    /// Whether the node has bootstrapped a group by mistake, and was fenced by the group that it belongs to.
+    #[doc(hidden)]
+    pub fn is_second_cluster(&self) -> bool {
+        let own = self.identities.unwrap_or_default().of_group();
+        self.fenced_by.is_some_and(|by| by.relation_to(own) == Relation::Foreign)
     }
 }

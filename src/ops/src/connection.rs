@@ -34,6 +34,8 @@ pub struct Connection {
     pub trace: Option<TraceId>,
     /// The clock, the randomness and the link, which holds the TLS settings.
     pub surroundings: Surroundings,
+    /// The ID of the cluster whose node has named `nodes`, or 0. Another cluster may have taken over one of those addresses.
+    cluster_uid: u64,
     pub(crate) before_action: BeforeAction,
     /// Groups that have left and hold nothing. Their machines may be off, so a status does not wait for them.
     pub(crate) released: BTreeSet<GroupId>,
@@ -60,6 +62,7 @@ impl Connection {
             cluster_id: None,
             timeout: DEFAULT_TIMEOUT,
             trace: None,
+            cluster_uid: 0,
             surroundings,
             before_action: BeforeAction::default(),
             released: BTreeSet::new(),
@@ -86,7 +89,20 @@ impl Connection {
             true => Client::sharded(self.options(), around, recorder),
             false => Client::new(self.options(), around, recorder),
         };
-        client.traced(trace)
+        self.pin(client.traced(trace))
+    }
+
+    /// Makes the clients of this connection reject the nodes of any cluster but the one with this ID, unless it is 0.
+    #[doc(hidden)] // for the command line
+    pub fn of_cluster(self, cluster_uid: u64) -> Self {
+        Self { cluster_uid, ..self }
+    }
+
+    fn pin(&self, client: Client) -> Client {
+        if self.cluster_uid != 0 {
+            client.assign_cluster(self.cluster_uid);
+        }
+        client
     }
 
     /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
@@ -102,7 +118,7 @@ impl Connection {
     /// Creates a client of the controllers, if the cluster is sharded.
     #[doc(hidden)]
     pub fn ctrlers(&self) -> Option<Client> {
-        self.is_sharded.then(|| Client::new(self.options(), self.surroundings.clone(), None))
+        self.is_sharded.then(|| self.pin(Client::new(self.options(), self.surroundings.clone(), None)))
     }
 
     pub(crate) fn options(&self) -> ClientOptions {

@@ -23,7 +23,7 @@ use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Party, Route};
-use eraft_env::names::one_dialable;
+use eraft_env::names::{one_dialable, written};
 use eraft_env::timers::Moment;
 use eraft_env::{Surroundings, channel_frames, incoming, outgoing};
 use eraft_machine::StateMachine;
@@ -123,7 +123,14 @@ impl<M: StateMachine> JoiningNode<M> {
         let mut notice = Box::pin(clock.sleep(ms(NOTICE_EVERY_MS)));
         let mut backoff = Backoff::default();
         let (place, identities) = loop {
+            let claimants = self.membership_state.claims.claimants().clone();
+            for (node, claimant) in &claimants {
+                if claimant.is_confirmed && asked.insert(*node) {
+                    questions.push(self.ask_after(*node, 0));
+                }
+            }
             if !self.membership_state.joins()
+                && claimants.is_empty()
                 && let Some(place) = self.membership_state.founding(|founding| founding.founds()).flatten()
                 && let Some(log_version) = self.membership_state.common_log_version(&place.membership)
             {
@@ -151,6 +158,7 @@ impl<M: StateMachine> JoiningNode<M> {
                         questions.extend(unlisted.map(|node| self.ask_after(node, 0)));
                     }
                 }
+                () = self.membership_state.claims.checked.notified() => {}
                 event = self.inbox.recv() => match event {
                     Some(event) => self.decline(event),
                     None => return Ok(false),
@@ -237,6 +245,15 @@ impl<M: StateMachine> JoiningNode<M> {
 
     /// Describes for operators why this node has no group yet, and what to do about it.
     fn waiting(&self) -> String {
+        if let Some((node, claimant)) = self.membership_state.claims.claimants().first_key_value() {
+            let error = self.silence.get(node).map(|why| format!(" (last error: {why})")).unwrap_or_default();
+            return format!(
+                "{node} at {} knows this member by a different data directory{error}. If that directory still exists, restore it. \
+                 Otherwise this node rejoins once a majority of the other members agrees; without one, run `eraft data recover` on \
+                 a survivor. To start a new cluster instead, stop the old members and restart this node",
+                written(claimant.address)
+            );
+        }
         let (own, found) = (self.membership_state.own_address(), self.membership_state.found().clone());
         let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &found, &own);
         self.membership_state.founding(in_words).unwrap_or_default()
@@ -246,9 +263,10 @@ impl<M: StateMachine> JoiningNode<M> {
     fn ask_after(&self, node: NodeId, pause_ms: u64) -> BoxFuture<Answer> {
         let Setup { identity, options, surroundings, .. } = &self.setup;
         let recorded = || one_dialable(&self.membership_state.found().records.get(&node)?.address);
+        let claimed = || Some(self.membership_state.claims.claimants().get(&node)?.address);
         let question = Question {
             to: node,
-            address: identity.nodes.get(&node).copied().or_else(recorded),
+            address: identity.nodes.get(&node).copied().or_else(claimed).or_else(recorded),
             route: Route { from: Party::Node(identity.id), to: Party::Node(node), channel: Channel::Peer },
             membership_state: self.membership_state.clone(),
             options: options.clone(),

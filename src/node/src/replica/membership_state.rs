@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::claims::Claims;
 use super::copies::{Copies, TurnedAway};
 use super::fencing::Fencing;
 use super::identity::{Identity, Service};
@@ -59,6 +60,7 @@ pub(super) struct MembershipState {
     pub turned_away: TurnedAway,
     /// The members that a second process has claimed to be.
     pub copies: Copies,
+    pub claims: Claims,
     /// A node of another group that counts this node as a member.
     claimed_by: Mutex<Option<NodeId>>,
     /// The members of the cluster that this node left by forced recovery which have since contacted it.
@@ -126,6 +128,7 @@ impl MembershipState {
             fencing: Fencing::default(),
             turned_away: TurnedAway::default(),
             copies: Copies::default(),
+            claims: Claims::default(),
             claimed_by: Mutex::default(),
             returned: Mutex::default(),
             stirred: Notify::new(),
@@ -158,6 +161,12 @@ impl MembershipState {
     /// Whether this node has joined or bootstrapped a group.
     pub fn is_initialized(&self) -> bool {
         matches!(*self.place(), Place::Group(_))
+    }
+
+    /// Whether this node's group is more than an empty node can have created alone.
+    pub fn is_established(&self) -> bool {
+        let Place::Group(Known { members, .. }) = &*self.place() else { return false };
+        members.members().len() > 1 || !members.removed.is_empty() || self.identities().of_group().epoch > 0
     }
 
     /// Whether this node's configuration gives an address for `node`.

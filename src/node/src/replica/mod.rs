@@ -3,6 +3,7 @@
 //! A [`Replica`] is one member of a Raft group with its state machine. The same code runs on tokio with LevelDB and in
 //! the simulator; [`Volume`] and [`Surroundings`] hide the differences.
 
+mod claims;
 mod condition;
 mod copies;
 mod driver;
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::futures::Notified;
@@ -71,6 +73,7 @@ use eraft_env::trace::Stages;
 use eraft_machine::StateMachine;
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
+use eraft_proto::fencing::Relation;
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_raft::founding::Founding;
 use eraft_raft::{Config, Membership};
@@ -213,6 +216,19 @@ impl<M: StateMachine> Replica<M> {
     /// Returns a handle for other tasks. The replica stops when the last handle is dropped.
     pub fn handle(&self) -> Handle<M> {
         self.handle.clone()
+    }
+
+    /// Returns the time for which the node must listen before it runs, so that a group whose data it has lost can claim it. A node
+    /// that lists other members asks those instead.
+    pub(crate) fn grace_period(&self) -> Option<Duration> {
+        let context = &self.handle.context;
+        let bootstraps_alone = matches!(self.start, Start::Joining(_)) && context.identity.nodes.len() == 1;
+        bootstraps_alone.then(|| claims::grace_period(&context.options))
+    }
+
+    /// Declares that no other group has had this node as a member.
+    pub(crate) fn ignore_claims(&self) {
+        self.shared.membership_state.claims.are_ignored.store(true, Ordering::Relaxed);
     }
 
     /// Runs until `shutdown` resolves or something fails.
@@ -418,6 +434,12 @@ impl<M: StateMachine> Handle<M> {
     /// Whether the group is known to have had a leader. Before that, it may be bootstrapped again with another ID.
     pub(crate) fn has_had_leader(&self) -> bool {
         self.leadership().has_seen_entry() || self.context.membership_state.fencing.fenced_by().is_some()
+    }
+
+    /// Whether this replica has bootstrapped a group by mistake, and was fenced by the group that it belongs to.
+    pub(crate) fn is_second_cluster(&self) -> bool {
+        let fenced_by = self.context.membership_state.fencing.fenced_by();
+        fenced_by.is_some_and(|by| by.relation_to(self.identities().of_group()) == Relation::Foreign)
     }
 
     /// Asks the node at `address` for the identity of its group.

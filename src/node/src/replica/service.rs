@@ -173,6 +173,9 @@ impl<M: StateMachine> Handle<M> {
         let hello = hello(&mut frames).await?;
         let membership_state = &self.context.membership_state;
         membership_state.note_returned(&hello);
+        if let Some(claimant) = self.context.check_claim(&hello, caller).await {
+            self.fence(claimant);
+        }
         self.context.check_caller(caller, &hello)?;
         let mut is_heard = self.admit(&hello).await?.is_some();
         let store = StoreId(hello.store);

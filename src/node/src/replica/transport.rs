@@ -187,6 +187,10 @@ fn why(ended: Option<Result<Bytes, Status>>) -> String {
     status.map_or_else(|| "closed by the peer".to_owned(), |status| status.message().to_owned())
 }
 
+fn is_pre_vote(message: &Message) -> bool {
+    matches!(message.body, Body::PreVote { .. })
+}
+
 fn micros(moment: Moment) -> u64 {
     u64::try_from(moment.0.as_micros()).unwrap_or(u64::MAX)
 }
@@ -241,10 +245,20 @@ impl Outbound {
     async fn run(mut self) {
         let (backoff_min, backoff_max) = self.options.reconnect_backoff_ms;
         let mut backoff_ms = backoff_min;
+        let mut redials_until = Moment::default();
         loop {
-            // A stream is opened only when there is a message to send, so an unused peer costs nothing.
-            let Some(first) = self.queue.recv().await else { return };
+            // A stream is opened only when there is a message to send, so an unused peer costs nothing. A node without a leader sends
+            // one per election timeout, which is too rare for the grace period of `claims.rs`, so it also connects in between.
+            let mut first = None;
+            if self.surroundings.clock.now() >= redials_until || self.queue.is_closed() {
+                let Some(message) = self.queue.recv().await else { return };
+                first = Some(message);
+            }
             let started = self.surroundings.clock.now();
+            let next_election = ms(self.options.election_timeout_ms.1);
+            if first.as_ref().is_some_and(is_pre_vote) {
+                redials_until = started.after(next_election);
+            }
             let is_rejected = match self.stream(first).await {
                 Ok(()) => return,
                 Err(error) => {
@@ -289,8 +303,17 @@ impl Outbound {
             let is_good = is_good || (has_held && !is_rejected);
             backoff_ms = if is_good { backoff_min } else { backoff_max.min(backoff_ms * 2) };
             let pause_ms = self.jitter.next().between(backoff_ms / 2, backoff_ms);
-            self.surroundings.clock.sleep(ms(pause_ms)).await;
-            while self.queue.try_recv().is_ok() {} // these messages are outdated
+            // An attempt that has timed out counts toward the pause, so that the peer is tried at least once per `backoff_max`.
+            let paused_since = if opened.is_some() { now } else { started };
+            self.surroundings.clock.sleep_until(paused_since.after(ms(pause_ms))).await;
+            while let Ok(outdated) = self.queue.try_recv() {
+                if is_pre_vote(&outdated) {
+                    redials_until = self.surroundings.clock.now().after(next_election);
+                }
+            }
+            if opened.is_some() {
+                redials_until = Moment::default();
+            }
         }
     }
 
@@ -363,7 +386,7 @@ impl Outbound {
     }
 
     /// Opens a stream and sends on it until it breaks. Returns `Ok` when the transport is dropped.
-    async fn stream(&mut self, first: Message) -> Result<(), String> {
+    async fn stream(&mut self, first: Option<Message>) -> Result<(), String> {
         let Surroundings { clock, buggify, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let hello =
@@ -372,7 +395,7 @@ impl Outbound {
         let opened_at = clock.now();
         self.opened = Some(opened_at);
 
-        let mut buffer = vec![first];
+        let mut buffer = Vec::from_iter(first);
         let mut asked_at: Option<Moment> = None;
         let silence = ms(self.options.peer_silence_ms);
         let mut alarm = Box::pin(clock.sleep(silence / 2));

@@ -73,7 +73,7 @@ impl<M: Served> ClientService<M> {
 
     /// The cluster ID that clients may pin, or 0 if it can still change.
     pub(super) fn permanent_cluster_id(&self) -> u64 {
-        if self.handle.has_had_leader() { self.cluster_id() } else { 0 }
+        if self.handle.has_had_leader() && !self.handle.is_second_cluster() { self.cluster_id() } else { 0 }
     }
 
     /// Returns an error if a request is for another cluster. `cluster_id` is the cluster's name or its ID.

@@ -63,5 +63,11 @@ pub(super) fn fenced(group: &RaftGroup<'_>) -> Option<Finding> {
     let remedy = "stop the fenced nodes and keep their data directories, which may hold writes that the recovered group lacks. If \
                   the recovery was a mistake or a drill, stop the recovered node too and run `eraft data unfence` on each directory";
     let severity = if group.leader().is_some() { Warning } else { Critical };
+    if let Some(status) =
+        group.nodes.iter().filter_map(|node| node.status()).find(|it| it.is_second_cluster())
+    {
+        let why = "a member lost its data directory, and bootstrapped a second cluster while its group could not reach it";
+        return Some(Finding::new(severity, "fenced", what, why, &status.notice));
+    }
     Some(Finding::new(severity, "fenced", what, why, remedy))
 }

@@ -2,7 +2,7 @@
 
 use eraft_base::types::NodeId;
 
-use super::{End, World, lock};
+use super::{End, Phase, World, lock};
 use crate::scenario::FaultKind;
 use crate::scenario::places::Place;
 
@@ -27,6 +27,32 @@ impl World {
         others < (size - 1) / 2 && !self.is_astray(id) && !self.is_recovered(Place::of(id))
     }
 
+    /// Whether `id` has bootstrapped its group alone, so that its flags list no other member.
+    pub fn is_sole_founder(&self, id: NodeId) -> bool {
+        self.first_members(Place::of(id)) == [id]
+    }
+
+    /// Whether `id` is the sole founder of a group whose other voters can now commit without it. No other member of such a group
+    /// loses data.
+    fn has_outgrown_founder(&self, id: NodeId) -> bool {
+        let voters = self.watcher.committed_voters(Place::of(id));
+        self.is_sole_founder(id) && voters.contains(&id) && voters.len() >= 3 && !self.is_astray(id)
+    }
+
+    /// Delays the start of a sole founder on an empty disk while a fault could hide its group, because nothing could then tell
+    /// it from a new node.
+    pub(super) async fn await_group_of_founder(&self) {
+        use FaultKind::{DiskReplaced, OpsMembers, OpsTransfer};
+        if self
+            .plan
+            .faults
+            .iter()
+            .any(|fault| !matches!(fault.kind(), DiskReplaced | OpsMembers | OpsTransfer))
+        {
+            self.phases.reached(Phase::Liveness).await;
+        }
+    }
+
     /// Returns the name of a node's current state store, which its pointer file contains.
     pub fn state_store(&self, id: NodeId) -> String {
         let pointer = self.disk.file(id, "state").unwrap_or_else(|| b"state.0".to_vec());
@@ -37,7 +63,8 @@ impl World {
     /// Stops a node and empties its disk. The fault `owner` restarts it later. Returns false if the node is down, or if
     /// too many nodes have lost data already.
     pub fn replace_disk(&self, id: NodeId, owner: &str) -> bool {
-        let replaced = self.may_lose_data(id) && self.stop(id, End::Power, Some(owner));
+        let replaced = (self.may_lose_data(id) || self.has_outgrown_founder(id))
+            && self.stop(id, End::Power, Some(owner));
         if replaced {
             self.disk.replace(id);
             self.watcher.disk_is_new(id);

@@ -481,6 +481,10 @@ impl Start {
         let id = self.options.identity.id;
         let incarnation = self.incarnation.fetch_add(1, Ordering::Relaxed) + 1;
         let (link, watcher) = (world.link_of(id), world.observer_of(id));
+        let has_lost_data = lock(&world.rotten).contains(&id) && !world.is_astray(id);
+        if has_lost_data && world.is_sole_founder(id) && !world.is_member(id) {
+            world.await_group_of_founder().await;
+        }
         world.give_list(&mut self.options.identity, incarnation);
         let volume = Arc::new(DiskSim::current().volume(id));
         let surroundings = Surroundings {
@@ -512,6 +516,8 @@ impl Start {
             Some(supervisor) => supervisor.start_process(id, &mut self.options.replica),
             None => (Asked::default(), Box::pin(std::future::pending()) as BoxFuture<()>),
         };
+        // The grace period would take half of a dense run, and a foreign node stands for an established cluster.
+        let asked = Asked { ignores_claims: !has_lost_data, ..asked };
         let (options, observer, ctrlers) = (self.options, watcher, None);
         let result = match Place::of(id) {
             Place::Alone if world.api_limits().is_some() => {

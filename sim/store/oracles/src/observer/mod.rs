@@ -108,6 +108,7 @@ struct State {
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// The members for which a leader has proposed a new data directory.
     replaced: BTreeSet<NodeId>,
+    committed_voters: BTreeMap<Place, BTreeSet<NodeId>>,
     /// Whether the run is over: later events are no part of it.
     is_closed: bool,
     /// The time from which events are no longer part of the run, in nanoseconds.
@@ -152,6 +153,7 @@ impl Watcher {
             losses: Vec::new(),
             members: (cluster.spares > 0).then(Default::default),
             replaced: BTreeSet::new(),
+            committed_voters: BTreeMap::new(),
             is_closed: false,
             cutoff_ns: u64::MAX,
         };
@@ -273,6 +275,12 @@ impl Watcher {
         let state = self.lock();
         let (_, members) = state.members.as_ref()?.get(&place)?;
         Some(members.voters.union(&members.outgoing).copied().collect())
+    }
+
+    /// The voters of `place` after the last completed change, if its members can change.
+    #[doc(hidden)]
+    pub fn committed_voters(&self, place: Place) -> BTreeSet<NodeId> {
+        self.lock().committed_voters.get(&place).cloned().unwrap_or_default()
     }
 
     /// Whether a leader has proposed a new data directory for `node`.
@@ -460,6 +468,11 @@ impl State {
                     let (term, members) = groups.entry(Place::of(node)).or_default();
                     if view.term > *term || view.term == *term && members != raft.membership() {
                         (*term, *members) = (view.term, raft.membership().clone());
+                    }
+                    let committed = raft.log().membership_at(raft.commit());
+                    let voters = self.committed_voters.entry(Place::of(node)).or_default();
+                    if view.term == *term && committed.outgoing.is_empty() && *voters != committed.voters {
+                        voters.clone_from(&committed.voters);
                     }
                 }
                 if let (Some(eraft_raft::Input::Identify { replaced, .. }), false) =

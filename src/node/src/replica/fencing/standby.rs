@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use super::super::driver::Event;
 use eraft_machine::StateMachine;
 use eraft_proto::admin::Status;
+use eraft_proto::fencing::Relation;
 use eraft_proto::raft::GroupIdentity;
 
 /// The role of a fenced node in its status.
@@ -15,6 +16,14 @@ pub(crate) const FENCED: &str = Status::FENCED_ROLE;
 
 /// Explains a fence to operators and clients.
 pub(in crate::replica) fn notice(own: GroupIdentity, by: GroupIdentity) -> String {
+    if by.relation_to(own) == Relation::Foreign {
+        return format!(
+            "this node is fenced and does not serve: it bootstrapped group {own} on an empty data directory, but group {by} has a \
+             member with its ID at its address. Stop the node and move the directory aside; it may hold writes that the other group \
+             lacks. Then start the node on its original directory, or on an empty one to rejoin. If it is meant to be a separate \
+             cluster, run `eraft data unfence` on this directory instead"
+        );
+    }
     format!(
         "this node is fenced and does not serve: it belongs to group {own}, which a forced recovery has replaced with {by}. Its \
          data directory may hold writes that the recovered group lacks, so stop the node and keep the directory. If the recovery \

@@ -95,7 +95,7 @@ impl MembershipState {
                 names(&members),
                 names(&listed),
                 if listed.len() == 1 {
-                    ", but this node would bootstrap a separate group if it lost its disk"
+                    ", but this node would bootstrap a separate group if it lost its disk while its group could not reach it"
                 } else {
                     ""
                 }
