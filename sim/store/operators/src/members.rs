@@ -101,8 +101,40 @@ impl Operators {
     }
 
     async fn begin_change(&self, leader: NodeId, change: Change) {
-        let begun = self.world.ask_for_members(leader, change).await;
-        self.world.count(FaultKind::OpsMembers, matches!(begun, Some(Ok(_))));
+        let stopped_before = self.world.stopped_nodes();
+        let is_begun = matches!(self.world.ask_for_members(leader, change.clone()).await, Some(Ok(_)));
+        self.world.count(FaultKind::OpsMembers, is_begun);
+        if is_begun {
+            let stopped = &stopped_before & &self.world.stopped_nodes();
+            self.check_quorum(leader, &change, stopped.into_iter().map(|(id, _)| id).collect()).await;
+        }
+    }
+
+    /// Checks that a `change` that has just begun can commit without the nodes that have been `stopped` since before its request.
+    async fn check_quorum(&self, leader: NodeId, change: &Change, stopped: BTreeSet<NodeId>) {
+        let Some(status) = self.world.status(leader).await else { return };
+        let with_role = |role: &str| -> BTreeSet<NodeId> {
+            status
+                .members
+                .iter()
+                .filter(|member| member.role == role)
+                .map(|member| NodeId(member.id))
+                .collect()
+        };
+        let voters = &with_role("voter") | &with_role("joining");
+        let is_in_progress = with_role("leaving") == change.remove && with_role("joining") == change.promote;
+        if is_in_progress && *change != Change::default() && 2 * (&voters - &stopped).len() <= voters.len() {
+            let names = |nodes: &BTreeSet<NodeId>| {
+                nodes.iter().copied().map(places::name).collect::<Vec<_>>().join(", ")
+            };
+            let message = format!(
+                "{} accepted a change to the voters {}, which costs the quorum, because {} had already stopped",
+                places::name(leader),
+                names(&voters),
+                names(&(&voters & &stopped))
+            );
+            self.world.report("sim.liveness", message);
+        }
     }
 
     /// The leader of the group at `place` and its status, if there is a leader.

@@ -363,6 +363,9 @@ catalogue! {
     MembersClientKeepsList = "members"."client_keeps_list", caught by "sim.liveness" at [Simulation],
         "A client never discovers members that were added after it started.",
         seen in "etcd-io/etcd#5920";
+    MembersQuorumUnchecked = "members"."quorum_unchecked", caught by "sim.liveness" at [Simulation],
+        "A leader removes a voter because the others responded recently, although one has just failed.",
+        seen in "this project: the group took no writes until the failed member returned";
 
     CtrlerHashOrder = "ctrler"."rebalance_by_hash_order", caught by "ctrler.deterministic"
         at [Unit, Core, Simulation],

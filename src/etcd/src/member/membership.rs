@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::Member;
 use crate::proto::internal::change::Kind;
 use crate::proto::internal::{Answer, Verdict};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::NodeId;
-use eraft_node::replica::Decision;
 use eraft_node::replica::members::{Change, ChangeError};
 use eraft_proto::admin::Status;
 
@@ -24,10 +22,7 @@ impl Member {
         };
         let change = match kind.clone() {
             Kind::Add(address) => Change { add: Some(address), ..Change::default() },
-            Kind::Remove(id) => match self.has_quorum_without(id).await {
-                Verdict::Accepted => Change { remove: BTreeSet::from([NodeId(id)]), ..Change::default() },
-                verdict => return verdict.into(),
-            },
+            Kind::Remove(id) => Change { remove: BTreeSet::from([NodeId(id)]), ..Change::default() },
             Kind::Promote(id) => {
                 let matched =
                     status.members.iter().find(|it| it.id == id && it.answers).map_or(0, |it| it.matched);
@@ -39,6 +34,7 @@ impl Member {
         };
         match self.handle.change_members(change).await {
             Ok(_) => {}
+            Err(error) if error.code() == ErrorCode::QuorumAtRisk => return Verdict::Unhealthy.into(),
             Err(ChangeError::Refused(reason)) => return Answer { reason, ..Verdict::Refused.into() },
             Err(_) => return Verdict::Retry.into(),
         }
@@ -56,23 +52,6 @@ impl Member {
             first_seen.is_some_and(|index| status.commit >= index)
         });
         if is_committed.await { Verdict::Accepted } else { Verdict::Retry }.into()
-    }
-
-    /// Checks that a majority of the other voters stores a new entry. The node's own check would count a member that has just failed.
-    async fn has_quorum_without(&self, removed: u64) -> Verdict {
-        let Decision::Done((), index) =
-            self.handle.propose(Bytes::from_static(&[0]), self.admission_deadline()).await
-        else {
-            return Verdict::Retry;
-        };
-        let has_quorum = self.poll(|status| {
-            let voters = status
-                .members
-                .iter()
-                .filter(|it| it.id != removed && ["voter", "joining"].contains(&it.role.as_str()));
-            2 * voters.clone().filter(|it| it.matched >= index.0).count() > voters.count()
-        });
-        if has_quorum.await { Verdict::Accepted } else { Verdict::Unhealthy }
     }
 
     /// Returns whether `holds` becomes true for this replica's status within an election timeout.

@@ -1,6 +1,6 @@
 //! The node lifecycle: start, stop, and restart after an unexpected exit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -266,6 +266,13 @@ impl World {
     /// Whether the node's process runs.
     pub fn is_up(&self, id: NodeId) -> bool {
         lock(&self.nodes).get(&id).is_some_and(|node| node.is_up)
+    }
+
+    /// The nodes that are down, each with the number of its starts.
+    pub fn stopped_nodes(&self) -> BTreeSet<(NodeId, u64)> {
+        let nodes = lock(&self.nodes);
+        let stopped = nodes.iter().filter(|(_, node)| !node.is_up);
+        stopped.map(|(id, node)| (*id, node.incarnation.load(Ordering::Relaxed))).collect()
     }
 
     pub fn reached(&self, id: NodeId) -> Option<Reached> {

@@ -125,6 +125,7 @@ impl<M: StateMachine> Driver<M> {
                 self.step(Input::Message { from, message });
             }
         }
+        self.continue_change();
     }
 
     /// Checks whether the process of `peer` has died, if this node follows it.
@@ -218,6 +219,11 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
+    fn continue_change(&mut self) {
+        let input = self.members.continue_change(&self.raft, &mut self.request_ids, &self.context);
+        self.step_if_some(input);
+    }
+
     /// Records in the log that the disk of `node` is lost.
     fn retire_store(&mut self, node: NodeId, change: &Change) -> Result<(), ChangeError> {
         let input =
@@ -287,6 +293,7 @@ impl<M: StateMachine> Driver<M> {
         if timer == Timer::Election && !self.raft.is_leader() {
             self.transfers.election_timed_out();
         }
+        self.continue_change();
         let records = self.members.update_records(&self.raft, &self.snapshot_sender, &self.context);
         self.step_if_some(records);
         self.update_capacity();

@@ -11,13 +11,14 @@ use super::inbox::{ChangeReply, RequestIds};
 use super::liveness::Liveness;
 use super::log_regression::LogRegression;
 use super::peers::Peers;
+use super::quorum_check::{self, QuorumCheck, plan_on};
 use super::snapshot_sender::SnapshotSender;
-use crate::replica::members::{Change, ChangeError, Plan, plan, without_disk};
+use crate::replica::members::{Change, ChangeError, Plan, without_disk};
 use crate::replica::membership_state::MembershipState;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;
-use eraft_raft::{Body, Flow, Input, Message, Raft, Refusal, RequestId, Role};
+use eraft_raft::{Body, Input, Message, Raft, Refusal, RequestId};
 
 /// An empty data directory may replace a member's directory once the member has been silent for this long. While the
 /// old directory is in use, a second process with the same ID is an operator error.
@@ -44,6 +45,7 @@ pub(super) struct Members {
     replaced_at: BTreeMap<NodeId, Moment>,
     /// The changes that the core has yet to accept or reject, each with the ID of the node that it adds.
     pending: BTreeMap<RequestId, (Option<NodeId>, ChangeReply)>,
+    quorum_check: Option<QuorumCheck>,
 }
 
 impl Members {
@@ -54,6 +56,7 @@ impl Members {
             log_regression: LogRegression::default(),
             replaced_at: BTreeMap::new(),
             pending: BTreeMap::new(),
+            quorum_check: None,
         }
     }
 
@@ -99,15 +102,49 @@ impl Members {
         ids: &mut RequestIds,
         context: &Context,
     ) -> Option<Input> {
-        let is_reachable = |node| self.liveness.is_reachable(node, context);
-        let result = match plan(raft.membership(), change, is_reachable, |node| needs_snapshot(node, raft)) {
+        let planned = plan_on(raft, change, |node| self.liveness.is_reachable(node, context));
+        let changes_voters =
+            matches!(&planned, Ok(Plan { to: Some(to), .. }) if to.voters != raft.membership().voters);
+        if mutate!(context.mutants, !changes_voters || change.force, MembersQuorumUnchecked => true) {
+            return self.submit(planned, reply, ids);
+        }
+        if self.quorum_check.is_some() || !raft.membership().outgoing.is_empty() {
+            return self.submit(Err(ChangeError::Busy), reply, ids);
+        }
+        let id = ids.allocate();
+        self.quorum_check = Some(QuorumCheck {
+            change: change.clone(),
+            reply,
+            id,
+            term: raft.hard().term,
+            index: raft.log().last().index.next(),
+            since: context.now(),
+        });
+        Some(Input::Propose(vec![(id, quorum_check::COMMAND.into())]))
+    }
+
+    /// Starts or refuses the change that waits for its quorum check, once that has a result.
+    pub fn continue_change(&mut self, raft: &Raft, ids: &mut RequestIds, context: &Context) -> Option<Input> {
+        let planned = self.quorum_check.as_ref()?.result(raft, &self.liveness, context)?;
+        let reply = self.quorum_check.take()?.reply;
+        self.submit(planned, reply, ids)
+    }
+
+    /// Passes a plan on to the core, or replies if it leaves nothing to do.
+    fn submit(
+        &mut self,
+        planned: Result<Plan, ChangeError>,
+        reply: ChangeReply,
+        ids: &mut RequestIds,
+    ) -> Option<Input> {
+        let result = match planned {
             Ok(Plan { to: Some(to), added }) => {
                 let id = ids.allocate();
                 self.pending.insert(id, (added, reply));
                 return Some(Input::Change { id, to });
             }
             Ok(Plan { to: None, added }) => Ok(added),
-            Err(reason) => Err(ChangeError::Refused(reason)),
+            Err(error) => Err(error),
         };
         let _ = reply.send(result);
         None
@@ -117,12 +154,17 @@ impl Members {
     pub fn change_decided(&mut self, id: RequestId, decision: Result<(), Refusal>) {
         if let Some((added, reply)) = self.pending.remove(&id) {
             let _ = reply.send(decision.map(|()| added).map_err(ChangeError::from));
+        } else if let Err(refusal) = decision
+            && let Some(check) = self.quorum_check.take_if(|check| check.id == id)
+        {
+            let _ = check.reply.send(Err(refusal.into()));
         }
     }
 
     /// Drops the pending changes, because the core is being replaced. It is unknown whether they have started.
     pub fn abort(&mut self) {
         self.pending.clear();
+        self.quorum_check = None;
     }
 
     /// On a leader, plans to record that the disk of `node` is lost. Returns `None` if that is already recorded. Fails
@@ -201,10 +243,4 @@ impl Members {
         }
         None
     }
-}
-
-/// Whether `node` cannot acknowledge entries until it has received a snapshot.
-fn needs_snapshot(node: NodeId, raft: &Raft) -> bool {
-    let Role::Leader(leader) = raft.role() else { return false };
-    leader.progress.get(&node).is_some_and(|progress| progress.flow == Flow::Snapshot)
 }

@@ -31,6 +31,7 @@ mod members;
 mod open;
 mod peers;
 mod proposals;
+mod quorum_check;
 mod reads;
 mod rebuild;
 mod snapshot_receiver;
