@@ -94,6 +94,9 @@ impl<M: StateMachine> Driver<M> {
 
     /// Sends a message that does not wait for a log write.
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
+        if self.members.log_regression().endangers_lost_entries(&message) {
+            return;
+        }
         self.commit_notices.record(to, &message);
         if !self.peers.would_drop(to, &message, &self.raft) {
             mutate!(self.context.mutants, self.peers.send(to, message),

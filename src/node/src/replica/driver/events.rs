@@ -118,6 +118,9 @@ impl<M: StateMachine> Driver<M> {
             if failover::is_resignation(&message, self.raft.hard().term) && self.raft.knows(from, store) {
                 self.suspect_leader(from, self.raft.hard().term, "has restarted or stepped down");
             }
+            if self.members.log_regression().endangers_lost_entries(&message) {
+                continue;
+            }
             // The store ID is checked for each message, because the previous message may have changed the records.
             if !message.body.is_counted() || self.raft.knows(from, store) {
                 let regression = self.members.check_log_regression(from, &message, &self.raft, &self.context);

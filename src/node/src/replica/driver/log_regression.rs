@@ -4,6 +4,9 @@
 //! A leader never resends entries that a member has acknowledged, so such a member would reject every AppendEntries for
 //! the rest of that leader's term. A single rejection may be a delayed old message, so only persistent rejections
 //! count.
+//!
+//! The member itself notices the regression at the leader's first heartbeat. Until it has the entries again, it supports no candidate
+//! that lacks them, including itself, because its vote would no longer protect them.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +34,8 @@ pub(super) struct LogRegression {
     rejections: BTreeMap<NodeId, Rejections>,
     /// The latest term whose leader was reported to lack a committed entry.
     reported_term: Term,
+    /// The highest committed entry that this node is known to have lost.
+    lost: Index,
 }
 
 impl LogRegression {
@@ -43,6 +48,7 @@ impl LogRegression {
         raft: &Raft,
         context: &Context,
     ) -> Option<Input> {
+        self.check_own_log(message, raft, context);
         self.check_leader(from, message, raft, context);
         let (Body::AppendRejected { previous, .. }, Role::Leader(leader)) = (&message.body, raft.role())
         else {
@@ -68,14 +74,33 @@ impl LogRegression {
         tracing::warn!(
             target: "eraft::node", node = %context.id, member = %from, acknowledged = matched.0,
             "log regression: the member lost acknowledged entries, probably because an older copy of its data \
-             directory was restored, and the leader is resending them. Until it has caught up, a failure of \
-             other members can lose committed writes. Move the restored directory aside and start the member \
-             with an empty one instead"
+             directory was restored, and the leader is resending them"
         );
         Some(Input::Forgot { node: from })
     }
 
-    /// Reports, once per term, a leader whose log contradicts an entry that this node has committed.
+    /// Whether `message` asks for votes for a log that lacks entries which this node has lost. Those entries are committed, so
+    /// dropping the message stops no candidate that could rightly win.
+    pub fn endangers_lost_entries(&self, message: &Message) -> bool {
+        matches!(message.body, Body::PreVote { last } | Body::Vote { last, .. } if last.index < self.lost)
+    }
+
+    /// Notes a heartbeat whose commit index is beyond the log. A leader sends only indexes that this node has acknowledged.
+    fn check_own_log(&mut self, message: &Message, raft: &Raft, context: &Context) {
+        if let Body::Heartbeat { commit, .. } = message.body
+            && message.term >= raft.hard().term
+            && commit > raft.log().last().index.max(self.lost)
+        {
+            self.lost = commit;
+            tracing::warn!(
+                            target: "eraft::node", node = %context.id, index = commit.0,
+                            "log regression: this node lacks entries that it has acknowledged, and votes only for members that have them"
+            );
+        }
+    }
+
+    /// Reports, once per term, a leader whose log contradicts an entry that this node has committed. The core only drops
+    /// such a message, because its released effects have no variant for a report. Ordinary entries end the comparison at the first.
     fn check_leader(&mut self, from: NodeId, message: &Message, raft: &Raft, context: &Context) {
         if let Body::Append { entries, .. } = &message.body
             && message.term >= raft.hard().term

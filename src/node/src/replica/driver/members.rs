@@ -82,6 +82,10 @@ impl Members {
         }
     }
 
+    pub fn log_regression(&self) -> &LogRegression {
+        &self.log_regression
+    }
+
     /// See [`LogRegression::check`].
     pub fn check_log_regression(
         &mut self,
