@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eraft_base::mutants::Mutants;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::history::Recorder;
 use eraft_client::{Client, ClientOptions, Found, Which};
@@ -36,6 +37,8 @@ pub struct Connection {
     pub surroundings: Surroundings,
     /// The ID of the cluster whose node has named `nodes`, or 0. Another cluster may have taken over one of those addresses.
     cluster_uid: u64,
+    #[doc(hidden)] // for the simulator
+    pub mutants: Mutants,
     pub(crate) before_action: BeforeAction,
     /// Groups that have left and hold nothing. Their machines may be off, so a status does not wait for them.
     pub(crate) released: BTreeSet<GroupId>,
@@ -63,6 +66,7 @@ impl Connection {
             timeout: DEFAULT_TIMEOUT,
             trace: None,
             cluster_uid: 0,
+            mutants: Mutants::default(),
             surroundings,
             before_action: BeforeAction::default(),
             released: BTreeSet::new(),

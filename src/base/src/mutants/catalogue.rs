@@ -558,6 +558,9 @@ catalogue! {
     VersionRepeatsAfterRecovery = "version"."repeats_after_recovery", caught by "version.rises" at [Unit, Simulation],
         "A forced recovery does not raise versions, so they repeat if a clock has been ahead.",
         seen in "this project: a stale conditional write succeeded";
+    VersionRepeatsAfterRestore = "version"."repeats_after_restore", caught by "version.rises" at [Simulation],
+        "A restore raises versions only if its backup has some, and only as far as one forced recovery does.",
+        seen in "this project: a restored cluster repeated fencing tokens";
     WatchCursorSurvivesRecovery = "watch"."cursor_survives_recovery", caught by "watch.events" at [Unit, Simulation],
         "A cursor from the history that a forced recovery has lost stays valid, although the shard does not keep its prefix.",
         seen in "this project: a watch silently missed all later writes";

@@ -61,7 +61,7 @@ pub use handover::{token_of, waiter_key};
 #[doc(hidden)]
 pub use read::lease_left_ms;
 pub use read::{Expiring, activity, activity_at, describe, leases_after, unlocked};
-pub use recovery::{Recovery, version_after_loss};
+pub use recovery::{Recovery, version_after_loss, version_after_restore};
 pub(crate) use recovery::{floor_after_loss, floor_at};
 #[doc(hidden)]
 pub use recovery::{version_at, version_to_report};

@@ -19,6 +19,10 @@ const VERSION_MARGIN: u64 = 24 * 3_600 * 1_000_000;
 /// The jump of the version floor. It covers the jumps that a group has made since its last report.
 const FLOOR_MARGIN: u64 = 30 * VERSION_MARGIN;
 
+/// The jump of a restore. It covers the jumps that the old cluster has made since the backup: three of the floor and nine others. A
+/// larger margin would reach [`VERSION_JUMP_MAX`] after fewer than 500 generations of backups.
+const RESTORE_MARGIN: u64 = 3 * FLOOR_MARGIN + 10 * VERSION_MARGIN;
+
 /// A group reports a version that is this far ahead of both the floor and the clock: as far as versions rise in an hour.
 const REPORTED_LEAD: u64 = VERSION_MARGIN / 24;
 
@@ -34,6 +38,12 @@ const PREFIX: &[u8] = b"\0eraft: recovery ";
 /// Returns the version from which a history continues that had `reached` a version before its end was lost.
 pub fn version_after_loss(reached: u64, now_ms: u64) -> u64 {
     reached.max(version_at(now_ms)).saturating_add(VERSION_MARGIN).min(VERSION_JUMP_MAX)
+}
+
+/// Like [`version_after_loss`], for a restore, whose lost history may contain further losses.
+#[doc(hidden)]
+pub fn version_after_restore(reached: u64, now_ms: u64) -> u64 {
+    reached.max(version_at(now_ms)).saturating_add(RESTORE_MARGIN).min(VERSION_JUMP_MAX)
 }
 
 /// Returns the version floor after a group has reported that it has `reached` a version.

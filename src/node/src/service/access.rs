@@ -166,7 +166,7 @@ mod tests {
     fn privileged_step_allows_a_restore_but_no_limits_with_or_without_a_session() {
         use eraft_proto::txn::{Hold, Step, Track};
         const NOW_MS: u64 = 1_800_000_000_000;
-        let restore = eraft_machine::txn::version_after_loss(NOW_MS * 1_000, NOW_MS);
+        let restore = eraft_machine::txn::version_after_restore(NOW_MS * 1_000, NOW_MS);
         for (kind, is_privileged) in [
             (Kind::Track(Track { version_min: restore, ..Track::default() }), false),
             (Kind::Track(Track { version_min: 1 << 52, ..Track::default() }), true),

@@ -4,13 +4,15 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::Manifest;
 use bytes::Bytes;
 use eraft_base::limits::Limit;
+use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_client::store::CallOptions;
 use eraft_client::{Client, ErrorCode, Store};
 use eraft_machine::ctrler::Config;
-use eraft_machine::txn::{ttl_left_ms, version_after_loss};
+use eraft_machine::txn::{ttl_left_ms, version_after_restore};
 use eraft_proto::admin::StatusRequest;
 use eraft_proto::txn::{Track, step::Kind};
 use futures_util::future::join_all;
@@ -140,13 +142,7 @@ impl Restore {
         let skip = usize::try_from(options.skip).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let loading = async {
-            if manifest.key_version_max > 0 {
-                // The old cluster's versions have kept pace with the time since the save, even if they were ahead of it.
-                let now_ms = connection.surroundings.clock.wall_ms();
-                let age_us = now_ms.saturating_sub(manifest.saved_ms).saturating_mul(1_000);
-                let version_min = version_after_loss(manifest.key_version_max.saturating_add(age_us), now_ms);
-                raise_versions(&connection, version_min, &reporter).await?;
-            }
+            raise_versions(&connection, manifest, &reporter).await?;
             // `Iterator::skip` would discard read errors along with the skipped keys.
             for (number, pair) in Interleaved::new(&chain).enumerate() {
                 let (key, value, ttl_ms) = pair?;
@@ -189,8 +185,20 @@ impl Restore {
     }
 }
 
-/// Makes every shard assign versions above `version_min`, so that no version or fencing token of the saved cluster repeats.
-async fn raise_versions(connection: &Connection, version_min: u64, reporter: &Reporter) -> Result<(), Error> {
+/// Raises the versions of every shard, so that no version or fencing token of the saved cluster repeats. That cluster may have
+/// issued its first version after the save.
+async fn raise_versions(
+    connection: &Connection,
+    manifest: &Manifest,
+    reporter: &Reporter,
+) -> Result<(), Error> {
+    // The old cluster's versions have kept pace with the time since the save, even if they were ahead of it.
+    let now_ms = connection.surroundings.clock.wall_ms();
+    let age_us = now_ms.saturating_sub(manifest.saved_ms).saturating_mul(1_000);
+    let reached = manifest.key_version_max.saturating_add(age_us);
+    let version_min = mutate!(connection.mutants, version_after_restore(reached, now_ms),
+        VersionRepeatsAfterRestore if manifest.key_version_max == 0 => return Ok(()),
+        VersionRepeatsAfterRestore => eraft_machine::txn::version_after_loss(reached, now_ms));
     let failed = |error: eraft_client::Error| {
         let is_permanent = !error.is_retryable() && error.code() != ErrorCode::OutcomeUnknown;
         let kind = if is_permanent { ErrorKind::Refused } else { ErrorKind::Unavailable };
@@ -208,7 +216,7 @@ async fn raise_versions(connection: &Connection, version_min: u64, reporter: &Re
             }
         }
     }
-    if !is_upgraded {
+    if !is_upgraded && manifest.key_version_max > 0 {
         reporter.warn(
             "restore: some nodes are too old to keep key versions; after their upgrade, versions will exceed those in \
              the backup only if the clocks of both clusters were correct",

@@ -25,7 +25,7 @@ use super::journal::{Pairs, Stored, Write};
 use super::{Order, ensure};
 use crate::observer::transactions::check_whole_after_losses;
 use crate::scenario::FaultKind;
-use crate::scenario::oracles::{ADMIN_BACKUP, ADMIN_COPIES};
+use crate::scenario::oracles::{ADMIN_BACKUP, ADMIN_COPIES, VERSION_RISES};
 use crate::scenario::places::Place;
 use crate::schedule::Plan;
 use crate::world::lock;
@@ -66,6 +66,11 @@ impl Backups {
         Self { root, latest: Mutex::default(), begun: Default::default(), compared: Default::default() }
     }
 
+    /// The copy of the run's first full backup, which is neither pruned nor corrupted.
+    pub(super) fn first(&self) -> PathBuf {
+        self.root.join("first.eraft")
+    }
+
     /// Removes the name of the temporary directory from a message, because a violation must be the same in every replay.
     fn anonymized(&self, message: &str) -> String {
         message.replace(&*self.root.to_string_lossy(), "DIR")
@@ -97,6 +102,9 @@ impl Admin {
 
     pub(super) async fn backup_drill(self: &Arc<Self>) -> Result<(), String> {
         let draw = &mut self.world.draws.draw("backup drill", self.serial(), 0);
+        if self.world.watcher.checks(VERSION_RISES) {
+            self.restore_first_backup(draw).await.map_err(|message| self.backups.anonymized(&message))?;
+        }
         match self.world.watcher.checks(ADMIN_COPIES) {
             true => self.copies_drill(draw).await,
             false => self.checked_backup(draw).await,
@@ -196,6 +204,9 @@ impl Admin {
                 leased.len()
             )
         })?;
+        if saved.manifest.kind() == "full" && !self.backups.first().exists() {
+            std::fs::copy(&saved.path, self.backups.first()).map_err(|error| error.to_string())?;
+        }
         *lock(&self.backups.compared) = Some((saved.path.clone(), restored));
         Ok(Ok(saved))
     }

@@ -10,7 +10,7 @@ use eraft_env::random::Draws;
 use eraft_env::{BoxFuture, Surroundings};
 use eraft_machine::kv::KvMachine;
 use eraft_node::replica::{Handle, Identity};
-use eraft_node::service::node::{NodeOptions, serve};
+use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
 use eraft_storage::Volume;
 use tokio::sync::oneshot;
 
@@ -40,7 +40,18 @@ impl Admin {
             KvMachine::new(Default::default(), self.world.mutants).expect("the default limits are valid");
         let node: BoxFuture<()> = Box::pin(async move {
             let never: BoxFuture<()> = Box::pin(std::future::pending());
-            let _ = serve(machine, options, volume(), surroundings, observer, Some(opened), never).await;
+            let asked = Asked { ignores_claims: true, ..Asked::default() };
+            let node = Node {
+                machine,
+                options,
+                asked,
+                volume: volume(),
+                surroundings,
+                observer,
+                ctrlers: None,
+                ready: Some(opened),
+            };
+            let _ = serve_with(node, |_| None, never).await;
         });
         let machine = self.world.handle.create_node().name("isolated").ip(address.ip()).build();
         lock(&self.world.machines).push(machine.id());

@@ -36,20 +36,47 @@ const INTERRUPTED_WITHIN_US: u64 = 20_000;
 impl Admin {
     /// Returns the keys of a cluster into which the backup at `path` has been restored.
     pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, String> {
+        let has_versions = self.world.plans(FaultKind::ClientTransactions);
+        let highest = has_versions.then(|| self.world.watcher.applied(Applied::highest_version));
+        self.restored_above(highest, path, draw).await
+    }
+
+    /// Restores the run's first backup, after the cluster has been through all faults and has issued one more version.
+    pub(super) async fn restore_first_backup(&self, draw: &mut Draw) -> Result<(), String> {
+        let path = self.backups.first();
+        if !path.exists() {
+            return Ok(());
+        }
+        let store = Store::from(self.connect_to_cluster().client(None));
+        // A full group or one of an earlier release refuses this write.
+        let Ok(version) = next_version(&store).await else { return Ok(()) };
+        self.restored_above(Some(version), &path, draw).await.map(drop)
+    }
+
+    /// Like [`Self::restored`], and checks that the new cluster's versions are above `highest`.
+    async fn restored_above(
+        &self,
+        highest: Option<u64>,
+        path: &Path,
+        draw: &mut Draw,
+    ) -> Result<Pairs, String> {
         let identity = Identity {
             cluster_id: CLUSTER.to_owned(),
             service: Service::Kv,
             id: NodeId(1),
             nodes: Default::default(),
         };
-        let highest = self.world.watcher.applied(Applied::highest_version);
         let contents = Arc::new(Contents::default());
         let node = self.start_isolated(identity, || Arc::new(MemoryVolume::default()), contents.clone());
         let nodes =
             Cluster::numbered([(NodeId(1), node.address.to_string())].into()).expect("it is an address");
-        let result = restore(path, &Connection::group(nodes, self.isolated_surroundings()), draw).await;
+        let mut connection = Connection::group(nodes, self.isolated_surroundings());
+        connection.mutants = self.world.mutants;
+        let result = restore(path, &connection, draw).await;
         let result = result.map(|()| lock(&contents.0).clone());
-        if result.is_ok() && self.world.plans(FaultKind::ClientTransactions) {
+        if result.is_ok()
+            && let Some(highest) = highest
+        {
             self.check_restored_versions(node.address, highest).await;
         }
         self.world.handle.kill(node.machine);
@@ -64,15 +91,19 @@ impl Admin {
             ..ClientOptions::new([(NodeId(1), address)].into())
         };
         let store = Store::from(Client::new(options, self.isolated_surroundings(), None));
-        let written = store.transact(Transaction::new().then(Op::put("probe", ""))).await;
-        let version =
-            written.map(|mut written| written.results.pop().flatten().map_or(0, |item| item.version));
+        let version = next_version(&store).await;
         let violation = format!(
             "the first write after a restore got the version {version:?}, but {highest} was used before"
         );
         self.world
             .check(VERSION_RISES, (!version.is_ok_and(|version| version > highest)).then_some(violation));
     }
+}
+
+/// Writes a key, and returns its version.
+async fn next_version(store: &Store) -> Result<u64, eraft_client::Error> {
+    let mut written = store.transact(Transaction::new().then(Op::put("b/probe", ""))).await?;
+    Ok(written.results.pop().flatten().map_or(0, |item| item.version))
 }
 
 async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Result<(), String> {
