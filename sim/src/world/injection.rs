@@ -179,6 +179,9 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::ClientPause => Injection::counted_by(Counter::Net(|net| net.client_pauses))
             .start(|run, fired| fired.hit.iter().for_each(|party| run.world.net.pause(*party)))
             .undo(Run::resume_parties),
+        Action::ClientIdle => {
+            Injection::new().start(|run, fired| run.clients.start_idle_reader(&fired.fault))
+        }
         Action::ClientGateway { .. } => Injection::new().follow_up(|run, fault, hit| {
             Box::pin(async move { run.clients.switch_to_gateway(&fault, &hit) })
         }),

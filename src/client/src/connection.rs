@@ -39,7 +39,7 @@ use eraft_env::{Surroundings, channel_frames, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::kv_client::KvClient;
-use line::{Line, Order, Outlet};
+use line::{Line, Order, Outlet, Transfer};
 
 /// The capacity of the task's request queue. Callers wait while the queue is full.
 const QUEUE_CAPACITY: usize = 256;
@@ -152,7 +152,45 @@ impl Connection {
     }
 
     /// Sends `request` and waits up to `left` for its reply.
-    pub(super) async fn call(&self, request: Routed, mut left: Duration) -> Result<pb::Reply, Lost> {
+    pub(super) async fn call(&self, request: Routed, left: Duration) -> Result<pb::Reply, Lost> {
+        let (reply, left) = self.enqueue(request, left).await?;
+        let answered = mutate!(self.mutants, self.surroundings.clock.within(left, reply).await,
+            AsyncDeadlineWithoutTimer => Some(reply.await));
+        answered.map_or_else(|| Err(self.unanswered(left)), delivered)
+    }
+
+    /// Like [`Self::call`], but waits for the reply until `overdue` resolves, which may be later than `left`.
+    pub(super) async fn call_until(
+        &self,
+        request: Routed,
+        left: Duration,
+        overdue: impl Future<Output = ()>,
+    ) -> Result<pb::Reply, Lost> {
+        let clock = &self.surroundings.clock;
+        let started = clock.now();
+        let (reply, _) = self.enqueue(request, left).await?;
+        tokio::select! {
+            biased;
+            reply = reply => delivered(reply),
+            () = overdue => Err(self.unanswered(Duration::from_millis(clock.now().since(started).as_millis() as u64))),
+        }
+    }
+
+    /// See [`Line::begin_transfer`].
+    pub(super) fn begin_transfer(&self, alive_since: Moment) -> Option<Transfer> {
+        self.line.begin_transfer(alive_since)
+    }
+
+    fn unanswered(&self, waited: Duration) -> Lost {
+        Lost::Sent(timed_out(self.address, format!("no answer within {waited:?}")))
+    }
+
+    /// Passes `request` to the stream. Returns the channel of its reply, and what remains of `left`.
+    async fn enqueue(
+        &self,
+        request: Routed,
+        mut left: Duration,
+    ) -> Result<(oneshot::Receiver<Result<pb::Reply, Lost>>, Duration), Lost> {
         let (waiter, reply) = oneshot::channel();
         let clock = &self.surroundings.clock;
         let now = clock.now();
@@ -174,16 +212,14 @@ impl Connection {
                 left = until.since(clock.now());
             }
         }
-        let answered = mutate!(self.mutants, clock.within(left, reply).await,
-            AsyncDeadlineWithoutTimer => Some(reply.await));
-        match answered {
-            Some(Ok(reply)) => reply,
-            Some(Err(_)) => {
-                Err(Lost::Sent("the client's background task for this connection has exited".to_owned()))
-            }
-            None => Err(Lost::Sent(timed_out(self.address, format!("no answer within {left:?}")))),
-        }
+        Ok((reply, left))
     }
+}
+
+fn delivered(reply: Result<Result<pb::Reply, Lost>, oneshot::error::RecvError>) -> Result<pb::Reply, Lost> {
+    reply.unwrap_or_else(|_| {
+        Err(Lost::Sent("the client's background task for this connection has exited".to_owned()))
+    })
 }
 
 /// Classifies the status with which a node rejected a stream.
@@ -358,6 +394,7 @@ impl Task {
             }
             Some(Err(())) => Err("the node closed the stream".to_owned()),
             // The write is stalled. The callers time out at their own deadlines.
+            None if self.line.has_transfer() => Ok(()),
             None => Err("sending timed out because the node is not reading from the connection".to_owned()),
         }
     }

@@ -10,6 +10,7 @@
 
 mod attempts;
 mod failover;
+mod slow_link;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Request routing in a sharded store: from a key to its shard, to the group that serves the shard, to that group's
 //! leader.
 //!
-//! - The config is cached, and refetched only when a group reports that it does not serve the shard or does not
-//!   respond. While the controllers are unreachable, the cached config stays in use, and newer ones come from the groups.
+//! - The config is cached, and refetched only when a group reports that it does not serve the shard, or a request
+//!   makes no progress. While the controllers are unreachable, the cached config stays in use, and newer ones come from the groups.
 //!   A client may outlive a cluster that has no ID: after a restore from a backup, the config has a lower number and
 //!   possibly a different number of shards.
 //! - Each shard has its own session, which migrates with it. An operation keeps its sequence number across attempts at
@@ -23,6 +23,7 @@ use super::session::Session;
 use super::{Outcome, Refused, Which, read_or_mutate};
 use crate::history::Operation;
 use eraft_base::addresses::Addresses;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_env::buggify::Point;
 use eraft_env::timers::Moment;
@@ -35,6 +36,9 @@ const HANDOVER: Duration = Duration::from_millis(100);
 
 /// During a handover, a request pauses for the time that it has already waited, divided by this.
 const HANDOVER_PAUSE_DIVISOR: u32 = 4;
+
+/// The interval at which a request refetches the config while it waits for a longer migration.
+const REFRESH_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Shards {
     context: Arc<Context>,
@@ -352,6 +356,7 @@ impl Router for Shards {
         // False once every node of the shard's previous owner has permanently rejected this request.
         let mut last_takes = true;
         let mut frozen_since = None;
+        let mut refresh_at = Moment::default();
         let mut polled: Option<(Arc<Group>, NodeId)> = None;
         while attempts.has_time() {
             if config.placement(shard).is_none() {
@@ -384,6 +389,14 @@ impl Router for Shards {
                 }
                 Attempt::Again(Some(referral)) if is_last => {
                     next = Some(attempts.follow(&group, node, Some(referral)).await);
+                    unanswered += 1;
+                    // The redirects form a cycle, or lead to a node that has stopped.
+                    if unanswered > group.size() {
+                        unanswered = 0;
+                        next = None;
+                        self.turn_to_owner(shard, None);
+                        config = self.newer_than(&config, deadline).await;
+                    }
                 }
                 Attempt::Elsewhere(theirs) if is_last && !is_earlier && theirs >= epoch => {
                     self.turn_to_owner(shard, Some(epoch))
@@ -445,10 +458,20 @@ impl Router for Shards {
                     if last_takes && self.turn_to_last(&config, shard) {
                         continue;
                     }
-                    // Asking the same node again saves a redirect, which would back off.
-                    match self.await_handover(&mut frozen_since, deadline).await {
-                        true => polled = Some((group, node)),
-                        false => attempts.pause().await,
+                    if self.await_handover(&mut frozen_since, deadline).await {
+                        // Asking the same node again saves a redirect, which would back off.
+                        polled = Some((group, node));
+                    } else {
+                        attempts.pause().await;
+                    }
+                    // The shard may have left and be on its way back. The cached config then has the right owner, but not the source
+                    // that serves it meanwhile.
+                    let has_stalled = polled.is_none() && refresh_at <= self.context.clock().now();
+                    if mutate!(self.context.options.mutants, has_stalled || self.configs.is_old(&config), MembersClientKeepsConfig => false)
+                    {
+                        config = self.newer_than(&config, deadline).await;
+                        self.configs.keep(&config);
+                        refresh_at = self.context.clock().now().after(REFRESH_EVERY);
                     }
                 }
                 Attempt::OtherShard => {

@@ -81,7 +81,8 @@ pub(crate) fn of(action: &Action) -> Injection {
         | Action::ReplicaProtocol => {
             Injection::Unsupported("its node needs scripted peers and a simulated clock")
         }
-        Action::OpsBackup
+        Action::ClientIdle
+        | Action::OpsBackup
         | Action::OpsShutdown
         | Action::OpsDrain
         | Action::OpsSettings

@@ -8,11 +8,13 @@ mod api;
 mod clients;
 mod gateway;
 mod guards;
+mod idle;
 mod raw;
 mod transactions;
 pub mod workload;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use eraft_sim_cluster::{net, world};
@@ -27,11 +29,19 @@ pub struct Clients {
     states: Mutex<BTreeMap<u64, clients::ClientState>>,
     watchers: Arc<gateway::Registry>,
     transactions: Arc<transactions::Shared>,
+    /// The number of clients that `client.idle` has started.
+    idle_readers: AtomicU64,
 }
 
 impl Clients {
     pub fn new(world: &Arc<world::World>) -> Arc<Self> {
         let (states, watchers, transactions) = Default::default();
-        Arc::new(Self { world: world.clone(), states, watchers, transactions })
+        Arc::new(Self {
+            world: world.clone(),
+            states,
+            watchers,
+            transactions,
+            idle_readers: AtomicU64::default(),
+        })
     }
 }

@@ -330,6 +330,9 @@ catalogue! {
         "A client keeps using an unresponsive connection until the kernel's TCP timeout closes it, after \
          about 15 minutes.",
         seen in "cortexproject/cortex#2278, kubernetes/client-go#374";
+    AsyncSlowTransferCut = "async"."slow_transfer_cut", caught by "sim.liveness" at [Simulation],
+        "Every attempt of a request has the same time limit, however slow the link is.",
+        seen in "this project: a value of 1 MB could not be written over 4 Mbit/s";
 
     MembersInOneStep = "members"."in_one_step", caught by "raft.adjacent_majorities"
         at [Core, Model, Simulation],
@@ -363,6 +366,9 @@ catalogue! {
     MembersClientKeepsList = "members"."client_keeps_list", caught by "sim.liveness" at [Simulation],
         "A client never discovers members that were added after it started.",
         seen in "etcd-io/etcd#5920";
+    MembersClientKeepsConfig = "members"."client_keeps_config", caught by "sim.liveness" at [Simulation],
+        "A client does not refresh its config while the owner of a shard waits for the data.",
+        seen in "this project: a rollback ended locks, with no node down";
     MembersQuorumUnchecked = "members"."quorum_unchecked", caught by "sim.liveness" at [Simulation],
         "A leader removes a voter because the others responded recently, although one has just failed.",
         seen in "this project: the group took no writes until the failed member returned";

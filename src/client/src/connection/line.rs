@@ -116,6 +116,16 @@ fn seems_dead(waiting: &mut VecDeque<Waiting>, heard: Moment, now: Moment) -> bo
     waiting.iter().any(is_silent)
 }
 
+/// Keeps a silent stream open while a slow transfer may be the reason for the silence.
+#[derive(Clone, Default)]
+pub struct Transfer(Arc<()>);
+
+impl Transfer {
+    fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
 /// An open stream.
 struct Open {
     frames: Outlet,
@@ -126,6 +136,8 @@ struct Open {
     waiting: VecDeque<Waiting>,
     heard: Moment,
     looked: Moment,
+    /// Each slow attempt holds a clone.
+    transfer: Transfer,
     mutants: Mutants,
 }
 
@@ -161,9 +173,19 @@ impl Line {
             waiting: VecDeque::new(),
             heard: now,
             looked: now,
+            transfer: Transfer::default(),
             mutants,
         });
         Opened(self.clone())
+    }
+
+    /// Returns `None` unless the stream has opened or received something since `alive_since`.
+    pub fn begin_transfer(&self, alive_since: Moment) -> Option<Transfer> {
+        self.lock().as_ref().filter(|open| open.heard >= alive_since).map(|open| open.transfer.clone())
+    }
+
+    pub fn has_transfer(&self) -> bool {
+        self.lock().as_ref().is_some_and(|open| open.transfer.is_shared())
     }
 
     /// Sends a request directly if no other is in flight. Returns any work that remains for the connection's task.
@@ -202,7 +224,7 @@ impl Opened {
                 return false;
             }
             open.looked = now;
-            let is_dead = seems_dead(&mut open.waiting, open.heard, now);
+            let is_dead = seems_dead(&mut open.waiting, open.heard, now) && !open.transfer.is_shared();
             mutate!(open.mutants, is_dead, AsyncSilentConnectionKept => false)
         })
     }

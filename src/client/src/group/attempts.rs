@@ -1,6 +1,6 @@
 //! The retry state of one request: classifies each response, picks the next node, and determines the final outcome.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +10,9 @@ use prost::Message as _;
 use super::super::connection::{Connection, Lost};
 use super::super::{ErrorCode, Outcome, Refused, Routed};
 use super::failover::{Failover, Retry};
+use super::slow_link::{LARGE_BYTES, SlowAttempt, Timeouts};
 use super::{Context, Group, Referral, Request, wait_of};
+use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, NodeId};
 use eraft_env::buggify::Point;
 use eraft_env::frames::MESSAGE_BYTES_MAX;
@@ -53,9 +55,9 @@ pub struct Attempts<'a> {
     backoff_ms: u64,
     failover: Failover,
     maybe_taken: bool,
-    /// Whether an attempt has timed out. A long poll then stops waiting for news, because otherwise each connection that a firewall has
+    /// The attempts that have timed out. After one, a long poll stops waiting for news, because otherwise each connection that a firewall has
     /// silently dropped would cost the whole wait.
-    has_timed_out: bool,
+    timeouts: BTreeMap<SocketAddr, Timeouts>,
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
@@ -80,7 +82,7 @@ impl<'a> Attempts<'a> {
             backoff_ms,
             failover: Failover::default(),
             maybe_taken: false,
-            has_timed_out: false,
+            timeouts: BTreeMap::new(),
             barred_at,
             too_old_at: BTreeSet::new(),
             has_met_other_cluster: false,
@@ -143,7 +145,10 @@ impl<'a> Attempts<'a> {
             ),
             Err(Lost::Sent(detail)) => {
                 group.turn(node);
-                self.has_timed_out |= !is_down;
+                if !is_down {
+                    let timeouts = self.timeouts.entry(connection.address()).or_default();
+                    *timeouts = Timeouts { count: timeouts.count + 1, last: self.context.clock().now() };
+                }
                 // Still connecting after a whole attempt, so the node counts as unreachable. A node outside the
                 // client's list is exempt: it would lose its connection, which may only be slow.
                 if connection.is_opening() && node <= group.last_listed {
@@ -193,7 +198,7 @@ impl<'a> Attempts<'a> {
         was_locked: bool,
     ) -> Result<pb::Reply, Lost> {
         let mut operation = self.request.operation.clone();
-        if self.has_timed_out {
+        if !self.timeouts.is_empty() {
             match &mut operation {
                 Operation::Changes(poll) => poll.wait_ms = 0,
                 Operation::Members(poll) => poll.wait_ms = 0,
@@ -236,6 +241,22 @@ impl<'a> Attempts<'a> {
             return Err(Lost::TurnedAway(detail));
         }
         let Some(host) = self.context.host().filter(|host| host.address() == connection.address()) else {
+            let is_large = bytes >= LARGE_BYTES;
+            let timeouts = self.timeouts.get(&connection.address()).copied();
+            // A migration adapts the size of its chunks to the link instead.
+            let may_be_slow =
+                (is_large || timeouts.is_some()) && !matches!(self.request.operation, Operation::Pull(_));
+            if mutate!(self.context.options.mutants, may_be_slow, AsyncSlowTransferCut => false) {
+                let attempt = SlowAttempt {
+                    context: self.context,
+                    connection,
+                    is_large,
+                    timeouts,
+                    limit: left,
+                    deadline: self.deadline,
+                };
+                return Box::pin(attempt.call(request)).await;
+            }
             return connection.call(request, left).await;
         };
         let reply =

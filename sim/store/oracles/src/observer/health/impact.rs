@@ -84,7 +84,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::ClientCrash | K::ClientPause => Impact::Targets,
         K::NetPartition | K::NetRefuse => Impact::Links,
         K::DiskBitrot | K::DiskReplaced => Impact::TargetsPermanently,
-        K::ClientGateway | K::ClientTransactions => Impact::Nobody,
+        K::ClientGateway | K::ClientTransactions | K::ClientIdle => Impact::Nobody,
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {
             Impact::ClusterPermanently
         }

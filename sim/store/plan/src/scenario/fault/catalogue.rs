@@ -412,6 +412,12 @@ catalogue! {
         rules: CLIENTS,
         describe: |target| format!("{target} is paused"),
     }
+    142: "client.idle" ClientIdle {
+        about: "start a further client that reads after a long pause, or over a slow link",
+        ends: Ends::Immediately,
+        rules: CLUSTER_WIDE,
+        describe: |_| "a further client connects, and reads later".to_owned(),
+    }
     37: "client.gateway" ClientGateway {
         about: "switch the client to the typed gRPC API, behind a round-robin load balancer over all nodes",
         parameters: {
