@@ -204,7 +204,7 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
         Operation::CloseSession(_) => return Some("close a session".to_owned()),
         Operation::Expire(_) => return Some("expire idempotency records".to_owned()),
         Operation::Step(step) => return Some(eraft_machine::txn::words_of(&step).to_owned()),
-        Operation::Report(_) => return None,
+        Operation::Report(_) | Operation::Advertise(_) => return None,
         Operation::Execute(execute) => match execute.mutation?.operation? {
             Mutation::Put(put) => ("put", put.key),
             Mutation::PutBatch(batch) => return Some(format!("put {} keys", batch.puts.len())),

@@ -119,6 +119,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     let applied_when_healed: Vec<Index> =
         healthy.iter().map(|nodes| applied_by_leader(world, nodes)).collect();
     let steward = world.spawn(run.operators.clone().keep_joined());
+    run.operators.check_addresses().await;
     settle(&run).await;
     let rest = Duration::from_millis(configuration.phases.liveness_ms);
     sleep(rest.saturating_sub(world.time.elapsed() - healed_at)).await;

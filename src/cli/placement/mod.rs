@@ -21,9 +21,10 @@ use super::failure::{Failure, outcome};
 use super::output::{Output, note};
 use super::target::Fallback;
 use crate::client::{Client, Outcome, Which};
+use crate::errors::ErrorCode;
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
-use crate::types::ConfigNum;
+use crate::types::{ConfigNum, GroupId};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum PlacementCommand {
@@ -266,9 +267,23 @@ async fn nobody_is_left(ctrlers: &Ctrlers, num: ConfigNum) -> Option<String> {
 
 /// Has the controllers make a config. `what` names the change for messages.
 pub(super) async fn make(client: &Client, what: &str, change: Change) -> Result<ConfigNum, Failure> {
-    let answer = client.change(change).await;
+    let mut answer = client.change(change.clone()).await;
+    if answer.code() == Some(ErrorCode::NoChange)
+        && let Some(num) = relocation(client, &change).await
+    {
+        answer = Outcome::Ok(num);
+    }
     if !matches!(answer, Outcome::Unknown(_)) {
         client.close().await; // a loop of one-shot commands must not fill the table of sessions
     }
     outcome(what, advice::advised(answer), "check `eraft query`")
+}
+
+/// Returns the config in which a group of the update `change` has changed its addresses itself. A script that moves nodes and then
+/// runs `eraft update` must not fail because the group was faster.
+async fn relocation(client: &Client, change: &Change) -> Option<ConfigNum> {
+    let Change::Update(update) = change else { return None };
+    let groups: Vec<GroupId> = update.groups.iter().map(|at| GroupId(at.group)).collect();
+    let (registry, _) = client.registry(Default::default(), &groups).await.ok()?;
+    registry.groups.iter().map(|record| record.relocated_in).filter(|num| *num != 0).max().map(ConfigNum)
 }

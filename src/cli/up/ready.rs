@@ -15,6 +15,7 @@ use super::super::status;
 use super::layout::RaftGroup;
 use crate::client::{Client, ClientOptions, Found, Outcome, Which};
 use crate::env::Surroundings;
+use crate::errors::ErrorCode;
 use crate::machine::ctrler::Config;
 use crate::proto::admin::Status;
 use crate::proto::ctrler::change::Change;
@@ -99,7 +100,11 @@ impl Waiting {
             if matches!(&change, Change::Update(groups) | Change::Join(groups) if groups.groups.is_empty()) {
                 continue;
             }
-            outcome("joining the groups", client.change(change).await, "check the node logs")?;
+            let answer = client.change(change).await;
+            // The groups may have reported their addresses meanwhile.
+            if answer.code() != Some(ErrorCode::NoChange) {
+                outcome("joining the groups", answer, "check the node logs")?;
+            }
         }
         config = self.until("no controller is available", latest).await?;
         for group in groups {

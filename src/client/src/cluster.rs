@@ -10,6 +10,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::Notify;
+
 use crate::Epochs;
 use crate::forwarding::Host;
 use eraft_base::mutants::{Mutants, mutate};
@@ -26,6 +28,8 @@ pub(crate) struct Cluster {
     /// Whether the client does the work of a node, whose group alone decides which cluster it belongs to.
     is_assigned: AtomicBool,
     members: Mutex<Members>,
+    /// Notified when the leader has reported the members.
+    pub members_heard: Notify,
     pub epochs: Arc<Epochs>,
     mutants: Mutants,
     /// The node that a forwarding client runs in. Its knowledge takes precedence.

@@ -158,7 +158,17 @@ impl Client {
     /// Sends a group's report or claim.
     #[doc(hidden)]
     pub async fn send_report(&self, report: pb::Report) -> Outcome<()> {
-        self.send_to_ctrlers(request::Operation::Report(report)).await.and_then(|done| match done.result {
+        self.tell(request::Operation::Report(report)).await
+    }
+
+    /// Reports the addresses of a group's voters.
+    #[doc(hidden)]
+    pub async fn advertise(&self, advertise: pb::Advertise) -> Outcome<()> {
+        self.tell(request::Operation::Advertise(advertise)).await
+    }
+
+    async fn tell(&self, operation: request::Operation) -> Outcome<()> {
+        self.send_to_ctrlers(operation).await.and_then(|done| match done.result {
             Some(done::Result::Reported(_)) => Outcome::Ok(()),
             other => unexpected(&other),
         })

@@ -73,6 +73,16 @@ impl Client {
         Box::pin(follow(group_of(self), None, controllers))
     }
 
+    /// Makes the client fall back to `addresses`, which an earlier process has learned.
+    pub fn restore_members(&self, addresses: Vec<String>) {
+        self.context.cluster.members().addresses = addresses;
+    }
+
+    /// Resolves once [`Self::follow`] has heard of the members since the last call.
+    pub async fn members_heard(&self) {
+        self.context.cluster.members_heard.notified().await;
+    }
+
     /// The members that [`Self::follow`] has last heard of.
     pub fn followed_members(&self) -> Members {
         self.context.cluster.members().clone()
@@ -109,6 +119,7 @@ async fn follow(group: Group, seeds: Option<Endpoints>, controllers: impl Fn() -
             (known, epochs, pause) = (members.addresses, members.epochs, PAUSE_MIN);
             context.cluster.epochs.learn_encoded(&epochs);
             *context.cluster.members() = Members { addresses: known.clone(), has_moved: group.has_moved() };
+            context.cluster.members_heard.notify_one();
             continue;
         }
         if let Some(seeds) = &seeds {

@@ -31,6 +31,8 @@ const REPLACING_SHARE: f64 = 0.5;
 const INTERRUPTED_SHARE: f64 = 0.1;
 /// The share of changes that only remove a member, while there is a spare machine.
 const LEAVING_SHARE: f64 = 0.3;
+/// The share of changes of which the operator does not tell the controllers.
+const UNANNOUNCED_SHARE: f64 = 0.5;
 
 impl Operators {
     /// Makes one planned change. It counts as delivered once the group has begun it.
@@ -38,7 +40,9 @@ impl Operators {
         let mut draw = self.world.draws.draw(&fault.id, 1, 0);
         let Some(place) = self.changing(&mut draw) else { return };
         self.change_members_of(place, &mut draw).await;
-        if let Place::Group(group) = place {
+        if let Place::Group(group) = place
+            && !draw.chance(UNANNOUNCED_SHARE)
+        {
             self.relocate(group).await;
         }
     }

@@ -5,15 +5,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eraft_base::types::{ConfigNum, GroupId};
+use eraft_env::buggify::Point;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::Config;
 use madsim::runtime::NodeHandle;
 
 use super::Operators;
 use super::commands::{Answer, Operator};
-use crate::scenario::{CommandKind, places};
+use crate::scenario::{CommandKind, FaultKind, places};
 use crate::schedule::{FaultEvent, Placed};
 use crate::world::{AGAIN, lock};
 
@@ -60,10 +62,44 @@ impl Operators {
             }
             if self.world.plan.configuration.cluster.spares > 0 {
                 for (group, known) in groups {
-                    if known.as_slice() != self.addresses_of(group) {
+                    // A group that never got to report the listed addresses as its own takes them for an operator's choice.
+                    let voters = self.addresses_of(group);
+                    if !known.as_slice().iter().any(|address| voters.contains(address)) {
                         self.relocate(group).await;
                     }
                 }
+            }
+            madsim::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Waits until the config lists the voters of every joined group; a wait of too long is a violation.
+    pub async fn check_addresses(&self) {
+        let world = &self.world;
+        let within = Duration::from_millis(world.plan.configuration.phases.settle_ms);
+        let deadline = world.time.elapsed() + within;
+        // A group of an earlier release needs all of its members to finish the upgrade.
+        let may_be_old = world.points.forced().contains_key(Point::BootstrapWithoutId.id());
+        while world.plans(FaultKind::OpsMembers)
+            && !may_be_old
+            && let Some(config) = world.watcher.latest_config()
+        {
+            let is_complete = |group, listed: &[String]| {
+                self.addresses_of(group).iter().all(|voter| listed.contains(voter))
+            };
+            let Some((group, listed)) =
+                config.groups.iter().find(|(group, listed)| !is_complete(**group, listed.as_slice()))
+            else {
+                return;
+            };
+            if world.time.elapsed() >= deadline {
+                let voters = self.addresses_of(*group).join(",");
+                return world.report(
+                    "sim.liveness",
+                    format!(
+                        "the controllers still list g{group} at {listed}, but its voters are at {voters}"
+                    ),
+                );
             }
             madsim::time::sleep(AGAIN).await;
         }

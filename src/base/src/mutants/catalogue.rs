@@ -366,6 +366,9 @@ catalogue! {
     MembersClientKeepsList = "members"."client_keeps_list", caught by "sim.liveness" at [Simulation],
         "A client never discovers members that were added after it started.",
         seen in "etcd-io/etcd#5920";
+    MembersAddressesNotReported = "members"."addresses_not_reported", caught by "sim.liveness" at [Simulation],
+        "The controllers learn a group's new addresses only from an operator's command.",
+        seen in "this project: a healthy group became unreachable after its nodes had moved";
     MembersClientKeepsConfig = "members"."client_keeps_config", caught by "sim.liveness" at [Simulation],
         "A client does not refresh its config while the owner of a shard waits for the data.",
         seen in "this project: a rollback ended locks, with no node down";

@@ -24,6 +24,7 @@ use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits, registry, s
 use crate::StateMachine;
 use crate::session::{self, Reply, SessionCommand, load_table};
 use crate::view::{Batch, View, ViewError};
+use eraft_base::addresses::Addresses;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
@@ -223,6 +224,27 @@ impl CtrlerMachine {
         Ok((batch, CtrlerReply::Reported))
     }
 
+    /// Records the addresses of a group's voters, and puts them into a new config if the group asks for that. An invalid or outdated
+    /// report needs no refusal, because the group compares its addresses with the record again.
+    fn advertise(&self, view: &dyn View, advertise: pb::Advertise) -> Result<Batch, ViewError> {
+        let mut batch = Batch::new();
+        let at = advertise.group.unwrap_or_default();
+        let group = GroupId(at.group);
+        let sender = advertise.sender.unwrap_or_default().of_group();
+        let Ok(addresses) = Addresses::new(at.addresses.clone()) else { return Ok(batch) };
+        let Some(mut record) = registry::with_advertised(view, group, sender, &addresses)? else {
+            return Ok(batch);
+        };
+        let update = pb::Change { change: Some(pb::change::Change::Update(pb::Groups { groups: vec![at] })) };
+        if advertise.config == Some(load_state(view)?.latest.0)
+            && let Did::Config(num) = self.change(view, &update, &mut batch)?
+        {
+            record.relocated_in = num;
+        }
+        registry::save(&mut batch, group, &record);
+        Ok(batch)
+    }
+
     /// Forgets some of the configs that neither groups nor operators need.
     fn compact(&self, state: State, progress: &BTreeMap<GroupId, Progress>, batch: &mut Batch) -> State {
         let history = ConfigNum(state.latest.0.saturating_sub(self.limits.history_configs));
@@ -255,6 +277,9 @@ impl StateMachine for CtrlerMachine {
         };
         if let Some(command::Operation::Report(report)) = command.operation {
             return self.report(view, report);
+        }
+        if let Some(command::Operation::Advertise(advertise)) = command.operation {
+            return Ok((self.advertise(view, advertise)?, CtrlerReply::Reported));
         }
         let command = match SessionCommand::of(command) {
             Ok(command) => command,

@@ -670,3 +670,25 @@ fn compaction_keeps_the_config_of_an_unfinished_handover() {
         assert_eq!(controllers.query(CtrlerQuery::Latest).2, oldest, "{report:?}");
     }
 }
+
+#[test]
+fn advertise_creates_a_config_only_for_the_recorded_group_and_the_latest_config() {
+    let mut controllers = Controllers::new();
+    controllers.change(join(&[1, 2])).unwrap();
+    assert!(controllers.claim((7, 0), pb::Claim::Register));
+    for (id, address, config, latest) in [
+        (8, "new:1", Some(1), 1),
+        (7, "new:1", None, 1),
+        (7, "new:1", Some(0), 1),
+        (7, "10.0.0.2:1", Some(1), 1),
+        (7, "no port", Some(1), 1),
+        (7, "new:1", Some(1), 2),
+    ] {
+        let identity = eraft_messages::raft::GroupIdentity { id, ..Default::default() };
+        let sender = Some(eraft_messages::raft::Identities { group: Some(identity), ..Default::default() });
+        let group = Some(pb::Group { group: 1, addresses: vec![address.to_owned()] });
+        controllers.apply(command::Operation::Advertise(pb::Advertise { group, sender, node: 1, config }));
+        assert_eq!(controllers.latest().num.0, latest, "{id} {address} {config:?}");
+    }
+    assert_eq!(controllers.latest().groups[&GroupId(1)].to_string(), "new:1");
+}

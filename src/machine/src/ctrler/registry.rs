@@ -13,6 +13,7 @@ use super::machine::latest_config;
 use super::records::{damaged, load_progress, load_state};
 use crate::txn::{floor_after_loss, floor_at};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, collect};
+use eraft_base::addresses::{ADDRESSES_MAX, Addresses};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_messages::ctrler::{self as pb, Claim};
@@ -33,6 +34,10 @@ fn load(view: &dyn View, group: GroupId) -> Result<pb::Registration, ViewError> 
 
 fn put(batch: &mut Batch, group: GroupId, identity: GroupIdentity, released: bool) {
     let record = pb::Registration { identity: Some(identity), released, ..pb::Registration::default() };
+    save(batch, group, &record);
+}
+
+pub(super) fn save(batch: &mut Batch, group: GroupId, record: &pb::Registration) {
     batch.put(key(group), record.encode_to_vec());
 }
 
@@ -63,6 +68,23 @@ pub(super) fn raise_floor(view: &dyn View, report: &pb::Report, batch: &mut Batc
     };
     batch.put(FLOOR_KEY, raised.to_be_bytes());
     Ok(())
+}
+
+/// Returns the record of `group` with `addresses` as the latest advertised ones, or `None` unless `sender` is the recorded group.
+pub(super) fn with_advertised(
+    view: &dyn View,
+    group: GroupId,
+    sender: GroupIdentity,
+    addresses: &Addresses,
+) -> Result<Option<pb::Registration>, ViewError> {
+    let record = load(view, group)?;
+    if !record.current().is_some_and(|recorded| sender.is_exactly(recorded)) {
+        return Ok(None);
+    }
+    let latest = addresses.as_slice();
+    let earlier = record.advertised.iter().filter(|address| !latest.contains(address));
+    let advertised = latest.iter().chain(earlier).take(2 * ADDRESSES_MAX).cloned().collect();
+    Ok(Some(pb::Registration { advertised, ..record }))
 }
 
 /// Releases the record of `group`, if it has one.
@@ -105,7 +127,8 @@ pub fn look_up(view: &dyn View, groups: &[u64], controllers: GroupIdentity) -> R
     let state = load_state(view)?;
     let (config, progress) = (latest_config(view, &state)?, load_progress(view)?);
     let version_floor = Some(load_floor(view)?).filter(|floor| *floor != 0);
-    let mut registry = pb::Registry { controllers: Some(controllers), groups: Vec::new(), version_floor };
+    let mut registry =
+        pb::Registry { controllers: Some(controllers), version_floor, ..pb::Registry::default() };
     for group in groups.iter().copied().map(GroupId) {
         let listed = config.groups.get(&group).or(config.left.get(&group));
         let addresses = listed.map(|addresses| addresses.as_slice().to_vec()).unwrap_or_default();

@@ -251,7 +251,9 @@ impl SessionCommand {
             }),
             command::Operation::Expire(expire) => Kind::Expire { below: expire.below },
             command::Operation::Step(step) => Kind::Step(mutation::Operation::Step(step)),
-            command::Operation::Report(_) => return Err("the command is of another service"),
+            command::Operation::Report(_) | command::Operation::Advertise(_) => {
+                return Err("the command is of another service");
+            }
         };
         Ok(Self { time_ms: command.time_ms, limits: command.limits, kind })
     }

@@ -231,6 +231,9 @@ pub struct Registry {
     /// groups assign only higher key versions; absent if the controllers cannot record it yet
     #[prost(uint64, optional, tag = "3")]
     pub version_floor: ::core::option::Option<u64>,
+    /// all controllers can apply `Advertise`
+    #[prost(bool, tag = "4")]
+    pub accepts_addresses: bool,
 }
 /// Also the record in the state store, with `identity` and `released` only.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -249,6 +252,27 @@ pub struct Registration {
     /// the group is joined or still holds data; only then does a claim count
     #[prost(bool, tag = "5")]
     pub active: bool,
+    /// the addresses that its voters have advertised, latest first
+    #[prost(string, repeated, tag = "6")]
+    pub advertised: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the last config that an `Advertise` of the group has created, or 0
+    #[prost(uint64, tag = "7")]
+    pub relocated_in: u64,
+}
+/// A group's leader reports the addresses of its voters. Requires log version 11.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Advertise {
+    #[prost(message, optional, tag = "1")]
+    pub group: ::core::option::Option<Group>,
+    /// ignored unless this identity is recorded for the group
+    #[prost(message, optional, tag = "2")]
+    pub sender: ::core::option::Option<super::super::raft::v1::Identities>,
+    /// the member that sends it, which its certificate has to name
+    #[prost(uint64, tag = "3")]
+    pub node: u64,
+    /// if this is the latest config, create the next one with these addresses
+    #[prost(uint64, optional, tag = "4")]
+    pub config: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct State {
@@ -271,6 +295,15 @@ pub struct Progress {
 pub struct Stops {
     #[prost(message, repeated, tag = "1")]
     pub stops: ::prost::alloc::vec::Vec<Stop>,
+}
+/// The file "ctrlers" of a shard node's data directory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownCtrlers {
+    /// the node's --ctrlers when it wrote the file
+    #[prost(string, repeated, tag = "1")]
+    pub configured: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub learned: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

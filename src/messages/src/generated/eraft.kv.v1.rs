@@ -126,7 +126,7 @@ pub struct Command {
     pub time_ms: u64,
     #[prost(message, optional, tag = "4")]
     pub limits: ::core::option::Option<Limits>,
-    #[prost(oneof = "command::Operation", tags = "2, 3, 5, 6, 7, 16")]
+    #[prost(oneof = "command::Operation", tags = "2, 3, 5, 6, 7, 16, 17")]
     pub operation: ::core::option::Option<command::Operation>,
 }
 /// Nested message and enum types in `Command`.
@@ -146,6 +146,8 @@ pub mod command {
         Step(::prost::alloc::boxed::Box<super::super::super::txn::v1::Step>),
         #[prost(message, tag = "16")]
         Report(super::super::super::ctrler::v1::Report),
+        #[prost(message, tag = "17")]
+        Advertise(super::super::super::ctrler::v1::Advertise),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -334,7 +336,7 @@ pub struct Request {
     pub shard: ::core::option::Option<u64>,
     #[prost(
         oneof = "request::Operation",
-        tags = "3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 16, 17, 18, 19, 20"
+        tags = "3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 16, 17, 18, 19, 20, 21"
     )]
     pub operation: ::core::option::Option<request::Operation>,
 }
@@ -373,6 +375,8 @@ pub mod request {
         Arrived(super::super::super::shardkv::v1::ConfirmRequest),
         #[prost(message, tag = "20")]
         Read(super::Read),
+        #[prost(message, tag = "21")]
+        Advertise(super::super::super::ctrler::v1::Advertise),
     }
 }
 /// The identities between which a request travels. The node checks each one that is present before the request has any effect.

@@ -25,7 +25,7 @@ use eraft_proto::raft as pb;
 /// | 8 | the jump of versions after a forced recovery or a restore |
 /// | 9 | joins and leaves that depend on the latest config |
 /// | 10 | the controllers' record of pending stops; open turns in the queues of locks; the version floor |
-/// | 11 | the retention of configs for unfinished handovers |
+/// | 11 | the retention of configs for unfinished handovers; the addresses that groups report |
 pub(crate) const LOG_VERSION: u32 = 11;
 
 /// The service that a Raft group provides. Groups in one cluster reuse node IDs, and the service distinguishes them.

@@ -71,9 +71,10 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
             None => &[Client, Operator],
         },
         request::Operation::Query(_) | request::Operation::Members(_) => &[Client, Operator, Peer],
-        request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Arrived(_) => {
-            &[Peer]
-        }
+        request::Operation::Report(_)
+        | request::Operation::Advertise(_)
+        | request::Operation::Pull(_)
+        | request::Operation::Arrived(_) => &[Peer],
     }
 }
 
@@ -125,6 +126,7 @@ pub(super) fn forwarded(operation: &request::Operation) -> Needed {
         }
         request::Operation::Read(_)
         | request::Operation::Report(_)
+        | request::Operation::Advertise(_)
         | request::Operation::Pull(_)
         | request::Operation::Arrived(_) => &[],
     }

@@ -24,6 +24,9 @@ impl Served for CtrlerMachine {
                 }
             }
             request::Operation::Report(report) => Action::Command(command::Operation::Report(report)),
+            request::Operation::Advertise(advertise) => {
+                Action::Command(command::Operation::Advertise(advertise))
+            }
             request::Operation::Query(query) => {
                 let (wait, stale) = (Duration::from_millis(query.wait_ms), query.stale);
                 let query = match query.which {

@@ -24,6 +24,9 @@ pub(super) const LOG_VERSION_FLOOR: u32 = 10;
 /// The first log version whose controllers keep the configs of unfinished handovers.
 const LOG_VERSION_HANDOVERS: u32 = 11;
 
+/// The first log version whose controllers accept the addresses that a group reports.
+pub(super) const LOG_VERSION_ADDRESSES: u32 = 11;
+
 /// The reason why a request failed an identity check: it was meant for another group, or came from the wrong group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Mismatch {
@@ -89,6 +92,7 @@ fn check_operation(
     let (sender, expected) = match operation {
         request::Operation::Query(query) => (query.sender, None),
         request::Operation::Report(report) => (report.sender, None),
+        request::Operation::Advertise(advertise) => (advertise.sender, None),
         request::Operation::Pull(pull) => (pull.sender, pull.expected),
         request::Operation::Arrived(confirm) => (confirm.sender, confirm.expected),
         _ => return Ok(()),
@@ -140,9 +144,9 @@ impl<M: Served> ClientService<M> {
     }
 
     fn check_addressee(&self, operation: &request::Operation) -> Result<(), Mismatch> {
-        use request::Operation::{Arrived, Pull, Query, Report};
+        use request::Operation::{Advertise, Arrived, Pull, Query, Report};
         // Clients' operations name no identities, so they skip the lock.
-        if !matches!(operation, Query(_) | Report(_) | Pull(_) | Arrived(_)) {
+        if !matches!(operation, Query(_) | Report(_) | Advertise(_) | Pull(_) | Arrived(_)) {
             return Ok(());
         }
         check_operation(operation, self.handle.identities(), self.identity.service)
@@ -183,6 +187,7 @@ impl<M: Served> ClientService<M> {
                     answer.registry.as_mut().filter(|_| self.handle.all_apply(LOG_VERSION_FLOOR))
                 {
                     registry.version_floor.get_or_insert(0);
+                    registry.accepts_addresses = self.handle.all_apply(LOG_VERSION_ADDRESSES);
                 }
                 accepted(id, done::Result::Query(answer), state.at.index.0)
             }

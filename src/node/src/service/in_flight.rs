@@ -30,7 +30,10 @@ fn key_of(shard: Option<ShardId>, command: &command::Operation) -> Option<Key> {
         command::Operation::OpenSession(open) => (open.client, What::Open),
         command::Operation::Execute(execute) => (execute.client, What::Execute(execute.sequence)),
         command::Operation::CloseSession(close) => (close.client, What::Close),
-        command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_) => {
+        command::Operation::Report(_)
+        | command::Operation::Advertise(_)
+        | command::Operation::Expire(_)
+        | command::Operation::Step(_) => {
             return None;
         }
     };

@@ -44,9 +44,11 @@ impl Served for KvMachine {
                 Some(refusal) => Action::Refused(refusal),
                 None => Action::Command(command_of(execute)),
             },
-            request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
-                Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
-            ),
+            request::Operation::Query(_)
+            | request::Operation::Report(_)
+            | request::Operation::Advertise(_) => Action::Refused(Refusal::not_served(
+                "this node is a key-value node; send config queries to the controllers",
+            )),
             request::Operation::Changes(_)
             | request::Operation::Members(_)
             | request::Operation::Lookup(_)

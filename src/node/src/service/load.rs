@@ -22,7 +22,7 @@ pub(super) fn counts(operation: &request::Operation, mutants: Mutants) -> bool {
         // A session is opened and closed for writes, which count.
         OpenSession(_) | CloseSession(_) => false,
         // Routing and migration.
-        Members(_) | Query(_) | Report(_) | Pull(_) | Arrived(_) => false,
+        Members(_) | Query(_) | Report(_) | Advertise(_) | Pull(_) | Arrived(_) => false,
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::Changes(_)) => "changes",
         Some(request::Operation::Members(_)) => "members",
         Some(request::Operation::Query(_)) => "config",
-        Some(request::Operation::Report(_)) => "report",
+        Some(request::Operation::Report(_) | request::Operation::Advertise(_)) => "report",
         Some(request::Operation::Pull(_)) => "pull",
         Some(request::Operation::Arrived(_)) => "arrived",
         Some(request::Operation::Read(_)) => "read",

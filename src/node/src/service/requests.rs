@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::answered::{Answered, Reading, Responder};
 use super::backup::COPIES_MAX;
 use super::changes::ChangeLogs;
+use super::fencing::LOG_VERSION_ADDRESSES;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
 use super::records::RecordBytes;
@@ -347,11 +348,22 @@ impl<M: Served> ClientService<M> {
                 .check(what, &[Role::Operator])
                 .map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
         }
-        if let request::Operation::Report(report) = asked
-            && report.claim() != Claim::None
-        {
-            let member = Service::Shard(GroupId(report.group)).node_name(NodeId(report.node));
-            caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        let check_member = |group, node| {
+            let member = Service::Shard(GroupId(group)).node_name(NodeId(node));
+            caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))
+        };
+        match asked {
+            request::Operation::Report(report) if report.claim() != Claim::None => {
+                check_member(report.group, report.node)?
+            }
+            request::Operation::Advertise(_) if !self.handle.all_apply(LOG_VERSION_ADDRESSES) => {
+                let detail = "the controllers have not finished their rolling upgrade";
+                return Err((RefusedReason::RefusedNotUpgraded, detail.to_owned()));
+            }
+            request::Operation::Advertise(advertise) => {
+                check_member(advertise.group.as_ref().map_or(0, |it| it.group), advertise.node)?
+            }
+            _ => {}
         }
         if self.handle.is_replaying()
             && request.shard.is_some()

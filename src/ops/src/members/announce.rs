@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use super::group::Group;
 use crate::{Cluster, client_options};
 use eraft_base::addresses::Addresses;
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::written;
@@ -138,6 +139,10 @@ async fn update(
     let made = client.change(Change::Update(pb::Groups { groups: vec![update] })).await;
     if !matches!(made, Outcome::Unknown(_)) {
         client.close().await; // repeated changes must not fill the session table
+    }
+    // The group has reported its addresses meanwhile.
+    if made.code() == Some(ErrorCode::NoChange) {
+        return Ok(ControllerUpdate::NotNeeded);
     }
     made.into_result().map(ControllerUpdate::Updated).map_err(UpdateError::Failed)
 }

@@ -75,7 +75,7 @@ impl Holds {
         }
         if let Some(request) = decode::<kv::Request>(frame).filter(|request| request.deadline_ms != 0) {
             return match request.operation? {
-                request::Operation::Report(_) => Some(Topic::Report),
+                request::Operation::Report(_) | request::Operation::Advertise(_) => Some(Topic::Report),
                 request::Operation::Pull(pull) => Some(Topic::Handover(node(route.to)?, ShardId(pull.shard))),
                 request::Operation::Arrived(it) => Some(Topic::Handover(node(route.to)?, ShardId(it.shard))),
                 _ => None,

@@ -69,6 +69,7 @@ fn of_kv(command: &Bytes) -> Option<String> {
             format!("{} (number {})", mutation(execute.mutation.as_ref()), execute.sequence)
         }
         Operation::Report(report) => of_report(&report),
+        Operation::Advertise(advertise) => of_advertise(&advertise),
     };
     Some(words)
 }
@@ -274,6 +275,11 @@ pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
         text += &format!("; {} decide too", names(outgoing));
     }
     text
+}
+
+pub(super) fn of_advertise(advertise: &ctrler::Advertise) -> String {
+    let group = advertise.group.clone().unwrap_or_default();
+    format!("g{} is at {}", group.group, group.addresses.join(","))
 }
 
 #[cfg(test)]

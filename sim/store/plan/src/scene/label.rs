@@ -164,6 +164,7 @@ fn of_request(request: &kv::Request) -> String {
             (None, _) => "query the latest config".to_owned(),
         },
         Some(Operation::Report(report)) => command::of_report(report),
+        Some(Operation::Advertise(advertise)) => command::of_advertise(advertise),
         None => "nothing".to_owned(),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, config_of_pair};
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::{Change, change};
+use eraft_proto::ctrler::{Advertise, Change, Groups, change};
 use eraft_proto::kv::{Command, command, mutation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
@@ -209,8 +209,12 @@ pub(super) fn judge(
 /// The change that an entry asks for, if it holds one.
 pub fn change_of(entry: &Entry) -> Option<Change> {
     let Payload::Command(bytes) = &entry.payload else { return None };
-    let Some(command::Operation::Execute(execute)) = Command::decode(bytes.as_ref()).ok()?.operation else {
-        return None;
+    let execute = match Command::decode(bytes.as_ref()).ok()?.operation? {
+        command::Operation::Execute(execute) => execute,
+        command::Operation::Advertise(Advertise { group: Some(group), config: Some(_), .. }) => {
+            return Some(Change { change: Some(change::Change::Update(Groups { groups: vec![group] })) });
+        }
+        _ => return None,
     };
     match execute.mutation?.operation? {
         mutation::Operation::Change(change) => Some(change),

@@ -90,7 +90,9 @@ impl<'a> Step<'a> {
             command::Operation::CloseSession(close) => step.close(&session_key(close.client?)),
             command::Operation::Execute(execute) => step.execute(execute)?,
             command::Operation::Expire(expire) => step.expire_below(expire.below),
-            command::Operation::Report(_) | command::Operation::Step(_) => {
+            command::Operation::Report(_)
+            | command::Operation::Advertise(_)
+            | command::Operation::Step(_) => {
                 return None;
             }
         };

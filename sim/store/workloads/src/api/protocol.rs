@@ -168,7 +168,10 @@ impl ApiClient {
             command::Operation::Execute(it) => {
                 ("execute", it.client, Some(it.sequence), request::Operation::Execute(it))
             }
-            command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_) => {
+            command::Operation::Report(_)
+            | command::Operation::Advertise(_)
+            | command::Operation::Expire(_)
+            | command::Operation::Step(_) => {
                 unreachable!("only nodes send these")
             }
         };

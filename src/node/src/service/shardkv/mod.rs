@@ -1,5 +1,6 @@
 //! Serves a group's shards to clients, and to the groups that pull shards.
 
+mod known_ctrlers;
 mod live;
 mod node;
 #[cfg(test)]

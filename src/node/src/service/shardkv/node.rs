@@ -88,15 +88,16 @@ pub async fn serve_at(
     let GroupOptions { node, limits, ctrlers, migration } = options;
     let machine = ShardMachine::new(group, limits, node.raft.mutants)?;
     let (identity, around) = (node.identity.clone(), surroundings.clone());
-    let addresses = ctrlers.values().map(|address| written(*address)).collect();
+    let addresses: Vec<String> = ctrlers.values().map(|address| written(*address)).collect();
     let client = Arc::new(ctrlers_client(&identity, ctrlers, around.clone()));
+    let remembering = super::known_ctrlers::maintain(client.clone(), addresses.clone(), volume.clone());
     let ctrlers = Some(Ctrlers { addresses, client: client.clone() });
     let (data_lost, live) = (asked.data_lost, asked.live_migration.clone());
     let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers, ready };
     let work = |handle: Handle<ShardMachine>| -> BoxFuture<()> {
         let following = follow_ctrlers(client.clone(), handle.clone(), around.clock.clone());
         let worker = Worker::new(group, &identity, client, migration, around, handle, data_lost).with(live);
-        Box::pin(futures_util::future::join(following, worker.run()).map(drop))
+        Box::pin(futures_util::future::join3(remembering, following, worker.run()).map(drop))
     };
     serve_with(node, |handle| Some(work(handle)), shutdown).await
 }

@@ -154,7 +154,10 @@ impl Calls {
             Some(command::Operation::CloseSession(close)) => (close.client, None),
             Some(command::Operation::Execute(execute)) => (execute.client, Some(execute)),
             Some(
-                command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_),
+                command::Operation::Report(_)
+                | command::Operation::Advertise(_)
+                | command::Operation::Expire(_)
+                | command::Operation::Step(_),
             )
             | None => return Ok(()),
         };

@@ -1,6 +1,7 @@
 //! Reports stalled work to operators: once in the log, and in the node's status for as long as it lasts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Worker;
 use eraft_base::types::GroupId;
@@ -8,6 +9,9 @@ use eraft_base::types::GroupId;
 /// A step is reported after this many consecutive failures. That takes a few seconds, during which most transient
 /// failures, such as a leader election at the source, resolve.
 pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
+
+/// A step whose attempts time out is reported after this time instead.
+pub(super) const TOLD_AFTER: Duration = Duration::from_secs(10);
 
 /// The part of the work that a concern is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::Worker;
-use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
+use super::concerns::{Concerns, TOLD_AFTER, TOLD_AFTER_FAILURES, Topic};
 use super::registration::Checked;
 use crate::replica::Decision;
 use eraft_base::errors::ErrorCode;
@@ -50,6 +50,7 @@ impl Worker {
         let mut polled = clock.now();
         let mut failures = 0;
         let mut failures_told = 0;
+        let mut answered = polled;
         loop {
             let is_due = clock.now().since(polled) >= poll;
             if is_due {
@@ -64,13 +65,16 @@ impl Worker {
                     // Only what a majority of the controllers says shows that all is well.
                     if is_due {
                         failures_told = 0;
+                        answered = clock.now();
                         self.tell(|topic| *topic == Topic::Configs, Concerns::new());
                     }
                 }
                 Err(reason) => {
                     failures += 1;
                     failures_told += 1;
-                    if failures_told >= TOLD_AFTER_FAILURES {
+                    if failures_told >= TOLD_AFTER_FAILURES
+                        || clock.now().since(answered) >= poll + TOLD_AFTER
+                    {
                         self.tell_of_configs(&reason);
                     }
                     clock.sleep(self.pause(failures)).await;

@@ -13,6 +13,7 @@
 //! - After a loss of data, key versions keep rising and obsolete copies of shards are deleted (`loss.rs`).
 //! - Persistent failures are reported to operators (`concerns.rs`).
 
+mod addresses;
 mod concerns;
 mod configs;
 mod convergence;
@@ -139,6 +140,7 @@ pub(super) struct Worker {
     /// Notified when there may be a new task.
     nudge: Notify,
     concerns: Mutex<Concerns>,
+    listing: tokio::sync::Mutex<addresses::Listing>,
     live: Arc<LiveMigration>,
     /// The running tasks that have made progress, so that their earlier failures no longer count.
     advanced: Mutex<BTreeSet<TaskId>>,
@@ -191,6 +193,7 @@ impl Worker {
             jitter: Mutex::new(surroundings.draws.site("migration-backoff", group.0)),
             nudge: Notify::new(),
             concerns: Mutex::default(),
+            listing: Default::default(),
             live: Arc::default(),
             advanced: Mutex::default(),
             options,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
-use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
+use super::concerns::{Concerns, TOLD_AFTER, TOLD_AFTER_FAILURES, Topic};
 use super::registration::explain;
 use super::sources::{Source, Turn};
 use super::{Failed, Worker};
@@ -31,9 +31,6 @@ use eraft_machine::shardkv::{
     decode_cursor, due_or_begun,
 };
 use eraft_proto::shardkv::{self as pb, pulled};
-
-/// A task is told of once it has come to nothing for this long, or [`TOLD_AFTER_FAILURES`].
-const TOLD_AFTER: Duration = Duration::from_secs(10);
 
 /// A task that has failed and waits to be tried again.
 struct Waiting {

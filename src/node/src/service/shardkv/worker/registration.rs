@@ -48,6 +48,9 @@ impl Worker {
             self.adopt_version_floor(&registry).await?;
             // A failure is repaired by the next comparison.
             let _ = self.report_versions(&registry).await;
+            if registry.accepts_addresses && registration.current().is_some() {
+                let _ = self.report_addresses(&registration, latest).await;
+            }
         }
         Ok(Checked { latest, conflict })
     }

@@ -1,0 +1,116 @@
+//! Keeps the group's addresses in the controllers' config current.
+//!
+//! An operator may list a group at other addresses than its members advertise, such as those of proxies. The group therefore changes
+//! only a list that has one of its present or former addresses. The controllers remember the former ones.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Worker;
+use eraft_base::mutants::mutate;
+use eraft_base::types::ConfigNum;
+use eraft_env::timers::Moment;
+use eraft_proto::admin::MemberStatus;
+use eraft_proto::ctrler::{Advertise, Group, Registration};
+
+/// What a leader has found out about the config's list.
+#[derive(Default)]
+pub(super) struct Listing {
+    outdated_since: Option<Moment>,
+    /// The listed addresses at which a voter has answered that advertises another one. Each is a proxy, or the original of which this
+    /// node is a copy, and stays listed even if it stops answering.
+    aliases: BTreeSet<String>,
+}
+
+/// Whether the config follows the group's addresses, and lacks one of the `current` ones.
+fn is_outdated(record: &Registration, current: &[String]) -> bool {
+    let is_own = |address| current.contains(address) || record.advertised.contains(address);
+    record.addresses.iter().any(is_own) && current.iter().any(|address| !record.addresses.contains(address))
+}
+
+impl Worker {
+    /// Reports the voters' addresses if the controllers' `record`, as of config `latest`, has others.
+    pub(super) async fn report_addresses(
+        &self,
+        record: &Registration,
+        latest: ConfigNum,
+    ) -> Result<(), String> {
+        mutate!(self.handle.mutants(), (), MembersAddressesNotReported => return Ok(()));
+        let mut voters = self.handle.status().await.ok_or("the replica has stopped")?.members;
+        voters.retain(|member| ["voter", "joining"].contains(&member.role.as_str()));
+        let addresses: Vec<String> = voters.iter().map(|member| member.address.clone()).collect();
+        let updates =
+            self.needs_update(record, &voters, &addresses).await && self.is_joined_in(latest).await?;
+        if !updates && addresses.iter().all(|address| record.advertised.contains(address)) {
+            return Ok(());
+        }
+        let advertise = Advertise {
+            group: Some(Group { group: self.group.0, addresses }),
+            sender: Some(self.handle.identities()),
+            node: self.node.0,
+            config: updates.then_some(latest.0),
+        };
+        self.ctrlers.advertise(advertise).await.into_result()
+    }
+
+    /// Controllers that have lost configs must first get those again, so the group has to be exactly at their `latest` one.
+    async fn is_joined_in(&self, latest: ConfigNum) -> Result<bool, String> {
+        let config = self.follower().await?.config;
+        Ok(config.is_some_and(|config| config.num == latest && config.groups.contains_key(&self.group)))
+    }
+
+    async fn needs_update(
+        &self,
+        record: &Registration,
+        voters: &[MemberStatus],
+        addresses: &[String],
+    ) -> bool {
+        let mut listing = self.listing.lock().await;
+        if !is_outdated(record, addresses)
+            || record.addresses.iter().any(|address| listing.aliases.contains(address))
+        {
+            listing.outdated_since = None;
+            return false;
+        }
+        // `eraft member` updates the config itself as soon as its change is complete.
+        let now = self.surroundings.clock.now();
+        if now.since(*listing.outdated_since.get_or_insert(now))
+            < Duration::from_millis(self.options.config_poll_ms / 2)
+        {
+            return false;
+        }
+        let own = self.handle.identities().of_group();
+        let dropped = record.addresses.iter().filter(|address| !addresses.contains(address));
+        let probes = dropped.map(|address| async move {
+            let status = self.handle.status_at(address).await?;
+            let is_voter = status.identities?.of_group().is_exactly(own)
+                && voters.iter().any(|voter| voter.id == status.node_id);
+            is_voter.then(|| address.clone())
+        });
+        listing.aliases = join_all(probes).await.into_iter().flatten().collect();
+        listing.aliases.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn is_outdated_leaves_a_list_of_foreign_addresses_alone() {
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (listed, advertised, current, expected) in [
+            ("a b", "a b", "b a", false),
+            ("a", "", "a b", true),
+            ("a", "a", "b", true),
+            ("a b", "a b", "a", false),
+            ("proxy", "a", "b", false),
+        ] {
+            let record =
+                Registration { addresses: list(listed), advertised: list(advertised), ..Default::default() };
+            assert_eq!(is_outdated(&record, &list(current)), expected, "{record:?} {current}");
+        }
+    }
+}
