@@ -74,6 +74,13 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("watch.handover_unannounced", "overlap"),
     ("backup.deadline_dropped", "overlap"),
     ("fencing.check_fails_open", "overlap"),
+    ("founding.claim_ignored", "../dense/membership"),
+    ("members.quorum_unchecked", "../dense/membership"),
+    ("members.client_keeps_config", "../dense/routing"),
+    ("members.addresses_not_reported", "../dense/routing"),
+    ("async.slow_transfer_cut", "../dense/routing"),
+    ("version.repeats_after_restore", "../dense/backups"),
+    ("autoscale.reserve_ignored", "../dense/autoscaler"),
     // These need a script, whose steps say what has to happen.
     ("lease.queue_starves_others", "../scripted/released_lock_client_gets_its_turn"),
     ("room.stays_short", "../scripted/quota_is_reached_and_left"),

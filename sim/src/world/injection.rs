@@ -115,6 +115,10 @@ pub(super) fn of(action: &Action) -> Injection {
                     run.world.disk.fill(*id, store.as_deref(), false);
                 }
             }),
+        Action::DiskLow => Injection::once(|run, fired| {
+            fired.nodes().filter(|id| run.world.tell_of_room(*id, true)).count() > 0
+        })
+        .undo(|run, fired| fired.nodes().for_each(|id| _ = run.world.tell_of_room(id, false))),
         Action::DiskIoError { stores } => Injection::counted_by(Counter::Disk(|disk| disk.write_errors))
             .start(move |run, fired| {
                 fired.stores = run.stores_of(fired, stores);

@@ -82,6 +82,7 @@ pub(crate) fn of(action: &Action) -> Injection {
             Injection::Unsupported("its node needs scripted peers and a simulated clock")
         }
         Action::ClientIdle
+        | Action::DiskLow
         | Action::OpsBackup
         | Action::OpsShutdown
         | Action::OpsDrain

@@ -639,6 +639,9 @@ catalogue! {
     AutoscaleOutdatedPlanAccepted = "autoscale"."outdated_plan_accepted", caught by "ctrler.refused" at [Simulation],
         "The controllers accept a join, a leave or moves that were planned for an earlier config.",
         seen in "this project: a hazard of operators that pause between their check and their action";
+    AutoscaleReserveIgnored = "autoscale"."reserve_ignored", caught by "admin.autoscale" at [Simulation],
+        "The autoscaler gives shards to a group whose disks have reached their reserve.",
+        seen in "this project: 8 of 10 writes were rejected after a scale-in";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

@@ -109,6 +109,81 @@ pub struct Status {
     /// absent if the node is no process of its own
     #[prost(message, optional, tag = "40")]
     pub process: ::core::option::Option<Process>,
+    /// the free space that the node does not use; absent: not known
+    #[prost(uint64, optional, tag = "52")]
+    pub disk_reserve_bytes: ::core::option::Option<u64>,
+    /// 0: not known, or the node stores no keys
+    #[prost(uint64, tag = "53")]
+    pub key_bytes_max: u64,
+    #[prost(uint64, tag = "54")]
+    pub value_bytes_max: u64,
+    /// the parts of `notice`; empty if their causes are not known
+    #[prost(message, repeated, tag = "55")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+    /// no controller is at any of the addresses that the node was started with
+    #[prost(bool, tag = "56")]
+    pub has_outdated_ctrlers: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notice {
+    #[prost(enumeration = "notice::Cause", tag = "1")]
+    pub cause: i32,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Notice`.
+pub mod notice {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Unknown = 0,
+        Membership = 1,
+        NodeList = 2,
+        DiskSpace = 3,
+        Quota = 4,
+        Replica = 5,
+        Migration = 6,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::Membership => "MEMBERSHIP",
+                Self::NodeList => "NODE_LIST",
+                Self::DiskSpace => "DISK_SPACE",
+                Self::Quota => "QUOTA",
+                Self::Replica => "REPLICA",
+                Self::Migration => "MIGRATION",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "MEMBERSHIP" => Some(Self::Membership),
+                "NODE_LIST" => Some(Self::NodeList),
+                "DISK_SPACE" => Some(Self::DiskSpace),
+                "QUOTA" => Some(Self::Quota),
+                "REPLICA" => Some(Self::Replica),
+                "MIGRATION" => Some(Self::Migration),
+                _ => None,
+            }
+        }
+    }
 }
 /// What a node's process knows of itself and of its machine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -92,6 +92,7 @@ impl Disk {
             // A disk whose free space cannot be queried is not treated as low on space; the next write reveals any
             // problem.
             if let Ok(disk) = statvfs(&directory) {
+                handle.set_disk_reserve(reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize)));
                 let why = shortage(&disk, reserve, told.is_some());
                 if why != told {
                     told.clone_from(&why);

@@ -39,6 +39,8 @@ pub(super) struct Condition {
     pub is_registered: Mutex<Option<bool>>,
     /// Whether a leader tells its followers of each commit immediately.
     pub announces_commits: AtomicBool,
+    /// The free space that the node keeps on its disk, if its process monitors that.
+    disk_reserve: Mutex<Option<u64>>,
     pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,
@@ -66,6 +68,10 @@ impl Condition {
 
     pub fn set_full(&self, full: Option<Full>) {
         *lock(&self.full) = full;
+    }
+
+    pub fn disk_reserve(&self) -> MutexGuard<'_, Option<u64>> {
+        lock(&self.disk_reserve)
     }
 
     pub fn concern(&self) -> String {

@@ -512,6 +512,12 @@ impl<M: StateMachine> Handle<M> {
         self.context.condition.tell(|told| told.no_room = why.unwrap_or_default());
     }
 
+    /// Publishes the disk reserve in the status.
+    #[cfg(not(madsim))]
+    pub(crate) fn set_disk_reserve(&self, bytes: u64) {
+        *self.context.condition.disk_reserve() = Some(bytes);
+    }
+
     /// Reports whether clients can no longer connect to this node. If so, other nodes are preferred as targets of a
     /// leadership transfer.
     pub fn set_closed(&self, is_closed: bool) {

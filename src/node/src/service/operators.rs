@@ -52,6 +52,13 @@ impl<M: Served> Admin for ClientService<M> {
         // Clients that start from this node need addresses that still work.
         let moved =
             self.ctrlers_client.as_ref().map(|client| client.followed_members()).filter(|it| it.has_moved);
+        status.has_outdated_ctrlers = moved
+            .as_ref()
+            .is_some_and(|members| !self.ctrlers.iter().any(|at| members.addresses.contains(at)));
+        if let Some(limits) = self.machine.limits().filter(|_| self.identity.service != Service::Ctrler) {
+            status.key_bytes_max = limits.key_bytes_max;
+            status.value_bytes_max = limits.value_bytes_max;
+        }
         status.ctrlers = moved.map_or_else(|| self.ctrlers.to_vec(), |members| members.addresses);
         self.observer.describe(&mut status);
         Ok(Response::new(status))

@@ -7,7 +7,7 @@ use bytesize::ByteSize;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::listed;
-use crate::status::Node;
+use crate::status::{Node, usable_bytes};
 use eraft_proto::admin::Process;
 
 /// Warning thresholds for free disk space and free inodes.
@@ -15,6 +15,8 @@ const FREE_PERCENT_MIN: u64 = 30;
 const FILES_FREE_PERCENT_MIN: u64 = 10;
 /// Below this much free disk space, the finding is critical.
 const FREE_PERCENT_CRITICAL: u64 = 5;
+/// No percentage is reported while this much is free besides twice the nodes' data, which a snapshot and a compaction may need.
+const AMPLE_BYTES: u64 = 10 << 30;
 /// Certificates that expire within this many days are reported.
 const CERTIFICATE_DAYS_MIN: u64 = 14;
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -56,7 +58,12 @@ fn disks(nodes: &[Node]) -> Vec<Finding> {
                       losing data";
         let free = on_it.iter().map(|(_, process)| process.disk_free_bytes).min().unwrap_or_default();
         let free_percent = percent(free, size);
-        if free_percent < FREE_PERCENT_MIN {
+        let statuses = || on_it.iter().filter_map(|(node, process)| Some((node.status()?, *process)));
+        let usable =
+            statuses().map(|(status, process)| usable_bytes(status, process)).min().unwrap_or_default();
+        let stored = statuses().map(|(status, _)| status.disk_bytes).fold(0, u64::saturating_add);
+        let is_ample = usable >= stored.saturating_mul(2).saturating_add(AMPLE_BYTES);
+        if free_percent < FREE_PERCENT_MIN && !is_ample {
             let severity = if free_percent < FREE_PERCENT_CRITICAL { Critical } else { Warning };
             let what = format!("the disk of {names} at {host} has {free_percent} % free");
             let why = format!(

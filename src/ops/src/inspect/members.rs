@@ -6,8 +6,9 @@ use super::epochs;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::{RaftGroup, listed};
-use crate::status::{Node, behind, expected};
+use crate::status::{Node, behind, expected, release};
 use eraft_base::types::NodeId;
+use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Status};
 
 /// A learner has caught up if it is missing at most this many entries.
@@ -166,7 +167,18 @@ fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
             node.id != leader.node_id && member.role != "awaited" && (!member.answers || status.leader == 0)
         })
     });
-    let finding = |(node, _): (&Node, &Status)| {
+    let finding = |(node, status): (&Node, &Status)| {
+        if log_version_max(status) < leader.identities.unwrap_or_default().log_version {
+            let what = format!(
+                "{} runs version {}, which its upgraded group rejects",
+                group.of(&[node.id]),
+                status.version
+            );
+            let why =
+                "the group ignores its votes and acknowledgements, and the node may misapply newer entries";
+            let remedy = format!("restart it with version {}, and then run `eraft compare`", leader.version);
+            return Finding::new(Warning, "versions", what, why, remedy);
+        }
         let (what, leader) = (group.of(&[node.id]), group.of(&[leader.node_id]));
         let what =
             format!("{what} and its leader cannot reach each other, although both respond to this command");
@@ -178,6 +190,16 @@ fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
         Finding::new(Warning, "reach", what, why, remedy).if_lasting(group.of(&[node.id]))
     };
     cut.map(finding).collect()
+}
+
+/// The highest log version that the node's release can apply. The first four releases all report 0.1.0.
+fn log_version_max(status: &Status) -> u32 {
+    match release(status) {
+        [0, 1, 0] => 7,
+        [0, 1, 4] => 9,
+        [0, 1, 5] => 10,
+        _ => u32::MAX,
+    }
 }
 
 fn lagging(group: &RaftGroup<'_>) -> Vec<Finding> {
@@ -295,18 +317,41 @@ fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
 fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
     let is_bootstrapped = group.answers().next().is_some();
     let nodes = group.nodes.iter().filter_map(|node| Some((node.id, node.status()?)));
-    let nodes = nodes
-        .filter(|(_, status)| status.fenced_by.is_none())
-        .map(|(id, status)| (id, status.notice.as_str()));
-    let mut by_text: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for (id, notice) in nodes.filter(|(_, notice)| is_bootstrapped && !notice.is_empty()) {
-        by_text.entry(notice).or_default().push(id);
+    let mut reporters: BTreeMap<(Cause, &str), Vec<u64>> = BTreeMap::new();
+    for (id, status) in nodes.filter(|(_, status)| is_bootstrapped && status.fenced_by.is_none()) {
+        for notice in &status.notices {
+            reporters.entry((notice.cause(), &notice.text)).or_default().push(id);
+        }
+        // A waiting node has only one notice, and so has a node of an earlier release.
+        if status.notices.is_empty() && !status.notice.is_empty() {
+            let cause = if status.role == "waiting" { Cause::Membership } else { Cause::Unknown };
+            reporters.entry((cause, &status.notice)).or_default().push(id);
+        }
     }
-    let finding = |(notice, ids): (&str, Vec<u64>)| {
-        let (say, who) = (if ids.len() == 1 { "reports" } else { "report" }, group.of(&ids));
-        let remedy = "see docs/operate/OPERATIONS.md#replacing-members for an outdated --cluster, the rest of that page for \
-                      bootstrap and membership, and docs/operate/TROUBLESHOOTING.md for disks and replicas";
-        Finding::new(Warning, "notice", format!("{who} {say}: {notice}"), "", remedy)
+    let finding = |((cause, notice), ids): ((Cause, &str), Vec<u64>)| {
+        let say = if ids.len() == 1 { "reports" } else { "report" };
+        Finding::new(
+            Warning,
+            "notice",
+            format!("{} {say}: {notice}", group.of(&ids)),
+            "",
+            remedy(cause, group),
+        )
     };
-    by_text.into_iter().map(finding).collect()
+    reporters.into_iter().map(finding).collect()
+}
+
+fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
+    match cause {
+        Cause::NodeList => {
+            return format!("restart these nodes one at a time with --cluster {}", group.cluster());
+        }
+        Cause::Membership => "follow the notice; see docs/operate/TROUBLESHOOTING.md#a-replaced-disk",
+        Cause::DiskSpace => "enlarge the disk, free up space outside the data directories, or delete keys",
+        Cause::Quota => "delete keys, raise --quota, or add a group",
+        Cause::Replica => "check the node's disk; see docs/operate/TROUBLESHOOTING.md#disk-corruption",
+        Cause::Migration => "remove the cause that the notice names; the group then continues automatically",
+        Cause::Unknown => "search docs/operate/TROUBLESHOOTING.md for the notice",
+    }
+    .to_owned()
 }

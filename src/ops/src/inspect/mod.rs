@@ -9,6 +9,7 @@ mod groups;
 mod heat;
 mod machines;
 mod members;
+mod settings;
 mod shards;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -96,6 +97,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
         groups.iter().filter(|group| !group.has_left).flat_map(members::check).collect();
     all.extend(shards::check(found, &groups));
     all.extend(groups.iter().flat_map(transactions::check));
+    all.extend(settings::check(found, &groups));
     all.extend(heat::check(found, &groups));
     all.extend(machines::check(&found.nodes));
     all

@@ -131,6 +131,9 @@ fn sample(cluster: &ClusterStatus) -> Result<Sample, Error> {
             Some(leader) if leader.config != config.num.0 => {
                 format!("group {owner} is at config {}, but the latest is {}", leader.config, config.num)
             }
+            Some(leader) if !leader.no_room.is_empty() => {
+                format!("shard {shard} is migrating to group {owner}, whose leader has {}", leader.no_room)
+            }
             Some(_) => format!("shard {shard} is migrating to group {owner}"),
         }));
     }
@@ -140,10 +143,14 @@ fn sample(cluster: &ClusterStatus) -> Result<Sample, Error> {
 /// Makes all moves of `plan` in one new config, and returns its number. The shards then migrate in the background.
 ///
 /// The controllers refuse the plan if it is empty, or if the config has changed since the measurement. Fails with
-/// [`ErrorKind::Unavailable`] while a rolling upgrade has reached only some groups.
+/// [`ErrorKind::Unavailable`] while a rolling upgrade has reached only some groups, or a receiver lacks the space.
 pub async fn apply(connection: &Connection, plan: &Plan) -> Result<ConfigNum, Error> {
     let ctrlers = connection.ctrlers().ok_or_else(not_sharded)?;
-    obstacles::check_upgrade(&gather(connection).await).map_err(|why| advised(unsettled(&why)))?;
+    let status = gather(connection).await;
+    let bytes = sample(&status).map_or(0, |sample| sample.bytes.iter().sum::<u64>());
+    obstacles::check_upgrade(&status)
+        .and_then(|()| policy::check_plan(plan, bytes as f64, &scaler::space(&status.nodes)))
+        .map_err(|why| advised(unsettled(&why)))?;
     connection.before_action.reached().await;
     let result = submit(&ctrlers, reassign(plan)).await;
     if !result.as_ref().is_err_and(|error| error.kind == ErrorKind::OutcomeUnknown) {

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use super::policy::FullGroups;
 use crate::inspect::{Finding, Severity};
-use crate::status::{ClusterStatus, Node, identity_of};
+use crate::status::{ClusterStatus, Node, SIZE_LIMITS, SizeLimit, identity_of, release};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::Change;
@@ -40,14 +41,34 @@ fn leaders(cluster: &ClusterStatus) -> impl Iterator<Item = &Status> {
     joined.filter_map(|group| leader(&cluster.nodes, *group))
 }
 
+pub(super) fn full_groups(cluster: &ClusterStatus) -> FullGroups {
+    let full = leaders(cluster).filter(|leader| !leader.full.is_empty());
+    full.map(|leader| (GroupId(leader.group), leader.full.clone())).collect()
+}
+
+/// Checks that the running nodes of a standby group would accept the writes that `cluster` accepts.
+pub(super) fn check_capacity(standby: &[Node], cluster: &ClusterStatus) -> Result<(), String> {
+    for (node, status) in standby.iter().filter_map(|node| Some((node, node.status()?))) {
+        if !status.no_room.is_empty() {
+            return Err(format!("{} has {} (--disk-reserve)", node.name(), status.no_room));
+        }
+        for SizeLimit { flag, of } in SIZE_LIMITS {
+            let needed = leaders(cluster).map(of).min().unwrap_or_default();
+            if (1..needed).contains(&of(status)) {
+                return Err(format!(
+                    "{} runs with {flag} {}, but the cluster accepts {needed}; restart it with that value",
+                    node.name(),
+                    of(status)
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The log version that all members of the node's group can apply.
 fn log_version(status: &Status) -> u32 {
     status.identities.unwrap_or_default().log_version
-}
-
-fn release(status: &Status) -> [u64; 3] {
-    let mut numbers = status.version.split(['.', '-', '+']).map(|number| number.parse().unwrap_or_default());
-    std::array::from_fn(|_| numbers.next().unwrap_or_default())
 }
 
 /// Checks that each joined group can receive the shards of any other.
@@ -242,6 +263,30 @@ mod tests {
         let foreign =
             edited(|status| status.identities = Some(Identities { cluster: other, ..Identities::default() }));
         assert!(!passes(&[refusing], "alias:1001") && !passes(&foreign.nodes[6..], "127.0.0.1:1021"));
+    }
+
+    #[test]
+    fn check_capacity_rejects_a_low_disk_and_a_lower_value_limit() {
+        let cluster =
+            sharded(|_, _, status| status.iter_mut().for_each(|status| status.value_bytes_max = 100));
+        let check = |change: fn(&mut Status)| check_capacity(&edited(change).nodes, &cluster);
+        assert_eq!(check(|status| status.value_bytes_max = 100), Ok(()));
+        assert!(check(|status| status.value_bytes_max = 99).unwrap_err().contains("--value-bytes-max 99"));
+        assert!(check(|status| status.no_room = "no space".into()).unwrap_err().contains("--disk-reserve"));
+    }
+
+    #[test]
+    fn space_excludes_the_disk_reserve() {
+        let space = |reserve| {
+            let cluster = edited(|status| {
+                status.bytes = 0;
+                status.disk_reserve_bytes = reserve;
+                status.process =
+                    Some(Process { disk_size_bytes: 10_000, disk_free_bytes: 500, ..Process::default() });
+            });
+            super::super::scaler::space(&cluster.nodes)[&GroupId(101)]
+        };
+        assert_eq!([Some(0), None, Some(600)].map(space), [250, 200, 0]);
     }
 
     #[test]

@@ -147,6 +147,25 @@ pub(super) fn advise(load: &Load, space: &Space, options: &ScaleOptions) -> (Adv
     )
 }
 
+/// The groups that reject writes, each with its leader's reason.
+pub(super) type FullGroups = BTreeMap<GroupId, String>;
+
+pub(super) fn describe_full(full: &FullGroups) -> String {
+    full.iter()
+        .map(|(group, why)| format!("group {group} rejects writes ({why})"))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// Returns a join that takes shards from a `full` group. Rejected writes are no load, so such a group looks idle to [`advise`].
+pub(super) fn relieve(load: &Load, full: &FullGroups, options: &ScaleOptions) -> Option<(Advice, String)> {
+    let config = &load.config;
+    let (group, addresses) = options.standby.iter().find(|(group, _)| !config.groups.contains_key(group))?;
+    let next = Change::Join([(*group, addresses.clone())].into()).apply(config).ok()?;
+    let helps = full.keys().any(|full| next.shards_of(*full).count() < config.shards_of(*full).count());
+    helps.then(|| (Advice::Join(*group, addresses.clone()), describe_full(full)))
+}
+
 /// Returns a group whose load exceeds `capacity`.
 fn overloaded(load: &Load, capacity: [f64; 2]) -> Option<GroupId> {
     load.config.groups.keys().copied().find(|group| {
@@ -215,16 +234,25 @@ pub(super) fn check_receivers(
 
 /// Checks that `plan` fills no group beyond its space.
 pub(super) fn check_moves(load: &Load, plan: &Plan, space: &Space) -> Result<(), String> {
-    let total: f64 = load.shards.iter().map(|shard| shard[1]).sum();
+    check_plan(plan, load.shards.iter().map(|shard| shard[1]).sum(), space)
+}
+
+/// Like [`check_moves`], for a cluster that stores `total` bytes.
+pub(super) fn check_plan(plan: &Plan, total: f64, space: &Space) -> Result<(), String> {
+    // A group stores the shards that it receives before it deletes those that it gives away.
+    plan.moves.iter().try_for_each(|to| check_space(to.to, 0.0, space))?;
     let mut growing = plan.groups.iter().filter(|share| share.after.bytes > share.now.bytes);
     growing.try_for_each(|share| check_space(share.group, share.after.bytes * total, space))
 }
 
 fn check_space(group: GroupId, bytes: f64, space: &Space) -> Result<(), String> {
+    if space.get(&group) == Some(&0) {
+        return Err(format!("a disk of group {group} has reached its --disk-reserve"));
+    }
     let limit = space.get(&group).copied().unwrap_or_default();
     if bytes > FILL_MAX * limit as f64 {
         return Err(format!(
-            "group {group} would store {}, more than {:.0}% of the {} that its quota and disks allow",
+            "group {group} would store {}, more than {:.0}% of the {} that its quota and disks allow, without the --disk-reserve",
             ByteSize(bytes as u64),
             FILL_MAX * 100.0,
             ByteSize(limit)

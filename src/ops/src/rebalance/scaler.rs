@@ -18,11 +18,11 @@ use std::time::Duration;
 use futures_util::future::join;
 use serde::Serialize;
 
-use super::policy::{Advice, ScaleOptions, Space, advise, check_moves};
+use super::policy::{Advice, ScaleOptions, Space, advise, check_moves, describe_full, relieve};
 use super::standby::{Stopped, Survey};
 use super::{Balancer, Load, measure_from, not_sharded, obstacles, reassign, submit, unsettled};
 use crate::inspect::inspect;
-use crate::status::{ClusterStatus, Node, gather};
+use crate::status::{ClusterStatus, Node, gather, usable_bytes};
 use crate::{Connection, Error, ErrorKind};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
@@ -172,6 +172,7 @@ impl Scaler {
     ) -> Result<Vec<Decision>, Error> {
         let ctrlers = &connection.ctrlers().ok_or_else(not_sharded)?;
         let mut connection = connection.clone();
+        connection.mutants = self.mutants;
         let clock = &mut connection.surroundings.clock;
         *clock = self.clock.get_or_insert_with(|| clock.clone()).clone();
         let decisions = self.decide(&Round { connection: &connection, ctrlers, execute }).await;
@@ -275,9 +276,17 @@ impl Scaler {
     fn advise(&self, load: &Load, status: &ClusterStatus, survey: &Survey) -> (Advice, String) {
         let mut options = self.options.clone();
         options.standby.sort_by_key(|(group, _)| self.check_candidate(*group, survey, status).is_err());
+        let full = obstacles::full_groups(status);
+        if let Some(relief) = relieve(load, &full, &options) {
+            return relief;
+        }
         let may_shrink = obstacles::check_upgrade(status).and_then(|()| obstacles::check_counters(status));
         match (advise(load, &space(&status.nodes), &options), may_shrink) {
             ((Advice::Leave(_), reason), Err(why)) => (Advice::Keep, format!("{reason}, but {why}")),
+            ((Advice::Keep, reason), _) if !full.is_empty() => (
+                Advice::Keep,
+                format!("{reason}; {}, and no standby group can relieve it", describe_full(&full)),
+            ),
             (advised, _) => advised,
         }
     }
@@ -355,7 +364,9 @@ pub(super) fn space(nodes: &[Node]) -> Space {
     let mut space = Space::new();
     for (group, status) in nodes.iter().filter_map(|node| node.group.zip(node.status())) {
         let disk = status.process.as_ref().filter(|process| process.disk_size_bytes > 0);
-        let disk = disk.map(|disk| status.bytes.saturating_add(disk.disk_free_bytes / 2));
+        let disk = disk.map(|disk| status.bytes.saturating_add(usable_bytes(status, disk) / 2));
+        // A node that is low on space or inodes accepts no shard, however small.
+        let disk = if status.no_room.is_empty() { disk } else { Some(0) };
         let quota = (status.quota_bytes > 0).then_some(status.quota_bytes);
         let least = space.entry(group).or_insert(u64::MAX);
         *least = disk.into_iter().chain(quota).fold(*least, u64::min);

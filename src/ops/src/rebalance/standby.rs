@@ -65,6 +65,7 @@ impl Scaler {
         };
         obstacles::check_addresses(nodes, group, addresses, cluster)?;
         obstacles::check_release(nodes, cluster)?;
+        obstacles::check_capacity(nodes, cluster)?;
         match self.options.starts_groups {
             true => Ok(()),
             false => obstacles::check_standby(nodes, group, config.num, cluster),
@@ -89,6 +90,7 @@ impl Scaler {
             let nodes = gather_group(round.connection, group, &addresses.clone().into()).await;
             obstacles::check_addresses(&nodes, group, addresses, cluster)?;
             obstacles::check_release(&nodes, cluster)?;
+            obstacles::check_capacity(&nodes, cluster)?;
             let (waited, mut ready) =
                 (clock.now().since(begun), obstacles::check_standby(&nodes, group, config, cluster));
             if waited < stragglers_until {

@@ -7,12 +7,13 @@ mod split_brain;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use eraft_base::mutants::mutate;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::{one_dialable, written};
 use eraft_machine::ctrler::Config;
 use eraft_node::replica::{Service, cluster_name};
-use eraft_proto::admin::{MemberStatus, Status};
+use eraft_proto::admin::{MemberStatus, Process, Status};
 use futures_util::future::join_all;
 
 #[doc(hidden)] // shared with the command line
@@ -52,6 +53,29 @@ impl ClusterStatus {
         let is_silent = self.nodes.iter().all(|node| !node.online());
         self.nodes.first().filter(|_| is_silent).map(Node::describe_error)
     }
+}
+
+/// A limit that must be equal on all nodes, or else a write succeeds or fails depending on the leader that gets it.
+pub(crate) struct SizeLimit {
+    pub flag: &'static str,
+    /// Returns 0 if the node does not report the limit.
+    pub of: fn(&Status) -> u64,
+}
+
+pub(crate) const SIZE_LIMITS: [SizeLimit; 2] = [
+    SizeLimit { flag: "--key-bytes-max", of: |status| status.key_bytes_max },
+    SizeLimit { flag: "--value-bytes-max", of: |status| status.value_bytes_max },
+];
+
+pub(crate) fn release(status: &Status) -> [u64; 3] {
+    let mut numbers = status.version.split(['.', '-', '+']).map(|number| number.parse().unwrap_or_default());
+    std::array::from_fn(|_| numbers.next().unwrap_or_default())
+}
+
+/// Returns the free space above the disk reserve. A node before 0.1.6 does not report its reserve, so its default is assumed.
+pub(crate) fn usable_bytes(status: &Status, process: &Process) -> u64 {
+    let default = (process.disk_size_bytes / 100).min(256 << 20);
+    process.disk_free_bytes.saturating_sub(status.disk_reserve_bytes.unwrap_or(default))
 }
 
 /// The nodes of one Raft group.
@@ -111,6 +135,8 @@ async fn ask(service: Service, (id, address): (NodeId, SocketAddr), connection: 
     let answer = answer(address, ANSWER_MAX.min(connection.timeout), around).await;
     let clock_ahead_ms =
         answer.as_ref().ok().and_then(|status| clock_ahead(status, asked_ms, around.clock.wall_ms()));
+    let answer = mutate!(connection.mutants, answer,
+        AutoscaleReserveIgnored => answer.map(|status| Status { no_room: String::new(), full: String::new(), ..status }));
     let is_running = answer.as_ref().err().is_none_or(is_refusal);
     let answer = answer.map_err(|status| status.message().to_owned());
     let answer = answer.and_then(|status| check(service, connection, status));

@@ -57,6 +57,8 @@ pub(crate) struct NodeState {
     /// Whether the node stays as it is to the end of the run.
     is_retired: bool,
     pub has_missed_its_disk: bool,
+    /// The time since which its process is low on disk space.
+    pub low_since: Option<Duration>,
     /// The counters of its disk when it was started.
     met_at_start: DiskCounters,
     /// Access to its replica without the network, for scripts and operators.
@@ -173,6 +175,7 @@ impl World {
             owner: None,
             is_retired: false,
             has_missed_its_disk: false,
+            low_since: None,
             met_at_start: DiskCounters::default(),
             reach: Reach::Not,
             clock,
@@ -346,6 +349,7 @@ impl World {
             let mut nodes = lock(&self.nodes);
             let Some(node) = nodes.get_mut(&id).filter(|node| node.is_up) else { return false };
             node.is_up = false;
+            node.low_since = None;
             node.reach = Reach::Not;
             node.owner = owner.map(str::to_owned);
             node.madsim_id

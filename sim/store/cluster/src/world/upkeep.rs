@@ -1,5 +1,7 @@
 //! Script actions that act on replicas directly: low disk space, bit flips and operator-requested consistency checks.
 
+use std::time::Duration;
+
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
 use eraft_node::replica::Decision;
@@ -17,12 +19,20 @@ impl World {
             Some(Reached::Shard(handle)) => handle.set_no_room(why),
             None => return false,
         }
+        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+            node.low_since = is_short.then(|| node.low_since.unwrap_or(self.time.elapsed()));
+        }
         true
+    }
+
+    /// Whether node `id` has been low on disk space from `since` until now.
+    pub fn has_been_low(&self, id: NodeId, since: Duration) -> bool {
+        lock(&self.nodes).get(&id).and_then(|node| node.low_since).is_some_and(|low| low <= since)
     }
 
     /// Asks `leader`, of a group that stands alone, to compare the replicas' states. Returns the index of the mark.
     pub async fn compare(&self, leader: NodeId) -> Option<Index> {
-        match self.replica(leader)?.compare(Moment(std::time::Duration::MAX)).await {
+        match self.replica(leader)?.compare(Moment(Duration::MAX)).await {
             Decision::Done((), index) => Some(index),
             _ => None,
         }

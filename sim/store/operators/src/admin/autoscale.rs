@@ -140,11 +140,13 @@ impl Admin {
         let task = self.as_operator(Box::pin(async move {
             loop {
                 let (connection, checked) = admin.connect_operator();
+                let begun = admin.world.time.elapsed();
                 match scaler.round(&connection, &|command| admin.clone().submit(command)).await {
                     Ok(decisions) => {
                         for decision in decisions {
                             admin.world.watcher.note(&name, "scaler.decision", &format!("{decision:?}"));
                             admin.check_decision(&decision, &checked);
+                            admin.check_receivers(&decision, begun);
                         }
                     }
                     Err(error) => {
@@ -224,6 +226,20 @@ impl Admin {
                     .collect::<Vec<_>>(),
             ),
         });
+    }
+
+    /// Checks that `decision` has given no shard to a group whose disks have all been low since its round has `begun`.
+    fn check_receivers(&self, decision: &Decision, begun: Duration) {
+        let Some(config) = decision.applied.and_then(|num| self.world.watcher.config(num)) else { return };
+        let mut receivers =
+            config.shards.iter().filter(|it| it.epoch == config.num).filter_map(|it| it.owner);
+        let is_low = |group: &GroupId| {
+            self.world.nodes_of(Place::Group(*group)).into_iter().all(|id| self.world.has_been_low(id, begun))
+        };
+        let violation = receivers.find(is_low).map(|group| {
+            format!("config {} gives shards to g{group}, whose disks have reached their reserve", config.num)
+        });
+        self.world.check(ADMIN_AUTOSCALE, violation);
     }
 
     /// Checks the config `applied`, which an operator has planned under the config `planned`. `own` checks the action itself.

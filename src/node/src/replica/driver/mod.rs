@@ -209,9 +209,8 @@ impl<M: StateMachine> Driver<M> {
         let mut wake_up: Option<(Moment, BoxFuture<()>)> = None;
         let link = self.context.surroundings.link.clone();
         self.observe_opened();
-        let notice = self.members.state().notice(self.context.now());
-        if !notice.is_empty() {
-            tracing::warn!(target: "eraft::node", node = %self.context.id, "{notice}");
+        for notice in self.notices() {
+            tracing::warn!(target: "eraft::node", node = %self.context.id, "{}", notice.text);
         }
         if self.members.state().fencing.fenced_by().is_none() {
             self.hasten_first_election();
@@ -321,7 +320,8 @@ impl<M: StateMachine> Driver<M> {
         let notice = standby::notice(self.members.state().fencing.identities().of_group(), by);
         tracing::error!(target: "eraft::node", node = %self.context.id, "{notice}");
         let role = standby::FENCED.to_owned();
-        let last = Status { role, leader: 0, notice, fenced_by: Some(by), ..self.status() };
+        let last =
+            Status { role, leader: 0, notice, notices: Vec::new(), fenced_by: Some(by), ..self.status() };
         // The block drops the rest of the driver.
         let inbox = { self }.inbox.into_receiver();
         standby::stand_by(inbox, last, shutdown).await;

@@ -3,13 +3,15 @@
 use super::Driver;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_machine::StateMachine;
-use eraft_proto::admin::{MemberStatus, Status};
+use eraft_proto::admin::notice::Cause;
+use eraft_proto::admin::{MemberStatus, Notice, Status};
 use eraft_raft::Role;
 
 impl<M: StateMachine> Driver<M> {
     pub(super) fn status(&self) -> Status {
         let (raft, state, applied) = (&self.raft, self.applier.state(), self.applier.applied().index);
         let (store, run) = self.members.state().names();
+        let notices = self.notices();
         Status {
             node_id: self.context.id.0,
             cluster_id: self.peers.identity().cluster_id.clone(),
@@ -29,7 +31,9 @@ impl<M: StateMachine> Driver<M> {
             log_bytes: raft.log().bytes() as u64,
             snapshot_sent_bytes: self.snapshot_sender.traffic().sent_bytes(),
             snapshot_received_bytes: self.snapshot_sender.traffic().received_bytes(),
-            notice: self.notice(),
+            notice: notices.iter().map(|notice| notice.text.as_str()).collect::<Vec<_>>().join("; "),
+            notices,
+            disk_reserve_bytes: *self.peers.own_condition().disk_reserve(),
             full: self.capacity.full(raft).map(|full| full.why).unwrap_or_default(),
             no_room: self.capacity.low_space().unwrap_or_default(),
             behind: self.catch_up.behind(raft, applied, &self.context),
@@ -43,20 +47,24 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// Joins the components' messages for operators.
-    fn notice(&self) -> String {
+    /// Collects the components' messages for operators.
+    pub(super) fn notices(&self) -> Vec<Notice> {
         let is_leader = self.raft.is_leader();
         let [full, low_space] = self.capacity.notices(&self.raft);
+        let is_disk = self.capacity.full(&self.raft).is_some_and(|full| full.is_disk);
         let notices = [
-            Some(self.members.state().notice(self.context.now())),
-            self.members.liveness().notice(self.raft.membership(), &self.context),
-            full,
-            low_space,
-            self.consistency.notice(is_leader),
-            self.state_stores.notice(),
-            is_leader.then(|| self.peers.own_condition().concern()),
+            (Cause::NodeList, self.members.state().list_notice()),
+            (Cause::Membership, Some(self.members.state().notice(self.context.now()))),
+            (Cause::Membership, self.members.liveness().notice(self.raft.membership(), &self.context)),
+            (if is_disk { Cause::DiskSpace } else { Cause::Quota }, full),
+            (Cause::DiskSpace, low_space),
+            (Cause::Replica, self.consistency.notice(is_leader)),
+            (Cause::Replica, self.state_stores.notice()),
+            (Cause::Migration, is_leader.then(|| self.peers.own_condition().concern())),
         ];
-        notices.into_iter().flatten().filter(|notice| !notice.is_empty()).collect::<Vec<_>>().join("; ")
+        let notices =
+            notices.into_iter().filter_map(|(cause, text)| Some(Notice { cause: cause.into(), text: text? }));
+        notices.filter(|notice| !notice.text.is_empty()).collect()
     }
 
     /// The status of one member. Only a leader knows the match indexes of the other members.

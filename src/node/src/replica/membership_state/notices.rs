@@ -67,7 +67,28 @@ impl MembershipState {
         }
     }
 
-    /// Describes for operators how the group differs from this node's configuration at `now`; empty if they match.
+    /// Describes how the group's members differ from this node's configuration.
+    pub fn list_notice(&self) -> Option<String> {
+        let Place::Group(known) = &*self.place() else { return None };
+        let members = known.members.members();
+        let listed: BTreeSet<NodeId> = self.identity.nodes.keys().copied().collect();
+        if self.joins || self.is_removed() || listed == members {
+            return None;
+        }
+        let names =
+            |nodes: &BTreeSet<NodeId>| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let risk = match listed.len() {
+            1 => ", but this node would bootstrap a separate group on an empty disk while its group is down",
+            _ => "",
+        };
+        Some(format!(
+            "the group's members are {}, but --cluster lists {}; the group's membership takes precedence{risk}",
+            names(&members),
+            names(&listed)
+        ))
+    }
+
+    /// Describes the nodes that need an operator's attention at `now`; empty if there are none.
     pub fn notice(&self, now: Moment) -> String {
         if self.is_removed() {
             return format!(
@@ -85,22 +106,6 @@ impl MembershipState {
         };
         let strangers = strangers.iter().filter(waits);
         let mut notices: Vec<String> = strangers.map(|(node, _)| has_come(*node, membership)).collect();
-        let listed: BTreeSet<NodeId> = self.identity.nodes.keys().copied().collect();
-        if !self.joins && listed != members {
-            let names = |nodes: &BTreeSet<NodeId>| {
-                nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-            };
-            notices.push(format!(
-                "the group's members are {}, but --cluster lists {}; the group's membership takes precedence{}",
-                names(&members),
-                names(&listed),
-                if listed.len() == 1 {
-                    ", but this node would bootstrap a separate group if it lost its disk while its group could not reach it"
-                } else {
-                    ""
-                }
-            ));
-        }
         if let Some(from) = *self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner) {
             notices.push(claim(from, self.id()));
         }

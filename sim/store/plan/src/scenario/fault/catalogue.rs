@@ -338,6 +338,12 @@ catalogue! {
         },
         simpler: [Action::DiskFull { stores: Stores::Both }],
     }
+    143: "disk.low" DiskLow {
+        about: "lower the free disk space below the reserve, until the fault ends or the node restarts",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[Random], is_opt_in: true, ..NODES },
+        describe: |target| format!("the disk of {target} reaches its reserve"),
+    }
     16: "disk.io_error" DiskIoError {
         about: "fail one write with an I/O error",
         parameters: { #[serde(default)] stores: Stores in stores = STORES; },
