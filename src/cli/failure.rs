@@ -88,6 +88,11 @@ impl Failure {
         if let Some(variable) = variable(error) {
             return Self::usage(format!("{told}; the value comes from {variable}"));
         }
+        if asks_for_prefix(error) {
+            return Self::usage(
+                "unexpected argument '--prefix': this command takes one key; list the keys with `eraft scan --prefix TEXT`",
+            );
+        }
         let told = match told.split_once("; ") {
             Some((cause, _)) if overlooks_meant_command(error) => cause,
             _ => told,
@@ -113,6 +118,14 @@ impl Failure {
     pub(super) fn from_io(action: impl std::fmt::Display, error: &std::io::Error) -> Self {
         Self::usage(format!("{action}: {error}"))
     }
+}
+
+/// Whether `get` or `delete` was given the `--prefix` of etcdctl. Clap would suggest using the flag as the key.
+fn asks_for_prefix(error: &clap::Error) -> bool {
+    let is_prefix = error.get(ContextKind::InvalidArg).is_some_and(|flag| flag.to_string() == "--prefix");
+    error.kind() == ErrorKind::UnknownArgument
+        && is_prefix
+        && ["get", "delete"].contains(&named_command(&Cli::command()).get_name())
 }
 
 /// Returns the subcommand of `all` that the leading arguments select, or `all` itself if they select none.

@@ -1,5 +1,6 @@
 //! `txn`: parses a transaction from the words of the command line, and executes it.
 
+use std::io::IsTerminal as _;
 use std::iter::Peekable;
 use std::slice;
 
@@ -209,6 +210,9 @@ impl Txn {
             let results: Vec<Value> = results.map(|(named, item)| self.json(named, item)).collect();
             output.json(&json!({ "succeeded": succeeded, "results": results }))?;
         } else {
+            if std::io::stdout().is_terminal() && !executed.is_empty() {
+                output.line("OP\tKEY\tVERSION\t\t\tVALUE")?;
+            }
             output
                 .bytes(results.map(|(named, item)| self.line(named, item)).collect::<String>().as_bytes())?;
         }

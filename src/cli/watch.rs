@@ -14,6 +14,7 @@ use super::target::Fallback;
 use super::values::argument;
 use crate::client::Store;
 use crate::client::store::{Cursor, Event, Events};
+use crate::errors::ErrorCode;
 
 /// The delay before an interrupted watch is resumed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -76,7 +77,10 @@ impl Watch {
             while let Some(batch) = watch.next().await {
                 let batch = match batch {
                     Ok(batch) => batch,
-                    Err(error) if has_started && error.is_retryable() => {
+                    // The certificates have worked before, so one has expired or is being replaced.
+                    Err(error)
+                        if has_started && (error.is_retryable() || error.code() == ErrorCode::TlsFailed) =>
+                    {
                         note(&format!("watch: interrupted: {}; resuming", error.message()));
                         break;
                     }

@@ -143,3 +143,32 @@ fn a_flag_beats_the_variables_and_eraft_cluster_beats_eraft_endpoints() {
     assert_eq!(both.text(), "1");
     assert!(both.err.contains("ERAFT_ENDPOINTS is ignored because ERAFT_CLUSTER is set"), "{both:?}");
 }
+
+#[test]
+fn continuous_rebalancer_waits_for_its_endpoints() {
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
+    let arguments = ["rebalance", "--continuous", "--window", "200ms", "--timeout", "200ms", "--endpoints"];
+    let mut rebalancer = Server::spawn(eraft().args(arguments).arg(addresses(port, 1)));
+    rebalancer.await_stderr("waiting: ");
+    let _up = up(directory.path(), port, &["--controllers", "1", "--groups", "1", "--replicas", "1"]);
+    rebalancer.await_stderr("measuring the load");
+}
+
+#[test]
+fn command_does_not_follow_a_member_address_to_another_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_ports(3);
+    let cluster = addresses(port, 3);
+    let start = |id| Server::start(&mut crate::support::serve(id, &cluster, directory.path()));
+    let first = start(1);
+    let _others = [start(2), start(3)];
+    let healthy = addresses(port + 1, 2);
+    through(&healthy, "put a 1 --timeout 30s").printed("OK\n");
+
+    drop(first);
+    let mut stranger = crate::support::serve(1, &addresses(port, 1), &directory.path().join("stranger"));
+    let _stranger = Server::start(stranger.args(["--cluster-id", "stranger"]));
+    through(&addresses(port, 1), "put a 2").printed("OK\n");
+    through(&healthy, "get a --timeout 30s").printed("1");
+}

@@ -99,11 +99,31 @@ impl Drop for Server {
 impl Server {
     /// Starts `command` and waits for the line that says that it is ready. Returns that line too.
     pub fn start(command: &mut Command) -> (Self, String) {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-        let out = BufReader::new(child.stdout.take().expect("piped"));
-        let mut server = Self { child, out };
+        let mut server = Self::spawn(command);
         let line = server.line();
         (server, line)
+    }
+
+    pub fn spawn(command: &mut Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+        let out = BufReader::new(child.stdout.take().expect("piped"));
+        Self { child, out }
+    }
+
+    /// Reads standard error until it has shown `text`.
+    pub fn await_stderr(&mut self, text: &str) {
+        let stderr = self.child.stderr.as_mut().expect("piped");
+        let mut seen = Vec::new();
+        while !seen.ends_with(text.as_bytes()) {
+            let mut byte = [0];
+            assert_eq!(
+                stderr.read(&mut byte).unwrap(),
+                1,
+                "no {text:?} in: {}",
+                String::from_utf8_lossy(&seen)
+            );
+            seen.extend(byte);
+        }
     }
 
     pub fn line(&mut self) -> String {

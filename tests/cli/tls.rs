@@ -237,6 +237,32 @@ fn shards_and_placement_work_with_tls_and_only_operators_change_it() {
     assert_eq!(ask("own/otto", &join).code, Some(0));
     ask("own/anna", &["put", "a", "1", "--timeout", "30s"]).printed("OK\n");
     assert_eq!(ask("own/anna", &["status"]).code, Some(0));
+    ask("own/anna", &["rebalance", "--continuous"]).failed(1, &["operator role", "--operator"]);
+}
+
+#[test]
+fn watch_resumes_after_an_expired_certificate_is_renewed() {
+    let certs = Certs::new();
+    let db = tempfile::tempdir().unwrap();
+    let cluster = addresses(free_ports(1), 1);
+    certs.expire("n1", Role::Peer, Duration::ZERO);
+    let start = |own| Server::start(certs.show(&mut serve(1, &cluster, db.path()), Some(own), Some("own")));
+    let client = |arguments: &[&str]| {
+        let mut command = eraft();
+        certs.show(command.args(arguments), Some("own/anna"), Some("own")).args(["--cluster", &cluster]);
+        command
+    };
+    let node = start("own/n1");
+    run(&mut client(&["put", "a", "before"])).printed("OK\n");
+    let (mut watch, _) = Server::start(&mut client(&["watch", "a", "--initial"]));
+
+    drop(node);
+    let node = start("expired/n1");
+    watch.await_stderr("expired");
+    drop(node);
+    let _node = start("own/n1");
+    run(&mut client(&["put", "a", "after"])).printed("OK\n");
+    assert!(watch.line().contains("after"));
 }
 
 #[test]

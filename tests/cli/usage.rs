@@ -151,3 +151,10 @@ fn every_flag_comes_from_the_environment_too() {
         run(eraft().args(["put", "a", "b"]).env("ERAFT_CLUSTER", "127.0.0.1:1").env("ERAFT_HEX", "maybe"));
     said.failed(2, &["maybe"]);
 }
+
+#[test]
+fn prefix_flag_of_etcdctl_points_to_scan() {
+    for command in ["get", "delete"] {
+        run(eraft().args([command, "--prefix", "a"])).failed(2, &["takes one key", "eraft scan --prefix"]);
+    }
+}

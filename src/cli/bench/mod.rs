@@ -16,7 +16,7 @@ use self::report::{Counts, HEADER};
 use self::workload::{Keys, Mix, Request, TXN, Worker};
 use super::client::{ClientArgs, HistoryArgs, signals, surroundings};
 use super::failure::{Code, Failure};
-use super::output::Output;
+use super::output::{Output, command_line, note};
 use super::target::Fallback;
 use super::values::byte_count;
 use crate::client::{Client, Error, Outcome, Refused, Store};
@@ -141,6 +141,7 @@ impl Bench {
         let mut signals = signals()?;
         let fresh = || format!("bench-{:08x}-", around.draws.draw("prefix", 0, 0).bits() >> 32);
         let prefix = self.prefix.clone().unwrap_or_else(fresh);
+        let list_keys = command_line(["eraft", "scan", "--keys-only", "--prefix", &prefix]);
         let begun = around.clock.now();
         let run = Arc::new(Run {
             mix: self.mix.clone(),
@@ -180,7 +181,12 @@ impl Bench {
         )
         .await;
         self.history.finish(recorder.as_deref())?;
-        self.print(&run.counts(), took, interrupted, output)
+        self.print(&run.counts(), took, interrupted, output)?;
+        // A prefix that the user has chosen may also match other keys.
+        if self.prefix.is_none() && !bar.is_hidden() {
+            note(&format!("to delete the benchmark's keys, run: {list_keys} | xargs -rn1 eraft delete"));
+        }
+        Ok(())
     }
 
     /// Waits until all workers are done. Returns true if a signal made them stop early.

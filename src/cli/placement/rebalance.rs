@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::super::client::{CtrlersArgs, signals};
+use super::super::client::{Ctrlers, CtrlersArgs, signals};
 use super::super::failure::{Code, Failure};
 use super::super::output::{Output, note};
 use super::super::target::{Fallback, Target};
 use super::super::values::positive_ms;
 use super::follow::Followed;
 use super::plan;
-use super::scale::{ScaleArgs, say_waiting, wait};
+use super::scale::{ScaleArgs, say_waiting, wait, waiting_printer};
 use crate::ops::rebalance::{Balancer, Metric, Plan, RebalanceOptions, apply, measure};
+use crate::ops::rpc::{ANSWER_MAX, ask_each};
 use crate::ops::status::gather;
 use crate::ops::{Connection, ErrorKind};
+use crate::proto::admin::LogLevelRequest;
 use crate::types::ConfigNum;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -87,14 +89,20 @@ impl Rebalance {
             (self.by, self.threshold, self.moves_max.into());
         let window = Duration::from_millis(self.window);
         let scaler = self.scale.scaler(options, window)?;
-        let fallback = if self.apply || self.continuous { Fallback::Never } else { Fallback::Silent };
-        let ctrlers = self.ctrlers.resolve(fallback).await?;
-        let connection = ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()))?;
-        note(&format!("measuring the load for {}", humantime::format_duration(window)));
+        let measuring = format!("measuring the load for {}", humantime::format_duration(window));
         if self.continuous {
-            let (mut signals, ctrlers) = (signals()?, Followed::new(ctrlers));
+            let mut signals = signals()?;
             let running = async {
-                check_access(&connection).await?;
+                let say = if scaler.is_some() { waiting_printer(output) } else { say_waiting };
+                let ctrlers = loop {
+                    match self.connect().await {
+                        Err(failure) if failure.code == Code::Unavailable => {
+                            wait(say, &failure.message, window).await
+                        }
+                        connected => break Followed::new(connected?),
+                    }
+                };
+                note(&measuring);
                 match scaler {
                     Some(scaler) => self.scale.run(scaler, ctrlers, window, output).await,
                     None => run_continuously(ctrlers, options, window, output).await,
@@ -106,20 +114,45 @@ impl Rebalance {
                 failed = running => failed,
             };
         }
+        let ctrlers =
+            self.ctrlers.resolve(if self.apply { Fallback::Never } else { Fallback::Silent }).await?;
+        let connection = ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()))?;
+        note(&measuring);
         let plan = Plan::new(&measure(&connection, window).await?, &options);
         let applied =
             if self.apply && !plan.moves.is_empty() { Some(apply(&connection, &plan).await?) } else { None };
         print(&Report { plan: &plan, applied }, output)
     }
+
+    /// Finds the controllers, and checks that they accept this command. Only [`Code::Unavailable`] is worth waiting for.
+    async fn connect(&self) -> Result<Ctrlers, Failure> {
+        let ctrlers = self.ctrlers.resolve(Fallback::Never).await?;
+        let connection = ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()))?;
+        let status = gather(&connection).await;
+        if let Some(why) = status.total_outage() {
+            return Err(match status.nodes.iter().all(|node| node.refuses) {
+                true => Failure::new(Code::Refused, format!("rebalance: {why}")),
+                false => Failure::new(Code::Unavailable, format!("no controller responds: {why}")),
+            });
+        }
+        if !self.scale.dry_run && lacks_operator_role(&ctrlers, &connection).await {
+            let message = "rebalance: moving shards needs the operator role; pass a certificate from `eraft cert client NAME --operator`";
+            return Err(Failure::new(Code::Refused, message));
+        }
+        Ok(ctrlers)
+    }
 }
 
-/// Fails if all controllers reject the command, as with a wrong cluster ID or wrong TLS flags. Waiting would not help.
-async fn check_access(connection: &Connection) -> Result<(), Failure> {
-    let status = gather(connection).await;
-    match status.total_outage().filter(|_| status.nodes.iter().all(|node| node.refuses)) {
-        Some(why) => Err(Failure::new(Code::Refused, format!("rebalance: {why}"))),
-        None => Ok(()),
-    }
+/// Reads the controllers' log level, which needs the same role as a change and has no effect.
+async fn lacks_operator_role(ctrlers: &Ctrlers, connection: &Connection) -> bool {
+    let addresses = ctrlers.addresses.nodes().into_values().collect();
+    let answers = ask_each(addresses, ANSWER_MAX, &connection.surroundings, |mut client| {
+        Box::pin(async move {
+            let answer = client.log_level(LogLevelRequest::default()).await;
+            Ok(answer.is_err_and(|status| status.code() == tonic::Code::PermissionDenied))
+        })
+    });
+    answers.await.into_iter().any(|(_, is_denied)| is_denied.unwrap_or(false))
 }
 
 async fn run_continuously(

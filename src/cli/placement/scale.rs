@@ -45,7 +45,7 @@ pub(super) struct ScaleArgs {
     command_timeout: Option<u64>,
     /// Print the decisions, but change nothing and run no command.
     #[arg(long, requires = "standby")]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 fn requests(text: &str) -> Result<NonZeroU64, &'static str> {
@@ -91,7 +91,7 @@ impl ScaleArgs {
         window: Duration,
         output: Output,
     ) -> Result<(), Failure> {
-        let say: fn(&str) = if output.is_json() { say_waiting_as_json } else { say_waiting };
+        let say: fn(&str) = waiting_printer(output);
         scaler = scaler.on_wait(say);
         loop {
             let round = ctrlers.round(async |connection| {
@@ -159,6 +159,10 @@ impl Drop for Unfinished {
 
 pub(super) fn say_waiting(reason: &str) {
     note(&format!("waiting: {reason} [{}]", now()));
+}
+
+pub(super) fn waiting_printer(output: Output) -> fn(&str) {
+    if output.is_json() { say_waiting_as_json } else { say_waiting }
 }
 
 fn say_waiting_as_json(reason: &str) {

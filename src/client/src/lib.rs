@@ -133,7 +133,7 @@ pub struct ClientOptions {
     pub node: Option<NodeId>,
     /// The overall timeout. An operation without a response by then ends as unknown or refused.
     pub deadline_ms: u64,
-    /// The timeout of one attempt on one node.
+    /// The timeout of one attempt on one node. It is extended, up to the deadline, while a slow link may be the cause.
     pub attempt_ms: u64,
     /// The backoff between attempts grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),

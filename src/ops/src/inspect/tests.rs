@@ -5,7 +5,10 @@ use crate::status::Node;
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Change, Config};
 use eraft_node::replica::Service;
+use eraft_proto::admin::Notice;
+use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Process, ShardStatus, Status};
+use eraft_proto::raft::Identities;
 
 const ENTRIES: u64 = 100;
 
@@ -57,7 +60,8 @@ fn gathered(nodes: Vec<Node>) -> ClusterStatus {
 
 /// A cluster with the groups 100 and 101, of which 101 has taken over shard 0. `change` alters the answers of the groups.
 pub(crate) fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> ClusterStatus {
-    let join = [100, 101].map(|id| (GroupId(id), format!("127.0.0.1:{id}1").parse().unwrap()));
+    let join = [100, 101]
+        .map(|id| (GroupId(id), format!("127.0.0.1:{id}1,127.0.0.1:{id}2,127.0.0.1:{id}3").parse().unwrap()));
     let config = Change::Join(join.into()).apply(&Config::empty(4)).unwrap();
     let config = Change::Move { shard: ShardId(0), group: GroupId(101) }.apply(&config).unwrap();
     let mut all = nodes(Service::Ctrler, 3, |_, _| {});
@@ -502,4 +506,54 @@ fn check_reports_fenced_nodes_and_does_not_advise_another_recovery() {
     let [finding] = &found[..] else { panic!("{found:?}") };
     assert_eq!((finding.check, finding.severity), ("fenced", Severity::Critical));
     assert!(finding.remedy.contains("eraft data unfence"), "{finding:?}");
+}
+
+#[test]
+fn inspect_reports_outdated_addresses_and_different_limits() {
+    let mut found = sharded(|_, _, _| {});
+    found.config.as_mut().unwrap().groups.insert(GroupId(100), "127.0.0.1:1001".parse().unwrap());
+    assert!(
+        only(&found).command.unwrap().contains("update 100=127.0.0.1:1001,127.0.0.1:1002,127.0.0.1:1003")
+    );
+    assert!(only(&kv(|id, status| status.has_outdated_ctrlers = id == 2)).what.contains("--ctrlers of n2"));
+    assert!(
+        only(&kv(|id, status| status.value_bytes_max = id.min(2)))
+            .what
+            .contains("--value-bytes-max: 1 (n1) and 2")
+    );
+}
+
+#[test]
+fn inspect_blames_the_version_of_a_silent_member_only_after_the_upgrade() {
+    for (log_version, check) in [(10, "reach"), (11, "versions")] {
+        let found = kv(|id, status| {
+            status.version = if id == 3 { "0.1.5" } else { "0.1.6" }.to_owned();
+            status.identities = Some(Identities { log_version, ..Identities::default() });
+            status.members[2].answers = false;
+        });
+        assert_eq!(names(&found), [check, "versions"]);
+    }
+}
+
+#[test]
+fn inspect_gives_each_notice_the_remedy_of_its_cause() {
+    let notices =
+        [Cause::NodeList, Cause::Quota].map(|cause| Notice { cause: cause.into(), text: "text".to_owned() });
+    let findings = check(&kv(|_, status| status.notices = notices.to_vec()));
+    assert!(
+        findings[0].remedy.contains("--cluster 127.0.0.1:5001,") && findings[1].remedy.contains("--quota"),
+        "{findings:?}"
+    );
+}
+
+#[test]
+fn disk_check_accepts_a_low_percentage_of_a_large_disk_with_little_data() {
+    let with_data = |bytes| {
+        kv(|_, status| {
+            status.disk_bytes = bytes;
+            status.process =
+                Some(Process { disk_free_bytes: 57 << 30, disk_size_bytes: 256 << 30, ..Process::default() });
+        })
+    };
+    assert_eq!([1 << 20, 10 << 30].map(|bytes| names(&with_data(bytes))), [vec![], vec!["disk"]]);
 }

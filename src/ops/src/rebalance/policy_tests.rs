@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use super::policy::{Advice, Space, advise, check_receivers};
+use super::policy::{Advice, Space, advise, check_receivers, relieve};
 use super::scaler::space;
 use super::{Load, ScaleOptions};
 use crate::status::Node;
@@ -141,4 +141,12 @@ fn space_is_the_smallest_quota_or_disk_of_a_groups_nodes() {
     };
     let nodes = [node(1, 0, 8_000), node(1, 700, 8_000), node(2, 700, 400), node(2, 0, 8_000)];
     assert_eq!(space(&nodes), [(GroupId(1), 700), (GroupId(2), 300)].into());
+}
+
+#[test]
+fn policy_adds_a_group_only_if_that_takes_a_shard_from_a_full_one() {
+    let full = [(GroupId(1), "quota".to_owned())].into();
+    let relief =
+        |shards| relieve(&load(&[1], &vec![[0.0; 2]; shards]), &full, &options()).map(|(advice, _)| advice);
+    assert_eq!([relief(2), relief(1)], [Some(join(2)), None]);
 }

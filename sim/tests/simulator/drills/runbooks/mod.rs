@@ -25,6 +25,7 @@ mod recovery;
 mod sandbox;
 mod sharded;
 mod stub;
+mod unchanged_flags;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,10 @@ drills! {
     bootstrap_continues_without_a_missing_node: members::bootstrap,
     members_are_added_promoted_replaced_and_removed: members::change,
     lost_disks_are_replaced_until_the_quorum_is_lost: members::repair,
+    wiped_first_node_rejoins_or_is_fenced_by_a_leader: unchanged_flags::late_claim,
+    wiped_first_node_of_two_waits: unchanged_flags::claim_without_quorum,
+    member_on_an_old_copy_elects_no_leader_without_its_entries: unchanged_flags::old_copy,
+    shard_node_finds_replaced_controllers_after_a_restart: unchanged_flags::replaced_controller,
     controllers_learn_the_addresses_of_new_members: announce::run,
     shard_group_is_repaired_after_losing_its_disks: lost_group::empty_disk,
     transfers_and_drains_report_their_outcomes: leadership::run,

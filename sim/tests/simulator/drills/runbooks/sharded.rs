@@ -32,6 +32,10 @@ impl<'a> Sharded<'a> {
     pub(super) async fn new(sandbox: &'a Sandbox, history_configs: u64) -> Checked<Self> {
         let mut ctrlers = Group::new(sandbox, Service::Ctrler, 1, 0);
         ctrlers.history_configs = history_configs;
+        Self::with_ctrlers(sandbox, ctrlers).await
+    }
+
+    pub(super) async fn with_ctrlers(sandbox: &'a Sandbox, ctrlers: Group<'a>) -> Checked<Self> {
         let operator = ctrlers.start_all().await?.client(None);
         let connection = sandbox.connect_sharded(&ctrlers.address(1))?;
         let cluster = Self { sandbox, ctrlers, groups: BTreeMap::new(), connection, operator };

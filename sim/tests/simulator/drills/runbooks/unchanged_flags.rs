@@ -1,0 +1,103 @@
+//! Runbooks in which a service manager restarts a node with flags that its cluster has outgrown, or on a wrong disk.
+
+use eraft::replica::Service;
+use eraft::types::NodeId;
+use eraft_ops::members::{self, ChangeOptions};
+use eraft_ops::{Connection, Reporter};
+use futures_util::future::join;
+
+use super::expect::Succeeds as _;
+use super::group::Group;
+use super::sandbox::{Sandbox, expect_contents};
+use super::sharded::Sharded;
+use crate::drills::{Checked, same, sleep_ms};
+
+/// Longer than a grace period, an election and a disk replacement together.
+const SETTLES_MS: u64 = 8_000;
+
+/// Adds the nodes from 2 to `size` to a group of one.
+async fn grow(group: &Group<'_>, size: u64) -> Checked<Connection> {
+    let connection = group.connect()?;
+    let options = ChangeOptions::default();
+    let reporter = Reporter::default();
+    for id in 2..=size {
+        let address = group.address(id);
+        let start = async {
+            sleep_ms(500).await;
+            group.start(id);
+        };
+        join(members::add(&connection, &address, &options, &reporter), start)
+            .await
+            .0
+            .succeeds("adding a member")?;
+    }
+    Ok(connection)
+}
+
+/// Restarts the first node on an empty disk, and returns its role a while later.
+async fn wipe_founder(sandbox: &Sandbox, group: &Group<'_>) -> Checked<String> {
+    group.stop(1).await;
+    group.node(1).disk.take();
+    sleep_ms(sandbox.between(0, 10_000)).await;
+    group.start(1);
+    role_of_founder(group).await
+}
+
+async fn role_of_founder(group: &Group<'_>) -> Checked<String> {
+    sleep_ms(SETTLES_MS).await;
+    Ok(group.status(1).await?.role)
+}
+
+pub(super) async fn late_claim(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 2);
+    let pairs = sandbox.write(&group.start_all().await?, 0..3, 8).await?;
+    let connection = grow(&group, 3).await?;
+    group.stop(2).await;
+    group.stop(3).await;
+    same("the role of a node that nobody claims", &*wipe_founder(sandbox, &group).await?, "leader")?;
+    group.start(2);
+    same("the role after the claim of a leftover member", &*role_of_founder(&group).await?, "leader")?;
+    group.start(3);
+    same("the role after the claim of a leader", &*role_of_founder(&group).await?, "fenced")?;
+    expect_contents("through all three addresses", &sandbox.connect(group.list(&[1, 2, 3]))?, &pairs).await?;
+    same("the role of a node that is claimed in time", &*wipe_founder(sandbox, &group).await?, "follower")?;
+    expect_contents("through the first node", &connection, &pairs).await
+}
+
+pub(super) async fn claim_without_quorum(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 1);
+    group.start_all().await?;
+    grow(&group, 2).await?;
+    same("the role of a node that cannot be admitted", &*wipe_founder(sandbox, &group).await?, "waiting")
+}
+
+pub(super) async fn old_copy(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 3, 0);
+    let connection = group.start_all().await?;
+    let (leader, followers) = group.roles().await?;
+    let [restored, lagging] = followers[..] else { return Err("the group lacks a follower".to_owned()) };
+    let copy = group.copy_disk(restored).await?;
+    group.stop(lagging).await;
+    let pairs = sandbox.write(&connection, 0..3, 8).await?;
+    group.restart_on(restored, copy).await?;
+    sleep_ms(150).await;
+    group.stop(leader).await;
+    group.start(lagging);
+    sleep_ms(SETTLES_MS).await;
+    group.start(leader);
+    expect_contents("after an election without the old leader", &connection, &pairs).await
+}
+
+pub(super) async fn replaced_controller(sandbox: &Sandbox) -> Checked {
+    let mut cluster = Sharded::with_ctrlers(sandbox, Group::new(sandbox, Service::Ctrler, 1, 1)).await?;
+    cluster.add_groups(&[100, 101]).await?;
+    let connection = grow(&cluster.ctrlers, 2).await?;
+    members::remove(&connection, &[NodeId(1)], &ChangeOptions::default(), &Reporter::default())
+        .await
+        .succeeds("the removal")?;
+    cluster.migrate(0, &[101]).await?;
+    cluster.ctrlers.stop(1).await;
+    cluster.groups[&100].stop(1).await;
+    cluster.groups[&100].start(1);
+    cluster.migrate(0, &[100]).await
+}
