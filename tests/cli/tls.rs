@@ -253,8 +253,8 @@ fn watch_resumes_after_an_expired_certificate_is_renewed() {
         command
     };
     let node = start("own/n1");
-    run(&mut client(&["put", "a", "before"])).printed("OK\n");
-    let (mut watch, _) = Server::start(&mut client(&["watch", "a", "--initial"]));
+    let (mut watch, _) =
+        Server::start(&mut client(&["watch", "--prefix", "a", "--show-cursor", "--timeout", "3s"]));
 
     drop(node);
     let node = start("expired/n1");
@@ -262,7 +262,8 @@ fn watch_resumes_after_an_expired_certificate_is_renewed() {
     drop(node);
     let _node = start("own/n1");
     run(&mut client(&["put", "a", "after"])).printed("OK\n");
-    assert!(watch.line().contains("after"));
+    let event = std::iter::repeat_with(|| watch.line()).find(|line| !line.starts_with("cursor")).unwrap();
+    assert!(event.contains("after"), "{event}");
 }
 
 #[test]
