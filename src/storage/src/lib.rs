@@ -95,4 +95,10 @@ pub trait Volume: Send + Sync + 'static {
 
     /// An estimate of the disk space used, in bytes, for the node status.
     fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>>;
+
+    /// Whether the node is known never to have lost a data directory. Only a simulation can know that.
+    #[doc(hidden)]
+    fn is_original(&self) -> bool {
+        false
+    }
 }

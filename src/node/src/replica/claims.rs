@@ -11,7 +11,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -44,8 +43,6 @@ pub(super) struct Claims {
     claimants: Mutex<BTreeMap<NodeId, Claimant>>,
     /// Notified when a claim has been checked.
     pub checked: Notify,
-    /// Set for a node that is known never to have been a member of another group.
-    pub are_ignored: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -108,7 +105,7 @@ impl Context {
         expects_other_store
             && is_for_this_node
             && !is_listed
-            && !state.claims.are_ignored.load(Ordering::Relaxed)
+            && !self.volume.is_original()
             && caller.check_node(&self.identity.service.node_name(from)).is_ok()
     }
 }

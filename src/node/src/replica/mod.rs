@@ -223,12 +223,7 @@ impl<M: StateMachine> Replica<M> {
     pub(crate) fn grace_period(&self) -> Option<Duration> {
         let context = &self.handle.context;
         let bootstraps_alone = matches!(self.start, Start::Joining(_)) && context.identity.nodes.len() == 1;
-        bootstraps_alone.then(|| claims::grace_period(&context.options))
-    }
-
-    /// Declares that no other group has had this node as a member.
-    pub(crate) fn ignore_claims(&self) {
-        self.shared.membership_state.claims.are_ignored.store(true, Ordering::Relaxed);
+        (bootstraps_alone && !context.volume.is_original()).then(|| claims::grace_period(&context.options))
     }
 
     /// Runs until `shutdown` resolves or something fails.

@@ -139,8 +139,6 @@ pub struct Asked {
     pub listen: Option<SocketAddr>,
     /// The node joins an existing group and never bootstraps one; `identity.nodes` is used only to discover the group.
     pub joins: bool,
-    /// No other group has had this node as a member. Only a simulation can know that.
-    pub ignores_claims: bool,
     /// The group's data is permanently lost, and the group restarts with the data that other groups still hold.
     pub data_lost: bool,
     /// The settings that operators may change.
@@ -240,11 +238,7 @@ pub(crate) async fn serve_with_custom<M: Served>(
         true => Replica::open_or_join(setup, store).await?,
         false => Replica::open_or_found(setup, store).await?,
     };
-    if asked.ignores_claims {
-        replica.ignore_claims();
-    }
-    let grace_period = replica.grace_period().filter(|_| !asked.ignores_claims);
-    let claims_until = grace_period.map(|period| surroundings.clock.sleep(period));
+    let claims_until = replica.grace_period().map(|period| surroundings.clock.sleep(period));
     let handle = replica.handle();
     handle.set_replaying(asked.data_lost && ctrlers.is_some());
     let (stop, stopped) = oneshot::channel::<()>();

@@ -497,7 +497,10 @@ impl Start {
             world.await_group_of_founder().await;
         }
         world.give_list(&mut self.options.identity, incarnation);
-        let volume = Arc::new(DiskSim::current().volume(id));
+        let mut volume = DiskSim::current().volume(id);
+        // The wait for claims would take half of a dense run, and a foreign node stands for an established cluster.
+        volume.is_original = !has_lost_data;
+        let volume = Arc::new(volume);
         let surroundings = Surroundings {
             link,
             clock: self.clock,
@@ -527,8 +530,6 @@ impl Start {
             Some(supervisor) => supervisor.start_process(id, &mut self.options.replica),
             None => (Asked::default(), Box::pin(std::future::pending()) as BoxFuture<()>),
         };
-        // The grace period would take half of a dense run, and a foreign node stands for an established cluster.
-        let asked = Asked { ignores_claims: !has_lost_data, ..asked };
         let (options, observer, ctrlers) = (self.options, watcher, None);
         let result = match Place::of(id) {
             Place::Alone if world.api_limits().is_some() => {

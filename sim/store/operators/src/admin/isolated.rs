@@ -35,16 +35,17 @@ impl Admin {
         identity.nodes.insert(identity.id, address);
         let mut options = NodeOptions::new(identity);
         (options.replica.heartbeat_ms, options.replica.election_timeout_ms) = (20, (40, 40));
+        // This also shortens the wait for claims.
+        options.replica.reconnect_backoff_ms = (10, 10);
         let (surroundings, (opened, ready)) = (self.isolated_surroundings(), oneshot::channel());
         let machine =
             KvMachine::new(Default::default(), self.world.mutants).expect("the default limits are valid");
         let node: BoxFuture<()> = Box::pin(async move {
             let never: BoxFuture<()> = Box::pin(std::future::pending());
-            let asked = Asked { ignores_claims: true, ..Asked::default() };
             let node = Node {
                 machine,
                 options,
-                asked,
+                asked: Asked::default(),
                 volume: volume(),
                 surroundings,
                 observer,
