@@ -66,7 +66,8 @@ impl Operators {
         let spare = self.world.nodes_of(place).into_iter().find(|node| !self.world.has_begun(*node));
         let Some(spare) = spare.filter(|_| !draw.chance(LEAVING_SHARE)) else {
             let remove = self.any_voter(&status, draw).into_iter().collect();
-            return self.begin_change(leader, Change { remove, ..Change::default() }).await;
+            self.begin_change(leader, Change { remove, ..Change::default() }).await;
+            return;
         };
         let add = Some(places::address(spare).to_string());
         let added = self.world.ask_for_members(leader, Change { add, ..Change::default() }).await;
@@ -78,7 +79,8 @@ impl Operators {
         // The machines of a run are named by numbers. If the addition of an earlier one was undone, the group gives the
         // new member another number than its machine has. Such a member is removed before its machine starts.
         if node != spare {
-            return self.begin_change(leader, Change { remove: [node].into(), ..Change::default() }).await;
+            self.begin_change(leader, Change { remove: [node].into(), ..Change::default() }).await;
+            return;
         }
         self.world.watcher.note("world", "members.added", &places::name(node));
         let known = status
@@ -99,12 +101,16 @@ impl Operators {
             if member.matched + BEHIND_MAX >= status.log_last {
                 let leaves = draw.chance(REPLACING_SHARE).then(|| self.any_voter(&status, draw)).flatten();
                 let (promote, remove) = (BTreeSet::from([node]), leaves.into_iter().collect());
-                return self.begin_change(leader, Change { promote, remove, ..Change::default() }).await;
+                // A short log lets a member pass for caught up before it has connected, so the leader may refuse.
+                if self.begin_change(leader, Change { promote, remove, ..Change::default() }).await {
+                    return;
+                }
             }
         }
     }
 
-    async fn begin_change(&self, leader: NodeId, change: Change) {
+    /// Returns whether the group has begun `change`.
+    async fn begin_change(&self, leader: NodeId, change: Change) -> bool {
         let stopped_before = self.world.stopped_nodes();
         let is_begun = matches!(self.world.ask_for_members(leader, change.clone()).await, Some(Ok(_)));
         self.world.count(FaultKind::OpsMembers, is_begun);
@@ -112,6 +118,7 @@ impl Operators {
             let stopped = &stopped_before & &self.world.stopped_nodes();
             self.check_quorum(leader, &change, stopped.into_iter().map(|(id, _)| id).collect()).await;
         }
+        is_begun
     }
 
     /// Checks that a `change` that has just begun can commit without the nodes that have been `stopped` since before its request.

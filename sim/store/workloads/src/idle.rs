@@ -60,7 +60,10 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
     // A slow link would multiply the cost of each redirect, so its client does not idle until it needs any.
     let idle_ms = if is_slow { 0 } else { draw.below(IDLE_MS_MAX) };
     let key = Bytes::from(name.clone() + &".".repeat(if is_slow { SLOW_KEY_BYTES } else { 0 }));
-    let client = connect(world, number, DEADLINE_MS);
+    // Each node that a slow client tries costs it a whole transfer.
+    let cluster = &world.plan.configuration.cluster;
+    let deadline_ms = if is_slow { DEADLINE_MS * (cluster.nodes + cluster.spares) } else { DEADLINE_MS };
+    let client = connect(world, number, deadline_ms);
     if client.get(key.clone()).await.into_result().is_err() {
         return;
     }
@@ -75,6 +78,7 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
     let client_name = places::client_name(number);
     let situation = if is_slow { "over a slow link" } else { "after being idle" };
     world.watcher.note(&client_name, "client.call", &format!("get {name} {situation}"));
+    let config = world.watcher.latest_config();
     let outage = async {
         while connect(world, NEW_NUMBER, ATTEMPT_MS).get(key.clone()).await.into_result().is_ok() {
             sleep(Duration::from_millis(ATTEMPT_MS / 2)).await;
@@ -85,6 +89,10 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
         () = outage => return,
         outcome = client.get(key.clone()) => outcome,
     };
+    // No client can catch a shard that moves on while each request is still on its way.
+    if is_slow && world.watcher.latest_config() != config {
+        return;
+    }
     let violation = outcome.into_result().err().map(|why| {
         format!(
             "{client_name} cannot read {name} {situation}, although new clients could all the time: {why}"
