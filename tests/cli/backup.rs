@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eraft::client::store::{Op, Transaction};
-use eraft::machine::ctrler::shard_of;
-use eraft::types::ShardId;
 use serde_json::{Value, json};
 
 use crate::shell::{Shell, blocks};
-use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run, run_with_input};
+use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run, run_with_input, serve_as};
+use eraft::client::store::{Op, Transaction};
+use eraft::machine::ctrler::shard_of;
+use eraft::types::ShardId;
 
 /// A cluster of `eraft up`, and the variable that leads to it.
 struct Cluster {
@@ -442,4 +442,33 @@ fn any_bytes_are_exported_and_imported_and_mistakes_are_told_with_their_line() {
     let redis = r#"{"db":0,"key":"l","ttl":-1,"type":"list","value":["x"],"size":1}"#;
     import(&["import", "-", "--from", "redis"], redis)
         .failed(2, &["line 1", "\"l\" has the Redis type \"list\"", "--strings-only"]);
+}
+
+#[test]
+fn fencing_tokens_rise_if_a_group_loses_its_disks_just_after_a_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let ctrler = addresses(free_ports(1), 1);
+    let group = addresses(free_ports(1), 1);
+    let _ctrler = Server::start(&mut serve_as("ctrler", 1, &ctrler, directory.path()));
+    let start_group = |disk: &str, flags: &[&str]| {
+        let mut node = serve_as("shard", 1, &group, &directory.path().join(disk));
+        Server::start(node.args(["--gid", "100", "--ctrlers", &ctrler]).args(flags))
+    };
+    let ask = |arguments: &[&str]| {
+        let said = run(eraft().args(arguments).env("ERAFT_CTRLERS", &ctrler).current_dir(directory.path()));
+        assert_eq!(said.code, Some(0), "{said:?}");
+        said
+    };
+    let token =
+        || ask(&["lock", "job", "--", "printenv", "ERAFT_LOCK_TOKEN"]).text().trim().parse::<u64>().unwrap();
+    let node = start_group("first", &[]);
+    ask(&["join", &format!("100={group}")]);
+    ask(&["put", "a", "1"]);
+    ask(&["backup", "save", "saved.eraft"]);
+    ask(&["backup", "restore", "saved.eraft", "--into-existing"]);
+    let before = token();
+
+    drop(node);
+    let _node = start_group("second", &["--data-lost"]);
+    assert!(token() > before);
 }

@@ -3,20 +3,21 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::Manifest;
 use bytes::Bytes;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
-use eraft_base::types::ShardId;
+use eraft_base::types::{GroupId, ShardId};
 use eraft_client::store::CallOptions;
 use eraft_client::{Client, ErrorCode, Store};
 use eraft_machine::ctrler::Config;
-use eraft_machine::txn::{ttl_left_ms, version_after_restore};
+use eraft_machine::txn::{ttl_left_ms, version_after_restore, version_to_report};
 use eraft_proto::admin::StatusRequest;
 use eraft_proto::txn::{Track, step::Kind};
 use futures_util::future::join_all;
 
+use super::Manifest;
 use super::chain::{self, Chain, State};
 use super::keep::verify_chain;
 use super::origin::{Origin, discontinuity};
@@ -222,7 +223,33 @@ async fn raise_versions(
              the backup only if the clocks of both clusters were correct",
         );
     }
+    if is_upgraded && !await_version_floor(connection, version_min).await {
+        reporter.warn("restore: the controllers have not recorded the new key versions yet; until they have, versions fall if a \
+             group restarts with --data-lost");
+    }
     Ok(())
+}
+
+/// Waits until a group has reported `version` to the controllers, and returns whether it has. A group that loses its disks continues
+/// from their record, with a margin that is smaller than the jump of a restore.
+async fn await_version_floor(connection: &Connection, version: u64) -> bool {
+    const POLL: Duration = Duration::from_millis(100);
+    let Some(ctrlers) = connection.ctrlers() else { return true };
+    let clock = &connection.surroundings.clock;
+    let recorded = async {
+        loop {
+            // The floor comes with the record of any group. Controllers before release 0.1.5 have none.
+            if let Ok((registry, _)) = ctrlers.registry(Default::default(), &[GroupId(1)]).await
+                && registry
+                    .version_floor
+                    .is_none_or(|floor| version_to_report(version, floor, clock.wall_ms()).is_none())
+            {
+                return;
+            }
+            clock.sleep(POLL).await;
+        }
+    };
+    clock.timeout(connection.timeout, recorded).await.is_some()
 }
 
 /// The checks that run before any key is written.
