@@ -45,10 +45,10 @@ impl ChangeError {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fencing::standby::{FENCED, notice};
     use super::super::members::{Change, MEMBERS_MAX, plan, without_disk};
     use super::super::snapshots::BUSY;
     use super::*;
+    use crate::replica::standby::{FENCED, notice};
     use eraft_base::types::{NodeId, StoreId};
     use eraft_proto::raft::GroupIdentity;
     use eraft_raft::{MemberRecord, Membership};
@@ -117,6 +117,6 @@ mod tests {
     fn fenced_role_recovery_suffix_and_comparison_mark_are_stable() {
         assert_eq!(FENCED, "fenced");
         assert_eq!(super::super::RECOVERED, '~');
-        assert_eq!(super::super::sum::MARK, b"\0eraft: compare the replicas here");
+        assert_eq!(crate::replica::stores::sum::MARK, b"\0eraft: compare the replicas here");
     }
 }

@@ -1,10 +1,9 @@
 //! Inspects the stores of a stopped replica without repairing them.
 
-use super::LOG_STORE;
-use super::driver::ReplicaError;
-use super::log_store::LogStore;
-use super::pointer::{StatePointer, Trust};
-use super::state::{State, Summary};
+use super::outcome::ReplicaError;
+use super::stores::log_store::{LOG_STORE, LogStore};
+use super::stores::pointer::{StatePointer, Trust};
+use super::stores::state::{State, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::Mutants;
 use eraft_machine::DRIVER_PREFIX;

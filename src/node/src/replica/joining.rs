@@ -14,11 +14,14 @@ use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use super::driver::{Event, Opened, ReplicaError};
-use super::fencing::{adopt, file};
-use super::membership_state::MembershipState;
+use super::driver::Opened;
+use super::event::Event;
+use super::membership::fencing::{adopt, file};
+use super::membership::membership_state::MembershipState;
 use super::options::{Options, ms};
-use super::{Service, Setup, wire};
+use super::outcome::ReplicaError;
+use super::setup::Setup;
+use super::{Service, wire};
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 use eraft_env::frames::{Joiner, Splitter};
@@ -26,7 +29,6 @@ use eraft_env::link::{Channel, Party, Route};
 use eraft_env::names::{one_dialable, written};
 use eraft_env::timers::Moment;
 use eraft_env::{Surroundings, channel_frames, incoming, outgoing};
-use eraft_machine::StateMachine;
 use eraft_proto::admin::Status;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;
@@ -48,11 +50,11 @@ const AGREE_MS: u64 = 2_000;
 const NOTICE_EVERY_MS: u64 = 5_000;
 
 /// A replica that has an empty data directory and no group yet.
-pub(super) struct JoiningNode<M: StateMachine> {
-    pub setup: Setup<M>,
+pub(super) struct JoiningNode {
+    pub setup: Setup,
     pub opened: Opened,
     pub membership_state: Arc<MembershipState>,
-    pub inbox: mpsc::Receiver<Event<M>>,
+    pub inbox: mpsc::Receiver<Event>,
     /// The last error for each node that does not respond.
     pub silence: BTreeMap<NodeId, String>,
 }
@@ -108,7 +110,7 @@ fn is_refusal(status: &tonic::Status) -> bool {
     matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated | Unimplemented)
 }
 
-impl<M: StateMachine> JoiningNode<M> {
+impl JoiningNode {
     /// Runs discovery until this node is durably a member of a group. Returns `false` if the node is shut down or all
     /// its handles are dropped first.
     pub async fn enter(
@@ -187,7 +189,7 @@ impl<M: StateMachine> JoiningNode<M> {
     /// its ID after the upgrade instead.
     fn new_identities(&self, log_version: u32) -> pb::Identities {
         let surroundings = &self.setup.surroundings;
-        let is_upgraded = log_version >= super::fencing::LOG_VERSION_IDENTITIES
+        let is_upgraded = log_version >= super::membership::fencing::LOG_VERSION_IDENTITIES
             && !surroundings.buggify.forces(Point::BootstrapWithoutId);
         if is_upgraded {
             pb::Identities { log_version, ..adopt::draw(surroundings, self.id()) }
@@ -220,7 +222,7 @@ impl<M: StateMachine> JoiningNode<M> {
     }
 
     /// Refuses a request, because this node is not a member yet. The sender may try another node.
-    fn decline(&mut self, event: Event<M>) {
+    fn decline(&mut self, event: Event) {
         match event {
             Event::Tuning { tuning, reply } => {
                 let options = self.setup.options.tuned(tuning);

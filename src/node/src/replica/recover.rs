@@ -3,7 +3,8 @@
 //! This is unsafe: acknowledged entries may be missing on this replica, and unacknowledged entries in its log become
 //! committed. It is therefore always an operator's decision and never automatic.
 
-use super::driver::{self, ReplicaError};
+use super::driver;
+use super::outcome::ReplicaError;
 use eraft_base::types::{Index, NodeId, StoreId};
 use eraft_raft::{Config, Entry, HardState, MemberRecord, Membership, Payload, Persist, Position, WriteId};
 use eraft_storage::{StorageError, Volume};
@@ -104,7 +105,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::replica::state::{APPLIED_KEY, Summary};
+    use crate::replica::stores::state::{APPLIED_KEY, Summary};
     use eraft_machine::Content;
     use eraft_machine::view::Batch;
     use eraft_raft::founding::Place;

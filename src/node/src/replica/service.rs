@@ -1,7 +1,7 @@
 //! The gRPC service for the peers' streams. It puts their messages into the driver's inbox.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -10,51 +10,34 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Handle;
-use super::condition::Condition;
-use super::driver::Event;
-use super::identity::Identity;
-use super::membership_state::MembershipState;
-use super::options::Options;
-use super::snapshots::{Receiving, Travelled, answer_frame, receive};
-use eraft_base::mutants::Mutants;
+use super::context::Context;
+use super::event::Event;
+use super::handle::Handle;
+use super::snapshots::{Receiving, answer_frame, receive};
+use crate::replica::machine::AnyMachine;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::caller::Caller;
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::hello::{HANDSHAKE_MAX, first_message};
 use eraft_env::link::{Channel, Frames, Party, Route};
-use eraft_env::{Surroundings, channel_frames, incoming, spawn};
-use eraft_machine::StateMachine;
+use eraft_env::{channel_frames, incoming, spawn};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::founding_server::Founding;
 use eraft_proto::raft::raft_server::Raft;
 use eraft_raft::{Body, Message};
-use eraft_storage::Volume;
 
 /// The most answers that wait on a snapshot stream; there are only two.
 const ANSWERS_MAX: usize = 2;
 
-/// The parts of a replica that its services use besides the driver.
-pub(super) struct Context {
-    pub identity: Identity,
-    pub membership_state: Arc<MembershipState>,
-    pub options: Options,
-    pub surroundings: Surroundings,
-    pub volume: Arc<dyn Volume>,
-    /// The active mutants; zero-sized without the `mutants` feature.
-    pub mutants: Mutants,
-    pub travelled: Arc<Travelled>,
-    pub condition: Arc<Condition>,
-}
-
 /// Receives the peers' streams for one replica.
-pub struct RaftService<M: StateMachine> {
-    handle: Handle<M>,
+pub struct RaftService<M = AnyMachine> {
+    handle: Handle,
+    machine: PhantomData<fn() -> M>,
 }
 
-impl<M: StateMachine> Clone for RaftService<M> {
+impl<M> Clone for RaftService<M> {
     fn clone(&self) -> Self {
-        Self { handle: self.handle.clone() }
+        Self { handle: self.handle.clone(), machine: PhantomData }
     }
 }
 
@@ -74,7 +57,7 @@ fn own_payloads(frames: impl Stream<Item = Result<pb::Frame, Status>> + Send + '
 }
 
 #[tonic::async_trait]
-impl<M: StateMachine> Raft for RaftService<M> {
+impl<M: 'static> Raft for RaftService<M> {
     type MessagesStream = Answers;
 
     async fn messages(&self, request: Request<Streaming<pb::Frame>>) -> Result<Response<Answers>, Status> {
@@ -118,7 +101,7 @@ impl<M: StateMachine> Raft for RaftService<M> {
 }
 
 #[tonic::async_trait]
-impl<M: StateMachine> Founding for RaftService<M> {
+impl<M: 'static> Founding for RaftService<M> {
     async fn begin_without(&self, request: Request<pb::LeaveOut>) -> Result<Response<pb::LeftOut>, Status> {
         let caller = Caller::of(request.extensions());
         let pb::LeaveOut { cluster_id, nodes } = request.into_inner();
@@ -161,13 +144,14 @@ impl<M: StateMachine> Founding for RaftService<M> {
     }
 }
 
-impl<M: StateMachine> RaftService<M> {
-    pub(super) fn new(handle: Handle<M>) -> Self {
-        Self { handle }
+impl<M> Handle<M> {
+    /// The gRPC service for the peers.
+    pub fn raft_service(&self) -> RaftService<M> {
+        RaftService { handle: self.erased(), machine: PhantomData }
     }
 }
 
-impl<M: StateMachine> Handle<M> {
+impl Handle {
     /// Receives a peer's messages until its stream ends. An error is the reason for rejecting the peer.
     pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
         let hello = hello(&mut frames).await?;
@@ -214,7 +198,7 @@ impl<M: StateMachine> Handle<M> {
     }
 }
 
-impl<M: StateMachine> Handle<M> {
+impl Handle {
     /// As [`Context::admit`]. Also passes on identities that the peer knows and this node does not. They reach the driver
     /// before the peer's messages or snapshot do.
     async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
@@ -305,21 +289,21 @@ impl Context {
 
 /// Tells the driver when a leader's stream ends. This happens on drop, because gRPC cancels the call when its
 /// connection breaks.
-struct CloseNotice<'a, M: StateMachine> {
-    events: &'a mpsc::Sender<Event<M>>,
+struct CloseNotice<'a> {
+    events: &'a mpsc::Sender<Event>,
     from: NodeId,
     /// Whether the stream has carried a message that only leaders send.
     has_led: bool,
 }
 
-impl<M: StateMachine> CloseNotice<'_, M> {
+impl CloseNotice<'_> {
     fn note(&mut self, messages: &[Message]) {
         let leads = |message: &Message| matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         self.has_led = self.has_led || messages.iter().any(leads);
     }
 }
 
-impl<M: StateMachine> Drop for CloseNotice<'_, M> {
+impl Drop for CloseNotice<'_> {
     fn drop(&mut self) {
         if self.has_led {
             // If the inbox is full, the election timeout detects the failure.

@@ -4,9 +4,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::fencing::Mismatch;
-use super::requests::tests::{CLIENT, put, request, serve_with};
-use super::{Action, ClientService, RateLimiter, Served};
+use super::machines::services::NodePipeline;
+use super::pipeline::requests::tests::{CLIENT, put, request, serve_with};
+use super::pipeline::route::Mismatch;
+use super::{Action, RateLimiter, Served};
 use crate::replica::Options;
 use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
@@ -17,8 +18,9 @@ use eraft_machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use eraft_machine::kv::{KvLimits, KvMachine, VALUE_BYTES_CEILING};
 use eraft_machine::shardkv::{NotServed, ShardMachine, ShardReply};
 use eraft_machine::view::{Batch, View, ViewError};
+use eraft_proto::kv as pb;
 use eraft_proto::kv::request::Operation;
-use eraft_proto::kv::{self as pb, mutation, reply};
+use eraft_proto::kv::{mutation, reply};
 use eraft_proto::raft::GroupIdentity;
 
 #[derive(Clone)]
@@ -46,10 +48,7 @@ fn code_of(machine: &impl Served, operation: Operation) -> Option<ErrorCode> {
 }
 
 /// Sends requests until one is refused, and returns the code of the refusal.
-async fn first_refusal(
-    service: &ClientService<KvMachine>,
-    next: fn(u64) -> pb::Request,
-) -> Option<ErrorCode> {
+async fn first_refusal(service: &NodePipeline, next: fn(u64) -> pb::Request) -> Option<ErrorCode> {
     let (service, caller) =
         (std::sync::Arc::new(service.clone()), Caller::trusted(([127, 0, 0, 1], 1).into()));
     service.answer(request(Operation::OpenSession(pb::OpenSession { client: CLIENT })), &caller, None).await;
@@ -133,6 +132,7 @@ async fn expired_and_rate_limited_requests_have_codes() {
     let service = serve_with(Options::default()).await;
     let expired = |sequence| pb::Request { deadline_ms: 0, ..put(sequence) };
     assert_eq!(first_refusal(&service, expired).await, Some(ErrorCode::DeadlineExceeded));
-    let service = service.rate_limited_by(Some(Arc::new(RateLimiter::new(NonZeroU32::MIN))));
+    let mut service = service;
+    service.rate_limiter = Some(Arc::new(RateLimiter::new(NonZeroU32::MIN)));
     assert_eq!(first_refusal(&service, put).await, Some(ErrorCode::RateLimited));
 }

@@ -4,62 +4,55 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+use futures_util::future;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::directory::check_identity;
+use super::gateway::{Gateway, GatewayOptions};
+use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
+use super::machines::changes::ChangeLogs;
+use super::machines::services::MachineServices;
+use super::machines::txn::{Monitor, Worker};
+use super::pipeline::erased::{AnyServed, erase};
+use super::pipeline::requests::Pipeline;
+use crate::replica::{AnyMachine, Handle, Identity, Options, Replica, Setup};
+use crate::service::{ClientService, Controls, RateLimiter, Served};
+use eraft_client::Client;
+use eraft_env::observe::{Both, Observer};
+use eraft_env::{Surroundings, spawn};
+use eraft_proto::admin::admin_server::AdminServer;
+use eraft_proto::backup::backup_server::BackupServer;
+use eraft_proto::kv::kv_server::KvServer;
+use eraft_proto::raft::founding_server::FoundingServer;
+use eraft_proto::raft::raft_server::RaftServer;
+use eraft_raft as raft;
+use eraft_storage::{BoxFuture, Volume};
+
 #[cfg(not(madsim))]
 use std::sync::atomic::AtomicBool;
 
-use prost::Message as _;
-use tokio::sync::oneshot;
 #[cfg(not(madsim))]
 use tonic_health::pb::health_server::HealthServer;
 
 #[cfg(not(madsim))]
-use super::api::add_apis;
-use super::changes::ChangeLogs;
+use super::admin::health::grpc::HealthService;
 #[cfg(madsim)]
 use super::gateway::grpc::KeyValueService;
-use super::gateway::{Gateway, GatewayOptions};
-use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
-use super::txn::{Monitor, Worker};
 #[cfg(not(madsim))]
-use crate::replica::inspect::{self, Inspection};
-use crate::replica::{FORMAT_VERSION, Handle, Identity, LOG_STORE, Options, Replica, ReplicaError, Setup};
+use super::listen::api::add_apis;
 #[cfg(not(madsim))]
 use crate::service::Authenticator;
-#[cfg(not(madsim))]
-use crate::service::health::grpc::HealthService;
-use crate::service::{ClientService, Controls, RateLimiter, Served};
-use eraft_base::mutants::{Mutants, mutate};
-use eraft_base::types::{NodeId, StoreId};
-use eraft_client::Client;
-use eraft_env::observe::{Both, Observer};
-use eraft_env::{Surroundings, spawn};
-use eraft_machine::kv::LimitError;
-use eraft_proto::admin::admin_server::AdminServer;
 #[cfg(madsim)]
 use eraft_proto::api::{coordination_server::CoordinationServer, key_value_server::KeyValueServer};
-use eraft_proto::backup::backup_server::BackupServer;
-use eraft_proto::kv::kv_server::KvServer;
-use eraft_proto::raft as pb;
-use eraft_proto::raft::founding_server::FoundingServer;
-use eraft_proto::raft::raft_server::RaftServer;
-use eraft_raft as raft;
-use eraft_storage::{BoxFuture, StorageError, Volume};
 
-/// The small file that identifies the node that owns a data directory.
+#[cfg(not(madsim))]
 #[doc(hidden)]
-pub const IDENTITY_FILE: &str = "identity";
-
-/// The error message for a directory without an identity file.
+pub use super::directory::inspect;
 #[doc(hidden)]
-pub const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; node directories are named DIR/n1, \
- DIR/ctrler/n1 or DIR/g100/n1";
-
-/// What to do about a data directory that lacks something.
-const PUT_IT_BACK: &str = "restore it, or move the data directory aside so that the node rejoins as it would after a disk replacement";
-
-/// What is said of a data directory that has a state and no log.
-const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing, so this node has lost its \
-     votes and acknowledged entries";
+pub use super::directory::{IDENTITY_FILE, NO_NODE};
+pub use super::error::NodeError;
 
 /// gRPC messages are at most this large, in both directions; larger ones are cut into frames.
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -80,37 +73,6 @@ impl NodeOptions {
     pub fn new(identity: Identity) -> Self {
         let raft = raft::Config::new(identity.id);
         Self { identity, raft, replica: Options::default() }
-    }
-}
-
-/// The reason why a node did not start or has stopped.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum NodeError {
-    /// The options are invalid.
-    #[error("{0}")]
-    Options(String),
-    /// The state machine's limits are invalid.
-    #[error("{0}")]
-    Limits(#[from] LimitError),
-    /// The data directory belongs to another node.
-    #[error("{0}")]
-    Identity(String),
-    /// The address cannot be listened on.
-    #[error("cannot listen on {address}: {reason}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The operating system's error message.
-        reason: String,
-    },
-    /// The replica failed.
-    #[error("{0}")]
-    Replica(#[from] ReplicaError),
-}
-
-impl From<StorageError> for NodeError {
-    fn from(error: StorageError) -> Self {
-        NodeError::Replica(error.into())
     }
 }
 
@@ -148,7 +110,7 @@ pub struct Asked {
     /// The settings of the HTTP and typed gRPC APIs.
     pub gateway: GatewayOptions,
     /// The settings and the local state of live shard migration.
-    pub live_migration: Arc<super::shardkv::LiveMigration>,
+    pub live_migration: Arc<super::machines::shardkv::LiveMigration>,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
@@ -204,6 +166,66 @@ pub(crate) async fn serve_with_custom<M: Served>(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), NodeError> {
     let Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready } = node;
+    let on_ready = Box::new(move |handle: Handle| {
+        let work = beside(handle.typed()).map(tokio::spawn);
+        if let Some(ready) = ready {
+            let _ = ready.send(handle.typed());
+        }
+        work
+    });
+    let node = ErasedNode {
+        machine: erase(machine),
+        options,
+        asked,
+        volume,
+        surroundings,
+        observer,
+        ctrlers,
+        on_ready,
+        #[cfg(not(madsim))]
+        custom,
+        shutdown: Box::pin(shutdown),
+    };
+    node.run().await
+}
+
+/// A [`Node`] and its callbacks, without type parameters.
+struct ErasedNode<'a> {
+    machine: AnyServed,
+    options: NodeOptions,
+    asked: Asked,
+    volume: Arc<dyn Volume>,
+    surroundings: Surroundings,
+    observer: Arc<dyn Observer>,
+    ctrlers: Option<Ctrlers>,
+    /// Called when the node listens. Returns the task that runs beside the replica.
+    on_ready: Box<dyn FnOnce(Handle) -> Option<JoinHandle<()>> + Send + 'a>,
+    #[cfg(not(madsim))]
+    custom: Option<super::CustomService>,
+    shutdown: future::BoxFuture<'a, ()>,
+}
+
+impl<'a> ErasedNode<'a> {
+    /// An `async fn` is compiled in every crate that awaits it. Behind this box, the node is compiled only here.
+    #[inline(never)]
+    fn run(self) -> future::BoxFuture<'a, Result<(), NodeError>> {
+        Box::pin(run(self))
+    }
+}
+
+async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
+    let ErasedNode {
+        machine,
+        options,
+        asked,
+        volume,
+        surroundings,
+        observer,
+        ctrlers,
+        on_ready,
+        shutdown,
+        ..
+    } = node;
     let NodeOptions { identity, raft, replica: replica_options } = options;
     replica_options.check().map_err(NodeError::Options)?;
     let address = *identity.nodes.get(&identity.id).ok_or_else(|| {
@@ -218,15 +240,15 @@ pub(crate) async fn serve_with_custom<M: Served>(
     let listener = listener.with_authenticator(asked.authenticator);
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
     if let Some(ctrlers) = &ctrlers {
-        super::epochs::restore(ctrlers.client.epochs(), &*volume).await?;
+        super::machines::epochs::restore(ctrlers.client.epochs(), &*volume).await?;
     }
 
     let change_logs = Arc::new(ChangeLogs::new(identity.service, identity.id, &surroundings, raft.mutants));
     let monitor = Arc::new(Monitor::default());
-    let records = Arc::new(super::records::RecordBytes::uncounted());
+    let records = Arc::new(super::machines::records::RecordBytes::uncounted());
     let of_service = Both(change_logs.clone(), Arc::new(Both(monitor.clone(), records.clone())));
     let setup = Setup {
-        machine: machine.clone(),
+        machine: AnyMachine(machine.clone()),
         config: raft,
         identity: identity.clone(),
         options: replica_options,
@@ -234,10 +256,7 @@ pub(crate) async fn serve_with_custom<M: Served>(
         observer: Arc::new(Both(observer.clone(), Arc::new(of_service))),
         volume: volume.clone(),
     };
-    let replica = match asked.joins {
-        true => Replica::open_or_join(setup, store).await?,
-        false => Replica::open_or_found(setup, store).await?,
-    };
+    let replica: Replica = Replica::open_newcomer(setup, store, asked.joins).await?;
     let claims_until = replica.grace_period().map(|period| surroundings.clock.sleep(period));
     let handle = replica.handle();
     handle.set_replaying(asked.data_lost && ctrlers.is_some());
@@ -245,27 +264,36 @@ pub(crate) async fn serve_with_custom<M: Served>(
     let raft_server = RaftServer::new(handle.raft_service())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
-    let (id, clock) = (identity.id, surroundings.clock.clone());
-    let expiry = super::expiry::run(machine.clone(), handle.clone(), records.clone(), clock.clone());
-    let mut service = ClientService::new(machine.clone(), handle.clone(), identity, surroundings);
-    service.records = records;
-    let service = service
-        .observed_by(observer)
-        .following(ctrlers)
-        .controlled_by(asked.controls)
-        .migrating(asked.live_migration)
-        .with_change_logs(change_logs)
-        .monitored_by(monitor.clone())
-        .rate_limited_by(asked.rate_limiter.clone());
+    let id = identity.id;
+    let clock = surroundings.clock.clone();
+    let expiry =
+        super::machines::expiry::run(machine.clone(), handle.clone(), records.clone(), clock.clone());
+    handle.set_txn_monitor(monitor.clone());
+    let services = MachineServices {
+        records,
+        change_logs: Some(change_logs),
+        monitor: monitor.clone(),
+        live_migration: asked.live_migration,
+        ..MachineServices::default()
+    };
+    let mut pipeline = Pipeline::new(services, machine.clone(), handle.clone(), identity, surroundings);
+    pipeline.observer = observer;
+    pipeline.rate_limiter = asked.rate_limiter.clone();
+    if let Some(Ctrlers { addresses, client }) = ctrlers {
+        pipeline.epochs = client.epochs().clone();
+        pipeline.services.ctrlers = addresses.into();
+        pipeline.services.ctrlers_client = Some(client);
+    }
+    let service: ClientService = ClientService::of(pipeline.clone(), asked.controls);
     // The gateway holds only a weak reference, so that open connections do not keep the data directory locked.
-    let shared = Arc::new(service.clone());
+    let shared = Arc::new(pipeline);
     let gateway = Gateway::of_node(&shared, address, asked.gateway, asked.rate_limiter);
     let store = gateway.store().clone();
-    let ctrlers = service.ctrlers_client.clone();
+    let ctrlers = shared.services.ctrlers_client.clone();
     let worker = Worker { machine, handle: handle.clone(), clock: clock.clone(), store, ctrlers, monitor };
-    let epochs = super::epochs::maintain(
-        service.epochs.clone(),
-        service.identity.service,
+    let epochs = super::machines::epochs::maintain(
+        shared.epochs.clone(),
+        shared.identity.service,
         handle.clone(),
         volume,
         clock.clone(),
@@ -288,7 +316,7 @@ pub(crate) async fn serve_with_custom<M: Served>(
             HealthService::of_node(handle.clone(), asked.is_draining, gateway.clone(), clock.clone());
         add_apis(router, gateway, clock.clone(), Some(&advertised), health.readiness())
             .with_unsent(shared.unsent.clone())
-            .with_custom(custom)
+            .with_custom(node.custom)
             .add_service(for_operators(HealthServer::new(health)))
     };
     #[cfg(madsim)]
@@ -313,12 +341,8 @@ pub(crate) async fn serve_with_custom<M: Served>(
     if let Some(claims_until) = claims_until {
         claims_until.await;
     }
-    let upkeep =
-        spawn(futures_util::future::join4(handle.clone().adopt_identity(), expiry, epochs, worker.run()));
-    let work = beside(handle.clone()).map(tokio::spawn);
-    if let Some(ready) = ready {
-        let _ = ready.send(handle);
-    }
+    let upkeep = spawn(future::join4(handle.clone().adopt_identity(), expiry, epochs, worker.run()));
+    let work = on_ready(handle);
     let result = replica.run(shutdown).await;
     // The replica has stopped; connections end with it, so the server need not wait for its clients.
     let _ = stop.send(());
@@ -328,144 +352,4 @@ pub(crate) async fn serve_with_custom<M: Served>(
     upkeep.abort();
     server.abort();
     Ok(result?)
-}
-
-/// Reads the identity of the node that owns `volume`.
-pub(super) async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
-    let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
-        return Err(NodeError::Identity(NO_NODE.to_owned()));
-    };
-    decode_identity(&bytes).map_err(NodeError::from)
-}
-
-/// Opens the stores of a stopped node without repairing them. `volume` must be a copy of the data directory.
-#[cfg(not(madsim))]
-#[doc(hidden)]
-pub async fn inspect(volume: &dyn Volume) -> Result<(pb::Identity, Inspection), NodeError> {
-    Ok((read_identity(volume).await?, inspect::inspect(volume).await?))
-}
-
-/// Reads the content of the identity file. An empty one would decode, too.
-fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
-    let damaged = |reason: String| {
-        ReplicaError::Inconsistent(format!("the file {IDENTITY_FILE:?} is corrupt: {reason}; {PUT_IT_BACK}"))
-    };
-    let found = pb::Identity::decode(bytes).map_err(|error| damaged(error.to_string()))?;
-    if found.format_version == 0 { Err(damaged("it has no format version".to_owned())) } else { Ok(found) }
-}
-
-/// Writes this node's identity and a new store ID to an empty data directory, or checks that an existing directory has
-/// the same identity. Returns the store ID.
-///
-/// A directory whose stores were deleted gets a new store ID, because the node would otherwise vote as if it still had
-/// its data. For the same reason, a directory that has a state but has lost its log is rejected.
-pub(super) async fn check_identity(
-    volume: &dyn Volume,
-    identity: &Identity,
-    surroundings: &Surroundings,
-    mutants: Mutants,
-) -> Result<StoreId, NodeError> {
-    let own = pb::Identity {
-        format_version: FORMAT_VERSION,
-        cluster_id: identity.cluster_id.clone(),
-        node_id: identity.id.0,
-        service: identity.service.to_string(),
-        store: surroundings.draws.own_site("store", identity.id.0).next().between(1, u64::MAX),
-        alone_from: 0,
-    };
-    let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
-        if let Some(store) = volume.list().await?.first() {
-            let reason = format!(
-                "the store {store:?} exists, but the file {IDENTITY_FILE:?} that identifies its node is \
-                 missing; {PUT_IT_BACK}"
-            );
-            return Err(ReplicaError::Inconsistent(reason).into());
-        }
-        volume.replace_file(IDENTITY_FILE, own.encode_to_vec()).await?;
-        return Ok(StoreId(own.store));
-    };
-    let found = decode_identity(&bytes)?;
-    let differs = |what: &str, found: &dyn std::fmt::Display, own: &dyn std::fmt::Display| {
-        Err(NodeError::Identity(format!(
-            "{what} mismatch: the stored data was written for {what} {found}, but this process is \
-             configured for {what} {own}"
-        )))
-    };
-    let quoted = |name: &str| format!("{name:?}");
-    if found.format_version != own.format_version {
-        differs("format", &found.format_version, &own.format_version)
-    } else if found.cluster_id != own.cluster_id {
-        differs("cluster", &quoted(&found.cluster_id), &quoted(&own.cluster_id))
-    } else if found.service != own.service {
-        differs("service", &quoted(&found.service), &quoted(&own.service))
-    } else if found.node_id != own.node_id {
-        differs("node", &NodeId(found.node_id), &identity.id)
-    } else {
-        mutate!(mutants, (), FoundingNameNotDurable => return Ok(StoreId(own.store)));
-        let stores = volume.list().await?;
-        // The log is made before the state, so no crash leaves the state alone. The state may be as empty as that of a new
-        // node: it reaches the disk later than the log.
-        if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
-            return Err(ReplicaError::Inconsistent(format!("{LOG_IS_MISSING}; {PUT_IT_BACK}")).into());
-        }
-        if found.store != 0 && !stores.is_empty() {
-            return Ok(StoreId(found.store));
-        }
-        // Give the directory a new id. Older data directories have none yet. One without stores was emptied, or was made a
-        // moment ago, so that no other node knows its id.
-        volume.replace_file(IDENTITY_FILE, own.encode_to_vec()).await?;
-        Ok(StoreId(own.store))
-    }
-}
-
-#[cfg(all(test, not(madsim)))]
-mod tests {
-    use super::*;
-    use crate::replica::Service;
-    use eraft_env::buggify::Buggify;
-    use eraft_env::link::Link;
-    use eraft_env::random::Draws;
-    use eraft_env::timers::Clock;
-    use eraft_storage::memory::MemoryVolume;
-
-    /// With its old ID, the member would count as holding the writes that it has acknowledged, and they could be lost.
-    #[tokio::test]
-    async fn a_directory_without_its_stores_gets_another_id() {
-        let (id, volume) = (NodeId(1), MemoryVolume::default());
-        let identity =
-            Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
-        let start = async |seed| {
-            let (clock, draws) = (Clock::default(), Draws::new(seed, "identity"));
-            let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
-            let store = check_identity(&volume, &identity, &around, Mutants::default()).await;
-            drop(volume.open("log").await.expect("a store"));
-            store.expect("it is the same node")
-        };
-        let first = start(1).await;
-        assert_eq!(start(2).await, first);
-        volume.remove("log").await.expect("it is closed");
-        let second = start(3).await;
-        assert!(second != first && start(4).await == second);
-    }
-
-    /// Before its state reaches the disk, such a member's directory looks like that of a node that has never had a group.
-    #[tokio::test]
-    async fn a_directory_without_its_log_is_refused_even_if_its_state_is_empty() {
-        let (id, volume) = (NodeId(1), MemoryVolume::default());
-        let identity =
-            Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
-        let (clock, draws) = (Clock::default(), Draws::new(1, "identity"));
-        let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
-        let check = async || check_identity(&volume, &identity, &around, Mutants::default()).await;
-        check().await.expect("it is new");
-        for name in ["log", "state.0"] {
-            drop(volume.open(name).await.expect("a store"));
-        }
-        let first = check().await.expect("it is whole");
-        volume.remove("log").await.expect("it is closed");
-        let error = check().await.expect_err("the log is missing").to_string();
-        assert!(error.contains("the Raft log is missing") && error.contains("disk replacement"), "{error}");
-        drop(volume.open("log").await.expect("it is put back"));
-        assert_eq!(check().await.ok(), Some(first), "nothing was changed");
-    }
 }

@@ -3,16 +3,18 @@
 
 use prost::Message as _;
 
-use super::node::{IDENTITY_FILE, NodeError, read_identity};
+use super::directory::{IDENTITY_FILE, read_identity};
+use super::error::NodeError;
 use crate::replica::{LOG_VERSION, group_file, recover};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::Surroundings;
 use eraft_machine::txn;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
-#[cfg(not(madsim))]
-use eraft_raft::Membership;
 use eraft_raft::Position;
 use eraft_storage::Volume;
+
+#[cfg(not(madsim))]
+use eraft_raft::Membership;
 
 /// The information in the data directory of a stopped node.
 #[cfg(not(madsim))]
@@ -176,7 +178,7 @@ async fn write_unfenced(
 mod tests {
     use super::*;
     use crate::replica::{Identity, Service};
-    use crate::service::node::check_identity;
+    use crate::service::directory::check_identity;
     use eraft_base::mutants::Mutants;
     use eraft_env::buggify::Buggify;
     use eraft_env::link::Link;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tonic_health::pb::health_server::HealthServer;
 
 use super::Authenticator;
-use super::api::add_apis;
+use super::admin::health::Question;
+use super::admin::health::grpc::{Checked, HealthService};
+use super::error::NodeError;
 use super::gateway::Gateway;
-use super::health::Question;
-use super::health::grpc::{Checked, HealthService};
+use super::listen::api::add_apis;
 use super::listen::{Listener, for_operators, listen, serve_router, server};
-use super::node::NodeError;
 use eraft_env::BoxFuture;
 use eraft_env::timers::Clock;
 

@@ -24,7 +24,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 use super::drain_state::DrainState;
-use crate::service::health::{ANSWER_MAX, Question, Said, checks, told};
+use crate::service::admin::health::{ANSWER_MAX, Question, Said, checks, told};
 use eraft_env::BoxFuture;
 use eraft_env::observe::Observer as _;
 use eraft_proto::admin::Status;

@@ -7,15 +7,15 @@ use tokio::sync::Notify;
 
 use super::context::Context;
 use super::in_flight::InFlight;
-use super::inbox::ReplicaError;
 use super::timers::{Alarm, Timers};
+use crate::replica::machine::{AnyAnswer, AnyQuery, AnyReply, DynMachine};
 use crate::replica::options::{Options, ms};
-use crate::replica::state::{State, Summary};
+use crate::replica::outcome::ReplicaError;
+use crate::replica::stores::state::{State, Summary};
 use eraft_base::types::Index;
 use eraft_env::buggify::Point;
 use eraft_env::observe::{Event as Observed, Measured};
 use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
 use eraft_machine::view::ViewError;
 use eraft_raft::{Entry, Log, Membership, Payload, Position, Raft};
 use eraft_storage::{StorageError, Store};
@@ -27,8 +27,8 @@ pub(super) struct Flush {
 }
 
 /// The state machine, its state, and the committed entries that have yet to be applied.
-pub(super) struct Applier<M> {
-    machine: M,
+pub(super) struct Applier {
+    machine: Arc<dyn DynMachine>,
     state: State,
     flush: InFlight<Flush>,
     /// The committed entries that wait because the overlay is full or the time slice has ended.
@@ -41,8 +41,8 @@ pub(super) struct Applier<M> {
     read_error: Option<ViewError>,
 }
 
-impl<M: StateMachine> Applier<M> {
-    pub fn new(machine: M, state: State, waiters: Arc<Notify>) -> Self {
+impl Applier {
+    pub fn new(machine: Arc<dyn DynMachine>, state: State, waiters: Arc<Notify>) -> Self {
         Self {
             machine,
             state,
@@ -100,10 +100,10 @@ impl<M: StateMachine> Applier<M> {
 
     /// Counts the state machine's internal keys, which the status and the quota exclude. Must be called for each newly opened state.
     pub fn count_internal_keys(&mut self) -> Result<(), ViewError> {
-        self.state.set_apart::<M>()
+        self.state.set_apart(&*self.machine)
     }
 
-    pub fn query(&self, query: &M::Query) -> Result<M::Answer, ViewError> {
+    pub fn query(&self, query: &AnyQuery) -> Result<AnyAnswer, ViewError> {
         self.machine.read(&self.state, query)
     }
 
@@ -169,7 +169,7 @@ impl<M: StateMachine> Applier<M> {
         entry: &Entry,
         log: &Log,
         context: &Context,
-    ) -> Result<Option<M::Reply>, ViewError> {
+    ) -> Result<Option<AnyReply>, ViewError> {
         let position = entry.position();
         self.state.begin_entry();
         let (batch, reply) = match &entry.payload {
@@ -267,16 +267,17 @@ impl<M: StateMachine> Applier<M> {
 
 #[cfg(feature = "mutants")]
 pub(super) mod mutated {
-    use super::super::inbox::{Answer, Decision};
-    use super::{Applier, Position, StateMachine};
+    use super::{AnyReply, Applier, Position};
+    use crate::replica::event::Answer;
+    use crate::replica::outcome::Decision;
 
     /// `kv.reply_before_log`: computes the result of `command` now, and reports it in place of the real result.
-    pub fn reply_before_log<M: StateMachine>(
-        applier: &Applier<M>,
+    pub fn reply_before_log(
+        applier: &Applier,
         at: Position,
         command: &[u8],
-        reply: Answer<M::Reply>,
-    ) -> Answer<M::Reply> {
+        reply: Answer<AnyReply>,
+    ) -> Answer<AnyReply> {
         let Ok((_, early)) = applier.machine.apply(&applier.state, at, command) else { return reply };
         Answer::then(move |decision, stages| {
             let decision = match decision {

@@ -139,10 +139,10 @@ impl CatchUp {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use super::super::Event;
     use super::super::tests::{Journal, elect, replica, say};
     use super::*;
     use crate::replica::Options;
+    use crate::replica::event::Event;
     use eraft_base::types::{NodeId, StoreId, Term};
     use eraft_proto::raft::Condition;
     use eraft_raft::{Entry, Message, Payload, Position};

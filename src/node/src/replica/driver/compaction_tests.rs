@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::super::Observed;
 use super::super::testing::context;
 use super::super::tests::{open_session, replica_on, soon};
-use super::super::{Decision, Observed};
 use super::*;
+use crate::replica::outcome::Decision;
 use crate::replica::{Options, Tuning};
-use eraft_base::types::NodeId;
-use eraft_base::types::Term;
+use eraft_base::types::{NodeId, Term};
 use eraft_env::observe::Observer;
 use eraft_raft::{Base, Config, Entry, Membership, Payload, Position};
 use eraft_storage::memory::MemoryVolume;

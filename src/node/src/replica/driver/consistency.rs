@@ -9,18 +9,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::Context;
-use super::inbox::{Event, Inbox};
+use super::inbox::Inbox;
 use super::liveness::Liveness;
 use super::peers::PeerConditions;
 use crate::replica::condition::Condition;
+use crate::replica::event::Event;
 use crate::replica::options::ms;
-use crate::replica::state::State;
-use crate::replica::sum::sum_of;
+use crate::replica::stores::state::State;
+use crate::replica::stores::sum::sum_of;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
+use eraft_machine::Content;
 use eraft_machine::view::ViewError;
-use eraft_machine::{Content, StateMachine};
 use eraft_proto::admin::Compared;
 use eraft_proto::raft::Sum as Checksum;
 use eraft_raft::quorum::is_quorum;
@@ -70,11 +71,11 @@ impl ConsistencyCheck {
 
     /// Starts computing the checksum of `state`, which has just applied the marker at `index`. The background task ends
     /// with [`Event::SummedUp`].
-    pub fn marker_applied<M: StateMachine>(
+    pub fn marker_applied(
         &mut self,
         index: Index,
         state: &State,
-        inbox: &Inbox<M>,
+        inbox: &Inbox,
         context: &Context,
     ) -> Result<(), StorageError> {
         self.last_marker_at = Some(context.now());
@@ -264,7 +265,7 @@ fn names<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> String {
 #[cfg(feature = "mutants")]
 mod mutated {
     use super::{State, StorageError};
-    use crate::replica::state::StateCopy;
+    use crate::replica::stores::state::StateCopy;
 
     /// `compare.another_entry`: copies only the flushed state, which is as of an earlier entry than the marker.
     pub fn copy_flushed(state: &State) -> Result<StateCopy, StorageError> {

@@ -1,17 +1,16 @@
 //! Routes the Raft core's effects to the components, in the order in which the core returned them.
 
-use super::inbox::ReplicaError;
 use super::timers::Alarm;
 use super::{Driver, fence, state_stores};
-use crate::replica::fencing::adopt::identities_in;
-use crate::replica::sum::MARK;
+use crate::replica::membership::fencing::adopt::identities_in;
+use crate::replica::outcome::ReplicaError;
+use crate::replica::stores::sum::MARK;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::observe::Event as Observed;
-use eraft_machine::StateMachine;
 use eraft_raft::{Base, Effect, Entry, Message, Payload, Persist};
 
-impl<M: StateMachine> Driver<M> {
+impl Driver {
     /// Executes all queued effects, then applies committed entries and serves reads within their time slices.
     pub(super) async fn execute_effects(&mut self) -> Result<(), ReplicaError> {
         while !self.effects.is_empty() {
@@ -173,13 +172,13 @@ fn may_change_membership(persist: &Persist) -> bool {
 
 #[cfg(feature = "mutants")]
 mod mutated {
-    use super::{Driver, Effect, Message, NodeId, ReplicaError, StateMachine};
+    use super::{Driver, Effect, Message, NodeId, ReplicaError};
     use eraft_base::types::Index;
     use eraft_raft::{Body, Input};
 
     /// `snapshot.log_reset_first`: makes the log reset durable before the switch to the snapshot instead of after it.
-    pub async fn install_after_log_reset<M: StateMachine>(
-        driver: &mut Driver<M>,
+    pub async fn install_after_log_reset(
+        driver: &mut Driver,
         effects: Vec<Effect>,
     ) -> Result<(), ReplicaError> {
         let (mut installs, others): (Vec<_>, Vec<_>) =
@@ -198,11 +197,7 @@ mod mutated {
 
     /// `async.drop_is_delivery`: if the peer's queue drops an AppendEntries request, tells the core that the peer has
     /// accepted it.
-    pub fn send_or_acknowledge<M: StateMachine>(
-        driver: &mut Driver<M>,
-        to: NodeId,
-        message: Message,
-    ) -> bool {
+    pub fn send_or_acknowledge(driver: &mut Driver, to: NodeId, message: Message) -> bool {
         let matched = match &message.body {
             Body::Append { previous, entries, .. } => Some(Index(previous.index.0 + entries.len() as u64)),
             _ => None,

@@ -2,29 +2,29 @@
 
 use bytes::Bytes;
 
-use super::inbox::{Answer, ChangeReply, Decision, Denial, Event, ReplicaError};
 use super::log_writer::LogWrite;
 use super::peers::has_entries;
 use super::reads::Read;
 use super::timers::Alarm;
 use super::{Driver, failover, fence, state_stores};
+use crate::replica::event::{Answer, ChangeReply, Event, SendError, Staged};
+use crate::replica::machine::AnyReply;
 use crate::replica::members::{Change, ChangeError};
 use crate::replica::options::Tuning;
-use crate::replica::snapshots::{SendError, Staged};
-use crate::replica::sum::MARK;
+use crate::replica::outcome::{Decision, Denial, ReplicaError};
+use crate::replica::stores::sum::MARK;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::buggify::Point;
 use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
 use eraft_proto::raft as pb;
 use eraft_raft::{Effect, Input, Message, Timer};
 
-impl<M: StateMachine> Driver<M> {
+impl Driver {
     /// Handles `first` and a bounded number of further events from the inbox. Consecutive proposals are handed to the
     /// core together.
-    pub(super) async fn handle_batch(&mut self, first: Event<M>) -> Result<(), ReplicaError> {
+    pub(super) async fn handle_batch(&mut self, first: Event) -> Result<(), ReplicaError> {
         let mut first = Some(first);
         let is_short = self.context.forces(Point::ShortBatch);
         for _ in 0..if is_short { 1 } else { self.context.options.inbox_batch_max } {
@@ -45,7 +45,7 @@ impl<M: StateMachine> Driver<M> {
         Ok(())
     }
 
-    pub(super) fn handle(&mut self, event: Event<M>) {
+    pub(super) fn handle(&mut self, event: Event) {
         let Some(event) = self.failover.hold(event, &self.timers) else { return };
         match event {
             Event::Identities(_) | Event::Fenced => {} // The async callers handle these, because they write to disk.
@@ -173,7 +173,7 @@ impl<M: StateMachine> Driver<M> {
     }
 
     /// Queues a proposal, or rejects it immediately if its deadline has passed or applying has fallen behind.
-    fn admit_proposal(&mut self, command: Bytes, deadline: Moment, reply: Answer<M::Reply>) {
+    fn admit_proposal(&mut self, command: Bytes, deadline: Moment, reply: Answer<AnyReply>) {
         let now = self.context.now();
         if now >= deadline {
             return reply.send(Decision::Refused(Denial::Deadline));

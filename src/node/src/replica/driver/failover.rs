@@ -11,15 +11,14 @@
 use std::time::Duration;
 
 use super::context::Context;
-use super::inbox::Event;
 use super::timers::{Alarm, Timers};
+use crate::replica::event::Event;
 use crate::replica::options::ms;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Position, Term};
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
 use eraft_raft::quorum::{self, Outcome};
 use eraft_raft::{Body, Effect, Message, Raft, Role};
 
@@ -58,12 +57,12 @@ struct Election {
 }
 
 /// The failover in progress, and the client requests that wait for its end.
-pub(super) struct Failover<M: StateMachine> {
+pub(super) struct Failover {
     phase: Phase,
-    held: Vec<Event<M>>,
+    held: Vec<Event>,
 }
 
-impl<M: StateMachine> Failover<M> {
+impl Failover {
     pub fn new() -> Self {
         Self { phase: Phase::Idle, held: Vec::new() }
     }
@@ -129,7 +128,7 @@ impl<M: StateMachine> Failover<M> {
     }
 
     /// Holds `event` if it is a client request that needs the next leader. Otherwise returns it.
-    pub fn hold(&mut self, event: Event<M>, timers: &Timers) -> Option<Event<M>> {
+    pub fn hold(&mut self, event: Event, timers: &Timers) -> Option<Event> {
         let needs_leader = matches!(event, Event::Propose { .. } | Event::Query { stale: false, .. });
         // A new request must not overtake those that are about to be released.
         let is_holding = !self.held.is_empty() || timers.is_armed(Alarm::ReleaseRequests);
@@ -141,7 +140,7 @@ impl<M: StateMachine> Failover<M> {
     }
 
     /// Returns the held requests once the failover has ended or has taken too long.
-    pub fn release(&mut self, timers: &Timers) -> Vec<Event<M>> {
+    pub fn release(&mut self, timers: &Timers) -> Vec<Event> {
         if timers.is_armed(Alarm::ReleaseRequests) { Vec::new() } else { std::mem::take(&mut self.held) }
     }
 }

@@ -1,16 +1,15 @@
 //! Tests of the turns in a failover, and of the requests that wait for it.
 
-use super::super::inbox::Answer;
 use super::super::testing::context;
 use super::*;
+use crate::replica::event::Answer;
 use eraft_base::types::Index;
-use eraft_machine::kv::KvMachine;
 use eraft_raft::{Base, Config, HardState, Input, Log, Membership, Timer, WriteId};
 
 /// A follower in a group of three that has just lost n3, its leader in term 1.
 struct Follower {
     raft: Raft,
-    failover: Failover<KvMachine>,
+    failover: Failover,
     timers: Timers,
     context: Context,
 }

@@ -1,8 +1,8 @@
 //! Writes the identity file for fencing. The driver is the only task of a running node that writes this file.
 
 use super::context::Context;
-use crate::replica::fencing::file;
-use crate::replica::membership_state::MembershipState;
+use crate::replica::membership::fencing::file;
+use crate::replica::membership::membership_state::MembershipState;
 use eraft_base::mutants::mutate;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 use eraft_storage::{StorageError, Volume};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::context::Context;
 use super::in_flight::InFlight;
-use crate::replica::log_store::LogStore;
+use crate::replica::stores::log_store::LogStore;
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 use eraft_env::observe::Measured;

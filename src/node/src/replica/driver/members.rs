@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::Context;
-use super::inbox::{ChangeReply, RequestIds};
+use super::inbox::RequestIds;
 use super::liveness::Liveness;
 use super::log_regression::LogRegression;
 use super::peers::Peers;
 use super::quorum_check::{self, QuorumCheck, plan_on};
 use super::snapshot_sender::SnapshotSender;
+use crate::replica::event::ChangeReply;
 use crate::replica::members::{Change, ChangeError, Plan, without_disk};
-use crate::replica::membership_state::MembershipState;
+use crate::replica::membership::membership_state::MembershipState;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;

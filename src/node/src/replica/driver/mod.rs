@@ -47,23 +47,16 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, mpsc};
 
-use super::Setup;
 use super::condition::Condition;
+use super::context::Travelled;
 use super::entry_trace::ApplySpans;
-use super::fencing::standby;
+use super::event::Event;
 use super::leadership::Leadership;
-use super::membership_state::MembershipState;
-use super::snapshots::Travelled;
-use eraft_base::mutants::mutate;
-use eraft_env::observe::Event as Observed;
-use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
-use eraft_machine::view::ViewError;
-use eraft_proto::admin::Status;
-use eraft_proto::raft::GroupIdentity;
-use eraft_raft::{Effect, Raft};
-use eraft_storage::{BoxFuture, StorageError};
-
+use super::membership::membership_state::MembershipState;
+use super::outcome::ReplicaError;
+use super::setup::Setup;
+use super::standby;
+use crate::replica::machine::AnyReply;
 use applier::Applier;
 use capacity::Capacity;
 use catch_up::CatchUp;
@@ -71,14 +64,18 @@ use commit_notices::CommitNotices;
 use compaction::Compactor;
 use consistency::ConsistencyCheck;
 use context::Context;
+use eraft_base::mutants::mutate;
+use eraft_env::observe::Event as Observed;
+use eraft_env::timers::Moment;
+use eraft_machine::view::ViewError;
+use eraft_proto::admin::Status;
+use eraft_proto::raft::GroupIdentity;
+use eraft_raft::{Effect, Raft};
+use eraft_storage::{BoxFuture, StorageError};
 use failover::Failover;
-pub(crate) use inbox::Recipient;
-pub(super) use inbox::{Answer, Event, SnapshotOrder};
-pub use inbox::{Decision, Denial, ReplicaError, TransferError};
 use inbox::{Inbox, RequestIds};
 use log_writer::LogWriter;
 use members::Members;
-pub(super) use open::{Opened, open, open_survivor};
 use peers::Peers;
 use proposals::Proposals;
 use reads::Reads;
@@ -88,10 +85,12 @@ use state_stores::StateStores;
 use timers::Timers;
 use transfers::Transfers;
 
+pub(super) use open::{Opened, open, open_survivor};
+
 /// The state that a driver shares with the handles of its replica.
-pub(super) struct Shared<M: StateMachine> {
+pub(super) struct Shared {
     /// The driver's inbox, for tasks that report back. It is weak so that they do not keep the replica running.
-    pub events: mpsc::WeakSender<Event<M>>,
+    pub events: mpsc::WeakSender<Event>,
     pub membership_state: Arc<MembershipState>,
     pub travelled: Arc<Travelled>,
     pub condition: Arc<Condition>,
@@ -102,9 +101,9 @@ pub(super) struct Shared<M: StateMachine> {
 
 /// The Raft core of one replica and the components around it.
 // Dropping a component wakes the tasks that wait on its channels, so the order of the fields affects simulation digests.
-pub(super) struct Driver<M: StateMachine> {
+pub(super) struct Driver {
     context: Context,
-    inbox: Inbox<M>,
+    inbox: Inbox,
     timers: Timers,
     peers: Peers,
 
@@ -116,14 +115,14 @@ pub(super) struct Driver<M: StateMachine> {
 
     log_writer: LogWriter,
     compactor: Compactor,
-    applier: Applier<M>,
+    applier: Applier,
     state_stores: StateStores,
 
-    proposals: Proposals<M::Reply>,
-    reads: Reads<M>,
+    proposals: Proposals<AnyReply>,
+    reads: Reads,
     members: Members,
     transfers: Transfers,
-    failover: Failover<M>,
+    failover: Failover,
     snapshot_receiver: SnapshotReceiver,
     snapshot_sender: SnapshotSender,
 
@@ -134,13 +133,8 @@ pub(super) struct Driver<M: StateMachine> {
     apply_spans: ApplySpans,
 }
 
-impl<M: StateMachine> Driver<M> {
-    pub(super) fn new(
-        setup: Setup<M>,
-        shared: Shared<M>,
-        inbox: mpsc::Receiver<Event<M>>,
-        opened: Opened,
-    ) -> Self {
+impl Driver {
+    pub(super) fn new(setup: Setup, shared: Shared, inbox: mpsc::Receiver<Event>, opened: Opened) -> Self {
         let Shared { events, membership_state, travelled, condition, applied, leadership } = shared;
         // The core got its configuration when it was opened.
         let Setup { machine, config: _, identity, options, surroundings, observer, volume } = setup;
@@ -163,7 +157,7 @@ impl<M: StateMachine> Driver<M> {
             leadership,
             log_writer: LogWriter::new(opened.log_store),
             compactor: Compactor::default(),
-            applier: Applier::new(machine, opened.state, applied),
+            applier: Applier::new(machine.0, opened.state, applied),
             state_stores: StateStores::new(opened.state_number, opened.corrupt_store),
             proposals: Proposals::new(mutants),
             reads: Reads::default(),

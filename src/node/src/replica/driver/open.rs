@@ -5,11 +5,10 @@
 //! after the state ends, entries are missing and the replica refuses to start. The exception is a replica whose state
 //! is missing or corrupt and that has peers: it waits for a snapshot.
 
-use super::super::LOG_STORE;
-use super::super::log_store::LogStore;
-use super::super::pointer::{self, StatePointer, Trust};
-use super::super::state::State;
-use super::ReplicaError;
+use crate::replica::outcome::ReplicaError;
+use crate::replica::stores::log_store::{LOG_STORE, LogStore};
+use crate::replica::stores::pointer::{self, StatePointer, Trust};
+use crate::replica::stores::state::State;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_raft::founding::Place;

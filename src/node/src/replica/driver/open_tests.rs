@@ -2,18 +2,17 @@
 
 use prost::Message as _;
 
-use super::super::state::{APPLIED_KEY, Summary};
 use super::testing::TestDisk;
 use super::tests::replica;
 use super::*;
 use crate::replica::Options;
-use crate::replica::pointer::StatePointer;
+use crate::replica::stores::pointer::StatePointer;
+use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_machine::Content;
 use eraft_machine::view::Batch;
 use eraft_raft::founding::Place;
 use eraft_raft::{Base, Config, HardState, Membership, Position};
-use eraft_storage::Volume;
 use eraft_storage::memory::MemoryVolume;
 
 /// The state is ahead of the log, as after a crash between the switch to a snapshot and the log's reset.

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::inbox::{Answer, Decision, Denial};
 use super::stage_times::StageTimes;
+use crate::replica::event::Answer;
+use crate::replica::outcome::{Decision, Denial};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::buggify::{Buggify, Point};

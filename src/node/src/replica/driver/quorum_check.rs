@@ -4,8 +4,8 @@
 //! block all later entries.
 
 use super::context::Context;
-use super::inbox::ChangeReply;
 use super::liveness::Liveness;
+use crate::replica::event::ChangeReply;
 use crate::replica::members::{Change, ChangeError, Plan, plan};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::timers::Moment;

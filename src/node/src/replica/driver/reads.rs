@@ -8,28 +8,30 @@ use std::time::Duration;
 
 use super::applier::Applier;
 use super::context::Context;
-use super::inbox::{Answer, Decision, Denial, RequestIds};
+use super::inbox::RequestIds;
 use super::timers::{Alarm, Timers};
+use crate::replica::event::Answer;
+use crate::replica::machine::{AnyAnswer, AnyQuery};
+use crate::replica::outcome::{Decision, Denial};
 use eraft_base::types::Index;
 use eraft_env::buggify::Point;
 use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Stages;
-use eraft_machine::StateMachine;
 use eraft_raft::RequestId;
 
 /// The delay after which deferred reads are retried.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// A query and the client that waits for its answer.
-pub(super) struct Read<M: StateMachine> {
-    query: M::Query,
-    reply: Answer<M::Answer>,
+pub(super) struct Read {
+    query: AnyQuery,
+    reply: Answer<AnyAnswer>,
     stages: Stages,
 }
 
-impl<M: StateMachine> Read<M> {
-    pub fn new(query: M::Query, reply: Answer<M::Answer>) -> Self {
+impl Read {
+    pub fn new(query: AnyQuery, reply: Answer<AnyAnswer>) -> Self {
         Self { query, reply, stages: Stages::default() }
     }
 
@@ -39,35 +41,25 @@ impl<M: StateMachine> Read<M> {
 }
 
 /// The pending reads of a replica.
-pub(super) struct Reads<M: StateMachine> {
+#[derive(Default)]
+pub(super) struct Reads {
     /// The reads that wait for their read index, in ID order.
-    unconfirmed: VecDeque<(RequestId, Read<M>)>,
+    unconfirmed: VecDeque<(RequestId, Read)>,
     /// The reads that wait until their read index is applied. The indexes are ascending, except that a retried read has
     /// index 0.
-    confirmed: VecDeque<(Index, Read<M>)>,
+    confirmed: VecDeque<(Index, Read)>,
     /// The reads whose clients have not consumed earlier replies.
-    deferred: Vec<Read<M>>,
+    deferred: Vec<Read>,
     /// The end of this loop iteration's time slice, or `None` if the iteration has not served a read yet.
     slice_end: Option<Moment>,
 }
 
-impl<M: StateMachine> Default for Reads<M> {
-    fn default() -> Self {
-        Self {
-            unconfirmed: VecDeque::new(),
-            confirmed: VecDeque::new(),
-            deferred: Vec::new(),
-            slice_end: None,
-        }
-    }
-}
-
-impl<M: StateMachine> Reads<M> {
+impl Reads {
     /// Admits a linearizable read and returns the ID under which the core must confirm it. Rejects the read instead if
     /// its deadline has passed or too many reads wait for the state.
     pub fn admit(
         &mut self,
-        mut read: Read<M>,
+        mut read: Read,
         deadline: Moment,
         ids: &mut RequestIds,
         context: &Context,
@@ -96,11 +88,11 @@ impl<M: StateMachine> Reads<M> {
     }
 
     /// Removes the read that the core has rejected. Returns `None` if `id` is not a pending read.
-    pub fn take_rejected(&mut self, id: RequestId) -> Option<Answer<M::Answer>> {
+    pub fn take_rejected(&mut self, id: RequestId) -> Option<Answer<AnyAnswer>> {
         self.take_unconfirmed(id).map(|read| read.reply)
     }
 
-    fn take_unconfirmed(&mut self, id: RequestId) -> Option<Read<M>> {
+    fn take_unconfirmed(&mut self, id: RequestId) -> Option<Read> {
         let slot = self.unconfirmed.binary_search_by_key(&id, |(id, _)| *id).ok()?;
         self.unconfirmed.remove(slot).map(|(_, read)| read)
     }
@@ -116,7 +108,7 @@ impl<M: StateMachine> Reads<M> {
     }
 
     /// Serves the reads whose index is applied, until the time slice ends.
-    pub fn serve_ready(&mut self, applier: &mut Applier<M>, timers: &mut Timers, context: &Context) {
+    pub fn serve_ready(&mut self, applier: &mut Applier, timers: &mut Timers, context: &Context) {
         while self.has_ready(applier.applied().index) && self.has_time(context) {
             let (_, read) = self.confirmed.pop_front().expect("a read is ready");
             self.serve(read, applier, timers, context);
@@ -136,7 +128,7 @@ impl<M: StateMachine> Reads<M> {
     }
 
     /// Serves `read` from the current state, or defers it if its client has no buffer space for the reply.
-    pub fn serve(&mut self, read: Read<M>, applier: &mut Applier<M>, timers: &mut Timers, context: &Context) {
+    pub fn serve(&mut self, read: Read, applier: &mut Applier, timers: &mut Timers, context: &Context) {
         if !read.reply.has_room() || context.forces(Point::FullStream) {
             return self.defer(read, timers, context);
         }
@@ -156,7 +148,7 @@ impl<M: StateMachine> Reads<M> {
         }
     }
 
-    fn defer(&mut self, read: Read<M>, timers: &mut Timers, context: &Context) {
+    fn defer(&mut self, read: Read, timers: &mut Timers, context: &Context) {
         if self.deferred.len() >= context.options.reads_max {
             return read.reject(Denial::Overloaded);
         }
@@ -190,7 +182,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_are_ready_only_when_confirmed_and_applied() {
-        let (context, mut ids, mut reads) = (context(), RequestIds::default(), Reads::<KvMachine>::default());
+        let (context, mut ids, mut reads) = (context(), RequestIds::default(), Reads::default());
         let [(first, first_outcome), (_, second_outcome)] = [(); 2].map(|()| {
             let (reply, outcome) = oneshot::channel();
             let id = reads.admit(Read::new(KvQuery::Status, reply.into()), soon(), &mut ids, &context);

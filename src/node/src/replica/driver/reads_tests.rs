@@ -32,7 +32,7 @@ impl Observer for Slow {
 }
 
 /// Starts a group of one that is as slow, and waits until it leads.
-async fn lead(slow: Arc<Slow>) -> crate::replica::Handle<KvMachine> {
+async fn lead(slow: Arc<Slow>) -> crate::replica::handle::Handle<KvMachine> {
     let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..Options::default() };
     let (config, volume) = (Config::new(NodeId(1)), Arc::new(MemoryVolume::default()));
     let replica = replica_on(1, options, config, slow, volume).await;

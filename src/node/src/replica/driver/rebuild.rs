@@ -6,15 +6,14 @@
 //! retains only what would survive a crash, so this is as safe as a crash, even on a leader.
 
 use super::Driver;
-use super::inbox::ReplicaError;
 use super::timers::Alarm;
-use crate::replica::pointer::Trust;
+use crate::replica::outcome::ReplicaError;
+use crate::replica::stores::pointer::Trust;
 use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
-use eraft_machine::StateMachine;
 use eraft_raft::{Raft, Timer};
 
-impl<M: StateMachine> Driver<M> {
+impl Driver {
     /// Whether the state has diverged and no snapshot is being received. Such a snapshot would replace the state anyway,
     /// and it occupies the store that the rebuild needs.
     pub(super) fn needs_rebuild(&self) -> bool {

@@ -6,10 +6,11 @@
 use tokio::sync::oneshot;
 
 use super::context::Context;
-use super::inbox::{OfferReply, ReplicaError, SnapshotOrder};
 use super::timers::{Alarm, Timers};
+use crate::replica::event::{OfferReply, SnapshotOrder, Staged};
 use crate::replica::options::ms;
-use crate::replica::snapshots::{BUSY, Staged};
+use crate::replica::outcome::ReplicaError;
+use crate::replica::snapshots::BUSY;
 use eraft_base::types::Term;
 use eraft_raft::Base;
 

@@ -9,14 +9,15 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::context::Context;
-use super::inbox::{Event, Inbox};
+use super::inbox::Inbox;
 use super::peers::Peers;
 use super::timers::{Alarm, Timers};
+use crate::replica::context::Travelled;
+use crate::replica::event::{Event, SendError};
 use crate::replica::options::{Options, ms};
-use crate::replica::snapshots::{self, Load, SendError, Sending, Snapshot, Travelled};
-use crate::replica::state::State;
+use crate::replica::snapshots::{self, Load, Sending};
+use crate::replica::stores::state::{Snapshot, State};
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_machine::StateMachine;
 use eraft_raft::Log;
 use eraft_storage::{BoxFuture, StorageError};
 
@@ -79,13 +80,13 @@ impl SnapshotSender {
     }
 
     /// Streams `snapshot` to the follower `to` in a background task, which ends with [`Event::SnapshotSent`].
-    pub fn start<M: StateMachine>(
+    pub fn start(
         &mut self,
         to: NodeId,
         term: Term,
         snapshot: Arc<Snapshot>,
         peers: &Peers,
-        inbox: &Inbox<M>,
+        inbox: &Inbox,
         context: &Context,
     ) {
         let index = snapshot.summary.base.position.index;

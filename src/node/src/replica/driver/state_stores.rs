@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::context::Context;
-use crate::replica::pointer::{self, StatePointer, Trust};
+use crate::replica::stores::pointer::{self, StatePointer, Trust};
 use eraft_env::spawn;
 use eraft_storage::names::STORES_DIRECTORY;
 use eraft_storage::{StorageError, Store};

@@ -2,12 +2,11 @@
 
 use super::Driver;
 use eraft_base::types::{NodeId, StoreId};
-use eraft_machine::StateMachine;
 use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Notice, Status};
 use eraft_raft::Role;
 
-impl<M: StateMachine> Driver<M> {
+impl Driver {
     pub(super) fn status(&self) -> Status {
         let (raft, state, applied) = (&self.raft, self.applier.state(), self.applier.applied().index);
         let (store, run) = self.members.state().names();

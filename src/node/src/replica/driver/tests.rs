@@ -10,7 +10,8 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::testing::{TestDisk, surroundings};
 use super::*;
-use crate::replica::{Identity, Options, Replica, Service, Setup, Tuning};
+use crate::replica::setup::Setup;
+use crate::replica::{Identity, Options, Replica, Service, Tuning};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::caller::Caller;
@@ -98,7 +99,7 @@ async fn eraft_b13_a_heartbeat_in_the_same_batch_disarms_a_timeout_that_is_due()
 }
 
 /// Makes the replica of `handle` the leader of term 1, with answers sent in the name of its peers.
-pub(super) async fn elect(handle: &crate::replica::Handle<KvMachine>, journal: &Journal) {
+pub(super) async fn elect(handle: &crate::replica::handle::Handle<KvMachine>, journal: &Journal) {
     while !journal.mentions("PreVote { last") {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -113,7 +114,7 @@ pub(super) async fn elect(handle: &crate::replica::Handle<KvMachine>, journal: &
 }
 
 /// Hands `body` to the replica of `handle` as a message of node `from`.
-pub(super) fn say(handle: &crate::replica::Handle<KvMachine>, from: u64, term: u64, body: Body) {
+pub(super) fn say(handle: &crate::replica::handle::Handle<KvMachine>, from: u64, term: u64, body: Body) {
     let messages = vec![Message { term: Term(term), body }];
     let (from, store, condition) = (NodeId(from), StoreId(0), Default::default());
     assert!(handle.events.try_send(Event::Messages { from, store, condition, messages }).is_ok());
@@ -121,7 +122,7 @@ pub(super) fn say(handle: &crate::replica::Handle<KvMachine>, from: u64, term: u
 
 async fn leader_of_one(
     volume: Arc<MemoryVolume>,
-) -> (crate::replica::Handle<KvMachine>, oneshot::Sender<()>) {
+) -> (crate::replica::handle::Handle<KvMachine>, oneshot::Sender<()>) {
     let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..Options::default() };
     let replica = replica(1, options, Arc::default(), volume).await;
     let handle = replica.handle();
@@ -205,7 +206,7 @@ async fn eraft_b20_when_a_replica_has_stopped_nobody_holds_its_stores() {
 
 /// Puts a proposal into the inbox of a replica that runs.
 pub(super) fn propose(
-    handle: &crate::replica::Handle<KvMachine>,
+    handle: &crate::replica::handle::Handle<KvMachine>,
     client: u64,
 ) -> oneshot::Receiver<Decision<eraft_machine::session::Reply>> {
     let (reply, decided) = oneshot::channel();
@@ -281,7 +282,7 @@ async fn a_full_node_says_so_and_keeps_no_more() {
 
 /// Puts a proposal into the inbox. Returns its outcome if it is refused at once, and `None` if it waits for the driver.
 fn begin_to_propose(
-    handle: &crate::replica::Handle<KvMachine>,
+    handle: &crate::replica::handle::Handle<KvMachine>,
     client: u64,
 ) -> Option<Decision<eraft_machine::session::Reply>> {
     use std::future::Future as _;

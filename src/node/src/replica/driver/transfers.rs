@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::inbox::{Answer, Decision, Denial, TransferError, TransferReply};
+use crate::replica::event::{Answer, TransferReply};
+use crate::replica::outcome::{Decision, Denial, TransferError};
 use eraft_base::limits::Limit;
 use eraft_base::types::NodeId;
 use eraft_raft::{Raft, Refusal, RequestId, Role};

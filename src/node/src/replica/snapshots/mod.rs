@@ -21,45 +21,13 @@ mod send;
 mod staging;
 mod throttle;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use xxhash_rust::xxh3::Xxh3Default;
 
-pub(super) use receive::{Receiving, Staged, answer_frame, receive};
-pub(super) use send::{BUSY, SendError, Sending, send};
-pub(super) use throttle::Load;
-
-use super::state::Summary;
-use eraft_machine::view::View;
 use eraft_proto::raft as pb;
 
-/// A durable state that is being sent, or is retained in case the transfer resumes.
-pub(super) struct Snapshot {
-    /// The snapshot's position and checksum.
-    pub summary: Summary,
-    /// Its pairs.
-    pub view: Arc<dyn View + Send + Sync>,
-}
-
-/// The bytes of snapshots that this node has sent and received since the process started.
-#[derive(Debug, Default)]
-pub(super) struct Travelled {
-    sent_bytes: AtomicU64,
-    received_bytes: AtomicU64,
-}
-
-impl Travelled {
-    /// Bytes of keys and values that were handed to streams.
-    pub fn sent_bytes(&self) -> u64 {
-        self.sent_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Bytes of keys and values that were received and are durable.
-    pub fn received_bytes(&self) -> u64 {
-        self.received_bytes.load(Ordering::Relaxed)
-    }
-}
+pub(super) use receive::{Receiving, answer_frame, receive};
+pub(super) use send::{BUSY, Sending, send};
+pub(super) use throttle::Load;
 
 /// The checksum of one chunk.
 fn checksum(pairs: &[pb::KeyValue]) -> u64 {

@@ -1,7 +1,6 @@
 //! The receiving side: from the offer to a complete, verified and durable store that the driver can switch to.
 
 use std::future::{Future, pending};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -9,34 +8,19 @@ use futures_util::StreamExt as _;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::driver::{Event, SnapshotOrder};
 use super::super::options::ms;
-use super::super::service::Context;
-use super::super::state::Summary;
 use super::bytes_of;
 use super::staging::Staging;
+use crate::replica::context::Context;
+use crate::replica::event::{Event, SnapshotOrder, Staged};
+use crate::replica::stores::state::Summary;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::Frames;
-use eraft_machine::StateMachine;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::snapshot_answer::Content as Answer;
 use eraft_proto::raft::snapshot_frame::Content;
-use eraft_raft::Base;
-use eraft_storage::Store;
-
-/// A complete, verified and durable snapshot beside the current state.
-pub(in crate::replica) struct Staged {
-    /// The sender's term in its offer.
-    pub term: Term,
-    /// The last entry that the snapshot covers, and the membership at that entry.
-    pub base: Base,
-    /// The name of the store that holds it.
-    pub name: String,
-    /// The store.
-    pub store: Arc<dyn Store>,
-}
 
 /// One stream of a snapshot, after its hello.
 pub(in crate::replica) struct Receiving<'a> {
@@ -48,9 +32,9 @@ pub(in crate::replica) struct Receiving<'a> {
 }
 
 /// Receives one snapshot. The driver decides at the start whether it is wanted, and at the end whether it is installed.
-pub(in crate::replica) async fn receive<M: StateMachine>(
+pub(in crate::replica) async fn receive(
     mut receiving: Receiving<'_>,
-    inbox: &mpsc::Sender<Event<M>>,
+    inbox: &mpsc::Sender<Event>,
 ) -> Result<(), String> {
     let stopping = "the node is stopping";
     let (from, context) = (receiving.from, receiving.context);

@@ -10,10 +10,13 @@ use prost::Message as _;
 use tokio::sync::{Notify, mpsc};
 
 use super::super::identity::Identity;
-use super::super::membership_state::MembershipState;
 use super::super::options::{Options, ms};
 use super::throttle::{Load, Throttle};
-use super::{Snapshot, Travelled, bytes_of, checksum};
+use super::{bytes_of, checksum};
+use crate::replica::context::Travelled;
+use crate::replica::event::SendError;
+use crate::replica::membership::membership_state::MembershipState;
+use crate::replica::stores::state::Snapshot;
 use eraft_base::errors::ErrorCode;
 use eraft_base::limits::Limit;
 use eraft_base::types::{NodeId, Term};
@@ -23,7 +26,7 @@ use eraft_env::link::{Channel, Frames, Party, Route};
 use eraft_env::timers::Clock;
 use eraft_env::{Surroundings, channel_frames, incoming, outgoing};
 use eraft_machine::DRIVER_PREFIX;
-use eraft_machine::view::{KeyRange, PageLimit, ViewError};
+use eraft_machine::view::{KeyRange, PageLimit};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::raft_client::RaftClient;
 use eraft_proto::raft::snapshot_answer::Content as Answer;
@@ -53,17 +56,6 @@ pub(in crate::replica) struct Sending {
     pub membership_state: Arc<MembershipState>,
     /// Notified when the receiver reopens its stream to this node, which may mean that its process restarted.
     pub reopened: Arc<Notify>,
-}
-
-/// The reason why a snapshot was not delivered.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(in crate::replica) enum SendError {
-    /// The receiver or the way to it failed.
-    #[error("{0}")]
-    Stream(String),
-    /// This node's state cannot be read.
-    #[error("cannot read the state: {0}")]
-    Unreadable(ViewError),
 }
 
 impl From<String> for SendError {

@@ -15,16 +15,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::super::state::{APPLIED_KEY, Summary};
 use super::checksum;
+use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
-#[cfg(feature = "mutants")]
-use eraft_machine::session::SESSION_PREFIX;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError};
 use eraft_machine::{Content, DRIVER_PREFIX};
 use eraft_proto::raft as pb;
 use eraft_storage::{StorageError, Store, Volume};
+
+#[cfg(feature = "mutants")]
+use eraft_machine::session::SESSION_PREFIX;
 
 /// The key of the progress; a record of the driver, like [`APPLIED_KEY`].
 const PROGRESS_KEY: &[u8] = b"\0progress";

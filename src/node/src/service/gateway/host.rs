@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 use super::meter::Observed;
 use super::{Gateway, GatewayOptions};
 use crate::replica::{Service, cluster_name};
-use crate::service::{ClientService, RateLimiter, Served};
+use crate::service::RateLimiter;
+use crate::service::machines::services::NodePipeline;
 use eraft_base::types::GroupId;
 use eraft_client::{Client, ClientOptions, Epochs, Host, Routed};
 use eraft_env::BoxFuture;
@@ -19,12 +20,12 @@ use eraft_proto::kv as pb;
 use eraft_proto::raft::GroupIdentity;
 
 /// Gives the gateway's client direct access to its own node.
-struct Node<M: Served> {
-    service: Weak<ClientService<M>>,
+struct Node {
+    service: Weak<NodePipeline>,
     address: SocketAddr,
 }
 
-impl<M: Served> Host for Node<M> {
+impl Host for Node {
     fn address(&self) -> SocketAddr {
         self.address
     }
@@ -58,7 +59,7 @@ impl<M: Served> Host for Node<M> {
 
     fn members(&self) -> Vec<String> {
         let Some(service) = self.service.upgrade() else { return Vec::new() };
-        match &service.ctrlers_client {
+        match &service.services.ctrlers_client {
             Some(ctrlers) => ctrlers.followed_members().addresses,
             None => service.handle.addresses(),
         }
@@ -83,8 +84,8 @@ impl Gateway {
     }
 
     /// Creates the gateway of the node with the advertised `address`. It sends nothing before its first request.
-    pub(crate) fn of_node<M: Served>(
-        service: &Arc<ClientService<M>>,
+    pub(crate) fn of_node(
+        service: &Arc<NodePipeline>,
         address: SocketAddr,
         mut options: GatewayOptions,
         rate_limiter: Option<Arc<RateLimiter>>,
@@ -97,7 +98,8 @@ impl Gateway {
                 members.map(|(id, address)| (env.link.node_at(*address, id.0), *address)).collect()
             }
             Service::Shard(_) => {
-                let ctrlers = (1..).zip(service.ctrlers.iter().filter_map(|address| one_dialable(address)));
+                let ctrlers =
+                    (1..).zip(service.services.ctrlers.iter().filter_map(|address| one_dialable(address)));
                 ctrlers.map(|(place, address)| (env.link.node_at(address, place), address)).collect()
             }
         };

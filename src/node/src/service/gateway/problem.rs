@@ -63,7 +63,7 @@ impl Problem {
 
     /// The problem of a read whose result does not fit into the memory for unsent responses.
     pub fn no_room_for_response() -> Self {
-        Self::new(Class::Overloaded, ErrorCode::Overloaded, crate::service::unsent::NO_ROOM)
+        Self::new(Class::Overloaded, ErrorCode::Overloaded, crate::service::admission::unsent::NO_ROOM)
     }
 
     /// Like [`Self::no_room_for_response`], for a transaction, which has already been executed.

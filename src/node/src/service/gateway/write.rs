@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::Problem;
-use crate::service::writes::{ETAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
+use crate::service::machines::writes::{ETAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
 use eraft_machine::kv::{ETag, unconditional};
-use eraft_proto::kv::{self as pb, WriteKind, mutation};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{WriteKind, mutation};
 
 /// A set of values, as in the HTTP headers `If-Match` and `If-None-Match`. A missing key is in no set.
 #[derive(Clone, Debug, PartialEq, Eq)]

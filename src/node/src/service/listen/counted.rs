@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tonic::body::Body;
 
 use super::grpc::trailers;
+use crate::service::admission::unsent::{COUNTED_BYTES_MIN, Unsent};
 use crate::service::gateway::Problem;
-use crate::service::unsent::{COUNTED_BYTES_MIN, Unsent};
 
 /// Counts the responses of one connection.
 pub(super) struct Counter {

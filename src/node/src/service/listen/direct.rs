@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use tokio::io::AsyncWrite;
@@ -16,9 +17,10 @@ use tonic::Status;
 use super::handshake::Handshake;
 use super::limit::{Connection, ConnectionState, admit_peer};
 use super::traffic::{RECEIVED_BYTES, SENT_BYTES};
-use crate::service::access;
-use crate::service::streams::Replies;
-use crate::service::unsent::Unsent;
+use crate::service::admission::access;
+use crate::service::admission::unsent::Unsent;
+use crate::service::pipeline::requests::{Pipeline, Services};
+use crate::service::pipeline::streams::Replies;
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::direct::{MESSAGES, Reader, Writer, expect_preface, keep_alive};
@@ -44,14 +46,14 @@ pub trait Streams: Send + Sync + 'static {
     #[allow(clippy::result_large_err, reason = "tonic's type")]
     fn serve(
         &self,
-        requests: BoxStream<'static, Result<bytes::Bytes, Status>>,
+        requests: BoxStream<'static, Result<Bytes, Status>>,
         caller: Caller,
     ) -> Result<Replies, Status>;
 
     /// Receives a peer's messages until its stream ends. An error is the reason for rejecting the peer.
     fn receive(
         &self,
-        messages: BoxStream<'static, Result<bytes::Bytes, Status>>,
+        messages: BoxStream<'static, Result<Bytes, Status>>,
         caller: Caller,
     ) -> BoxFuture<Result<(), String>>;
 }
@@ -178,7 +180,7 @@ async fn receive(
     });
     let frames = futures_util::stream::iter(first.await?).chain(frames);
     // Log entries are long-lived. Copy each frame so that it does not keep the whole read buffer in memory.
-    let own = |frame: Result<bytes::Bytes, Status>| frame.map(|frame| bytes::Bytes::copy_from_slice(&frame));
+    let own = |frame: Result<Bytes, Status>| frame.map(|frame| bytes::Bytes::copy_from_slice(&frame));
     if let Err(reason) = streams.receive(frames.map(own).boxed(), caller).await {
         writer.push_status(&Status::failed_precondition(reason));
         poll_fn(|context| writer.poll_flush(context)).await?;
@@ -240,7 +242,7 @@ pub(super) struct Echo;
 impl Streams for Echo {
     fn serve(
         &self,
-        requests: BoxStream<'static, Result<bytes::Bytes, Status>>,
+        requests: BoxStream<'static, Result<Bytes, Status>>,
         _: Caller,
     ) -> Result<Replies, Status> {
         Ok(requests)
@@ -249,13 +251,32 @@ impl Streams for Echo {
     /// Rejects the peer, with its first message as the reason.
     fn receive(
         &self,
-        mut messages: BoxStream<'static, Result<bytes::Bytes, Status>>,
+        mut messages: BoxStream<'static, Result<Bytes, Status>>,
         _: Caller,
     ) -> BoxFuture<Result<(), String>> {
         Box::pin(async move {
             let first = messages.next().await.expect("a message").expect("a frame");
             Err(String::from_utf8_lossy(&first).into_owned())
         })
+    }
+}
+
+impl<S: Services> Streams for Pipeline<S> {
+    fn serve(
+        &self,
+        requests: BoxStream<'static, Result<Bytes, Status>>,
+        caller: Caller,
+    ) -> Result<Replies, Status> {
+        self.converse(requests, caller, None)
+    }
+
+    fn receive(
+        &self,
+        messages: BoxStream<'static, Result<Bytes, Status>>,
+        caller: Caller,
+    ) -> BoxFuture<Result<(), String>> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.receive_messages(messages, &caller).await })
     }
 }
 

@@ -4,7 +4,7 @@ use hyper::Request;
 use tonic::Status;
 
 use super::limit::ConnectionState;
-use crate::service::access;
+use crate::service::admission::access;
 use crate::service::gateway::Problem;
 use crate::service::gateway::http::check_origin;
 

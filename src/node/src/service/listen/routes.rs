@@ -22,9 +22,9 @@ use super::grpc::{self, Calling};
 use super::guard::{Admission, Guarded, admit, unknown_method};
 use super::limit::ConnectionState;
 use super::shutdown::Shutdown;
+use crate::service::admission::unsent::Unsent;
 use crate::service::gateway::Problem;
 use crate::service::gateway::http::{HttpApi, TRANSACTION_PATH, is_wait};
-use crate::service::unsent::Unsent;
 use eraft_env::timers::Clock;
 
 /// The maximum size of a request's URL and headers. A scan's URL may hold two percent-encoded keys.

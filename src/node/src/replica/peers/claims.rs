@@ -1,0 +1,86 @@
+//! Keeps a node that has lost its data from forming a second cluster.
+//!
+//! A group can outgrow the member list in a node's flags, so an empty node cannot rely on that list to find its group. But the
+//! group keeps connecting to the node, and each hello names the store ID that it expects. A hello that expects another store is a
+//! *claim*. It is void if the sender's group has recorded the member at another address, because the sender then has a wrong list.
+//!
+//! - A claimed node that has no group yet never bootstraps one. It asks the claimant for admission, as after a disk replacement.
+//! - A node that was unreachable may have bootstrapped a group of one. A claim fences it, but only if it comes from a leader, so a
+//!   leftover member of a discarded cluster stops nobody.
+//! - A group is *established* once an operator has changed its members, recovered it or unfenced it. No claim stops it.
+
+use std::time::Duration;
+
+use super::copies::ask_status;
+use crate::replica::context::Context;
+use crate::replica::membership::rivals::Claimant;
+use crate::replica::options::{Options, ms};
+use eraft_base::mutants::mutate;
+use eraft_base::types::NodeId;
+use eraft_env::caller::Caller;
+use eraft_env::names::one_dialable;
+use eraft_proto::fencing::{RECOVERED, Relation};
+use eraft_proto::raft::{GroupIdentity, Hello};
+
+/// Covers a leader's wait for its next heartbeat, and the handshake of its connection.
+const CONNECT_MS: u64 = 250;
+
+/// Separates the name of a cluster from the checksum of the snapshot that it was restored from.
+const RESTORED: char = '+';
+
+/// The time within which a running group reaches a member that has started to listen.
+pub(crate) fn grace_period(options: &Options) -> Duration {
+    ms(options.reconnect_backoff_ms.1.saturating_add(CONNECT_MS))
+}
+
+impl Context {
+    /// Acts on `hello` if it is a claim. Returns the claimant's group if this node must be fenced.
+    pub(crate) async fn check_claim(&self, hello: &Hello, caller: &Caller) -> Option<GroupIdentity> {
+        mutate!(self.mutants, (), FoundingClaimIgnored => return None);
+        let state = &self.membership_state;
+        if !self.is_claim(hello, caller) || state.is_established() {
+            return None;
+        }
+        let from = NodeId(hello.from);
+        let address = one_dialable(&hello.address)?;
+        let claims = &state.claims;
+        claims.claimants().entry(from).or_insert(Claimant { address, is_confirmed: false });
+
+        let within = ms(self.options.connect_timeout_ms);
+        let status = ask_status(&self.surroundings, state.id(), from, address, within).await?;
+        let recorded = status.members.iter().find(|member| member.id == hello.to);
+        let is_confirmed =
+            status.store == hello.store && recorded.is_some_and(|own| own.address == state.own_address());
+        match is_confirmed {
+            true => claims.claimants().insert(from, Claimant { address, is_confirmed }),
+            false => claims.claimants().remove(&from),
+        };
+        claims.checked.notify_one();
+
+        // A node without a group has no ID, so no group is foreign to it.
+        let theirs = status.identities?.group?;
+        let is_second_cluster = theirs.relation_to(state.identities().of_group()) == Relation::Foreign;
+        let leads = status.leader == status.node_id;
+        (is_confirmed && leads && is_second_cluster && !state.is_established()).then_some(theirs)
+    }
+
+    fn is_claim(&self, hello: &Hello, caller: &Caller) -> bool {
+        let state = &self.membership_state;
+        let (store, _) = state.names();
+        let from = NodeId(hello.from);
+        let expects_other_store = store.0 != 0 && hello.known_store != 0 && hello.known_store != store.0;
+        // A recovery or a restore extends the group's name, and the lost directory may have been the only place that had the new one.
+        let suffix = hello.cluster_id.strip_prefix(&self.identity.cluster_id);
+        let has_own_name =
+            suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with([RECOVERED, RESTORED]));
+        let is_for_this_node =
+            has_own_name && hello.service == self.identity.service.to_string() && hello.to == state.id().0;
+        // Discovery asks the listed nodes anyway.
+        let is_listed = !state.is_initialized() && self.identity.nodes.contains_key(&from);
+        expects_other_store
+            && is_for_this_node
+            && !is_listed
+            && !self.volume.is_original()
+            && caller.check_node(&self.identity.service.node_name(from)).is_ok()
+    }
+}

@@ -1,0 +1,8 @@
+//! The operators' APIs: status, membership, settings, backups and health checks.
+
+pub(crate) mod backup;
+pub(crate) mod client_service;
+pub(crate) mod controls;
+#[cfg(not(madsim))]
+pub(crate) mod health;
+pub(crate) mod operators;

@@ -1,0 +1,103 @@
+//! Expires idempotency records after ten minutes of real time, with or without client traffic.
+//!
+//! Every replica notes the end of each queue of records at a fixed interval. Whatever was in a queue enough intervals ago is old
+//! enough, and the leader proposes to delete it. No clock is compared with another, and a jump of the monotonic clock shortens
+//! only one interval. A replica that has restarted, or has just received a shard, starts to count from zero.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::records::RecordBytes;
+use crate::replica::{Decision, Handle};
+use crate::service::pipeline::erased::AnyServed;
+use eraft_base::limits::Limit;
+use eraft_base::types::{ConfigNum, ShardId};
+use eraft_env::timers::Clock;
+use eraft_machine::session::{
+    EXPIRED_PER_COMMAND, ExpiryQueue, IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS,
+};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::command;
+
+/// The first log version with `Expire`.
+const LOG_VERSION_EXPIRE: u32 = 6;
+
+const INTERVAL: Duration = Duration::from_secs(15);
+
+/// The age of a record in intervals when it expires, including a spare one for a clock jump.
+const INTERVALS_KEPT: usize = (IDEMPOTENCY_KEPT_MS / INTERVAL.as_millis() as u64) as usize + 1;
+
+/// More entries than a group commits in ten minutes.
+const UNREACHED_ENTRIES: u64 = 1_000_000_000;
+
+/// The number of entries for which a new record is safe from a jump of the log's time.
+pub(crate) fn kept_entries(handle: &Handle) -> u64 {
+    if handle.all_apply(LOG_VERSION_EXPIRE) { UNREACHED_ENTRIES } else { IDEMPOTENCY_KEPT_ENTRIES }
+}
+
+/// The ends of each queue in the latest intervals, oldest first.
+#[derive(Default)]
+struct History(BTreeMap<Option<(ShardId, ConfigNum)>, VecDeque<u64>>);
+
+impl History {
+    /// Records the `queues` at the end of an interval. Returns the numbers that have expired in each shard.
+    fn advance(&mut self, queues: Vec<ExpiryQueue>) -> Vec<(Option<ShardId>, Range<u64>)> {
+        let (mut before, mut expired) = (std::mem::take(&mut self.0), Vec::new());
+        for ExpiryQueue { shard, numbers } in queues {
+            let mut ends = before.remove(&shard).unwrap_or_default();
+            ends.push_back(numbers.end);
+            if ends.len() > INTERVALS_KEPT {
+                expired
+                    .extend(ends.pop_front().map(|end| (shard.map(|(shard, _)| shard), numbers.start..end)));
+            }
+            self.0.insert(shard, ends);
+        }
+        expired
+    }
+}
+
+/// Runs until the replica stops.
+pub(crate) async fn run(machine: AnyServed, handle: Handle, records: Arc<RecordBytes>, clock: Clock) {
+    records.count_stored(&handle, machine.clone()).await;
+    let mut history = History::default();
+    loop {
+        clock.sleep(INTERVAL).await;
+        records.advance(INTERVALS_KEPT);
+        let (reader, until) = (machine.clone(), clock.now().after(INTERVAL));
+        let Some(queues) = handle.inspect(move |view| reader.expiry_queues(view)).await else { continue };
+        for (shard, numbers) in history.advance(queues) {
+            let operation = Some(command::Operation::Expire(pb::Expire { below: numbers.end }));
+            let entry = machine.entry(pb::Command { time_ms: 0, limits: machine.limits(), operation }, shard);
+            for _ in numbers.step_by(Limit::ExpiredRecords.of(EXPIRED_PER_COMMAND) as usize) {
+                let may_propose =
+                    handle.leadership().term().is_some() && handle.all_apply(LOG_VERSION_EXPIRE);
+                if !may_propose
+                    || !matches!(handle.propose_timed(entry.clone(), until).await.0, Decision::Done(..))
+                {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue(epoch: u64, numbers: Range<u64>) -> Vec<ExpiryQueue> {
+        vec![ExpiryQueue { shard: Some((ShardId(3), ConfigNum(epoch))), numbers }]
+    }
+
+    #[test]
+    fn history_expires_only_what_was_queued_more_than_ten_minutes_ago() {
+        let mut history = History::default();
+        let first =
+            (1..).find_map(|end| history.advance(queue(1, 0..end)).pop().map(|expired| (end, expired)));
+        assert_eq!(first, Some((42, (Some(ShardId(3)), 0..1))), "41 intervals of 15 s after the first");
+        assert_eq!(history.advance(queue(1, 1..42)), [(Some(ShardId(3)), 1..2)]);
+        assert_eq!(history.advance(queue(2, 2..42)), [], "the shard has left and returned");
+    }
+}

@@ -1,0 +1,119 @@
+//! Repairs the effects of a loss of data: keeps key versions rising, and deletes the copies of shards that no group will pull.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::configs::LOG_VERSION_UNTIL_PULLED;
+use super::{Failed, Worker};
+use crate::service::machines::fencing::LOG_VERSION_FLOOR;
+use eraft_base::types::{GroupId, ShardId};
+use eraft_machine::shardkv::{ShardState, Versions, disposable_copies};
+use eraft_machine::txn::version_to_report;
+use eraft_proto::admin::Status;
+use eraft_proto::ctrler::{Claim, Registry};
+use eraft_proto::shardkv as pb;
+use eraft_proto::shardkv::command;
+
+impl Worker {
+    async fn versions(&self) -> Result<Versions, String> {
+        self.handle.inspect(Versions::of).await.ok_or_else(|| "the replica has stopped".to_owned())
+    }
+
+    /// Adopts the controllers' version floor, if it is higher than the group's.
+    pub(super) async fn adopt_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
+        let floor = registry.version_floor();
+        if floor != 0 && self.handle.all_apply(LOG_VERSION_FLOOR) && floor > self.versions().await?.floor {
+            self.propose(command::Operation::VersionFloor(floor)).await?;
+        }
+        Ok(())
+    }
+
+    /// Raises the controllers' version floor, if the group's versions are ahead of it and of the clock.
+    pub(super) async fn report_versions(&self, registry: &Registry) -> Result<(), String> {
+        let Some(floor) = registry.version_floor else { return Ok(()) };
+        match version_to_report(self.versions().await?.highest, floor, self.surroundings.clock.wall_ms()) {
+            Some(version) => self.report(self.handle.identities(), Claim::None, version).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes the copies whose next owners already have the shards. Never returns.
+    pub(super) async fn delete_obsolete_copies(&self) {
+        let data_lost = self.data_lost;
+        loop {
+            self.surroundings.clock.sleep(Duration::from_millis(self.options.config_poll_ms.max(100))).await;
+            let copies = self.handle.inspect(move |view| disposable_copies(view, data_lost)).await;
+            let mut by_owner: BTreeMap<GroupId, Vec<pb::Confirm>> = BTreeMap::new();
+            for copy in copies.unwrap_or_default() {
+                by_owner.entry(GroupId(copy.by.unwrap_or_default().group)).or_default().push(copy);
+            }
+            // The next round repeats what has failed.
+            join_all(by_owner.into_iter().map(|(owner, copies)| self.delete_received(owner, copies))).await;
+        }
+    }
+
+    /// Confirms the handover of those `copies` that their next `owner` has received.
+    async fn delete_received(&self, owner: GroupId, copies: Vec<pb::Confirm>) -> Result<(), Failed> {
+        let own = self.handle.identities();
+        let (registry, latest) = self.ctrlers.registry(own, &[self.group, owner]).await?;
+        // Controllers of an earlier version have no registry, and a replaced group must change nothing.
+        if registry.groups.is_empty() || registry.of(self.group).check(own.of_group()).is_err() {
+            return Ok(());
+        }
+        let record = registry.of(owner);
+        let is_of_owner = |status: &Status| {
+            let theirs = status.identities.unwrap_or_default();
+            (status.group, theirs.of_cluster().id) == (owner.0, own.of_cluster().id)
+                && record.check(theirs.of_group()).is_ok()
+        };
+        let answers = join_all(record.addresses.iter().map(|address| self.handle.status_at(address))).await;
+        let statuses: Vec<Status> = answers.into_iter().flatten().filter(is_of_owner).collect();
+        for copy in copies {
+            // A group is inactive once it has left and has handed over all of its shards.
+            let has_left = !record.active && copy.by.unwrap_or_default().epoch <= latest.0;
+            if has_left || statuses.iter().any(|status| has_received(status, &copy)) {
+                if self.handle.all_apply(LOG_VERSION_UNTIL_PULLED) {
+                    let pb::Confirm { shard, epoch, by } = copy;
+                    self.propose(command::Operation::Freeze(pb::Freeze { shard, epoch, by })).await?;
+                }
+                self.propose(command::Operation::Confirm(copy)).await?;
+                tracing::info!(
+                    target: "eraft::node", node = %self.node, shard = %ShardId(copy.shard), %owner,
+                    "deleting an old copy of a shard that its next owner already has"
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the `status` of any member of the next owner shows that its group needs nothing more from `copy`.
+fn has_received(status: &Status, copy: &pb::Confirm) -> bool {
+    let since = copy.by.unwrap_or_default().epoch;
+    let mut tenures = status.shards.iter().filter(|held| held.shard == copy.shard && held.epoch >= since);
+    status.config >= since && tenures.all(|held| held.state != ShardState::Pulling.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_proto::admin::ShardStatus;
+
+    #[test]
+    fn has_received_requires_the_config_and_no_pull_since() {
+        let copy = pb::Confirm { shard: 1, epoch: 2, by: Some(pb::TenureId { group: 9, epoch: 5 }) };
+        for (config, (shard, epoch, state), expected) in [
+            (5, (1, 5, "Serving"), true),
+            (8, (2, 5, "Pulling"), true),
+            (4, (2, 1, "Serving"), false),
+            (5, (1, 5, "Pulling"), false),
+            (8, (1, 7, "Pulling"), false),
+        ] {
+            let held = ShardStatus { shard, epoch, state: state.to_owned(), ..ShardStatus::default() };
+            let status = Status { config, shards: vec![held], ..Status::default() };
+            assert_eq!(has_received(&status, &copy), expected, "{status:?}");
+        }
+    }
+}

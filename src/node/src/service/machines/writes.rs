@@ -1,0 +1,132 @@
+//! Validates and completes writes before they are proposed.
+
+use super::expiry;
+use crate::replica::{Denial, Handle};
+use crate::service::Refusal;
+use eraft_env::caller::Caller;
+use eraft_machine::kv::keys_of;
+use eraft_machine::session::IDEMPOTENCY_KEPT_MS;
+use eraft_proto::ctrler::{Change, change};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{RefusedReason, command, mutation, request};
+
+pub use eraft_machine::txn::IDEMPOTENCY_KEY_BYTES_MAX;
+
+/// The maximum number of ETags in one condition.
+pub const ETAGS_MAX: usize = 64;
+
+/// Sets the scope and the retention of the idempotency key in `operation`, if it has one. Only a forwarding node may name
+/// another caller than itself.
+pub(crate) fn scope_idempotency(operation: &mut request::Operation, caller: &Caller, handle: &Handle) {
+    let mutation = match operation {
+        request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) => {
+            mutation.operation.as_mut()
+        }
+        request::Operation::Step(step) => return step.idempotency = None,
+        _ => None,
+    };
+    let fields = match mutation {
+        Some(mutation::Operation::Write(write)) => {
+            write.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
+        }
+        Some(mutation::Operation::Step(step)) => {
+            step.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
+        }
+        _ => None,
+    };
+    if let Some((scope, keep_ms, keep_entries)) = fields {
+        if !caller.forwards() {
+            caller.idempotency_scope().clone_into(scope);
+        }
+        (*keep_ms, *keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
+    }
+}
+
+/// Returns the reason why `write` must not enter the log, apart from the sizes of its key and value.
+pub(crate) fn invalid(write: &pb::Write) -> Option<Refusal> {
+    let is_invalid =
+        |tags: &pb::Tags| tags.hashes.len() > ETAGS_MAX || tags.hashes.iter().any(|hash| hash.len() != 32);
+    let detail = if pb::WriteKind::try_from(write.kind).is_err() {
+        format!("this node does not know the write kind {}", write.kind)
+    } else if write.if_match.iter().chain(&write.if_none_match).any(is_invalid) {
+        format!("a condition may have at most {ETAGS_MAX} hashes of 32 bytes each")
+    } else if write
+        .idempotency
+        .as_ref()
+        .is_some_and(|own| !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&own.key.len()))
+    {
+        format!("an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")
+    } else {
+        return None;
+    };
+    // A client takes "malformed" to mean that the node is too old to decode the write.
+    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
+}
+
+pub(crate) fn mutation_of(command: &command::Operation) -> Option<&mutation::Operation> {
+    let command::Operation::Execute(execute) = command else { return None };
+    execute.mutation.as_ref()?.operation.as_ref()
+}
+
+/// The step in `command`, whether that has a session or not.
+pub(crate) fn step_of(command: &mut command::Operation) -> Option<&mut eraft_proto::txn::Step> {
+    match command {
+        command::Operation::Step(step)
+        | command::Operation::Execute(pb::Execute {
+            mutation: Some(pb::Mutation { operation: Some(mutation::Operation::Step(step)) }),
+            ..
+        }) => Some(step),
+        _ => None,
+    }
+}
+
+/// The number of keys that `command` writes, and at least 1.
+pub(crate) fn weight(command: &command::Operation) -> u32 {
+    let keys = mutation_of(command).map_or(0, |mutation| keys_of(mutation).count());
+    u32::try_from(keys).unwrap_or(u32::MAX).max(1)
+}
+
+/// Returns the refusal of `command` if some member of the group may be unable to apply it.
+pub(crate) fn unsupported(command: &command::Operation, handle: &Handle) -> Option<Refusal> {
+    const LOG_VERSION_BATCHES: u32 = 5;
+    const LOG_VERSION_RESIZE: u32 = 9;
+    const LOG_VERSION_STOPS: u32 = 10;
+    let is_supported = || handle.all_apply(LOG_VERSION_BATCHES);
+    let refusal = match mutation_of(command)? {
+        mutation::Operation::Write(_) if !handle.accepts_conditional_writes() => {
+            let detail = "conditional writes, idempotency keys and watches need a later version on some members of the group; \
+                          finish the rolling upgrade";
+            Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
+        }
+        mutation::Operation::PutBatch(_)
+        | mutation::Operation::Change(Change { change: Some(change::Change::Reassign(_)) })
+            if !is_supported() =>
+        {
+            not_upgraded()
+        }
+        mutation::Operation::Change(Change { change: Some(change::Change::Resize(_)) })
+            if !handle.all_apply(LOG_VERSION_RESIZE) =>
+        {
+            not_upgraded()
+        }
+        mutation::Operation::Change(Change { change: Some(change::Change::Stop(_)) })
+            if !handle.all_apply(LOG_VERSION_STOPS) =>
+        {
+            not_upgraded()
+        }
+        _ => return None,
+    };
+    // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its loop
+    // handles the proposal.
+    Some(match handle.leadership().term() {
+        Some(_) => refusal,
+        None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
+    })
+}
+
+/// The refusal of a command whose log version some member may not know.
+pub(crate) fn not_upgraded() -> Refusal {
+    let detail = "this request needs a later version on some members of the group, or a member has been down since the leader \
+                  started; finish the rolling upgrade and start all members";
+    Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
+}

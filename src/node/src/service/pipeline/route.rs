@@ -1,0 +1,109 @@
+//! Checks the cluster, the sender and the receiver that every request names in its route.
+
+use eraft_base::mutants::{Mutants, mutate};
+use eraft_base::types::GroupId;
+use eraft_client::Epochs;
+use eraft_proto::ctrler::Registration;
+use eraft_proto::fencing::{Relation, cluster_mismatch};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::RefusedReason;
+use eraft_proto::raft::{GroupIdentity, Identities};
+
+/// The reason why a request failed an identity check: it was meant for another group, or came from the wrong group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error("the request is for group {expected}, but this node belongs to group {own}")]
+    Group { expected: GroupIdentity, own: GroupIdentity },
+    #[error(
+        "the request is for cluster {expected}, but this node belongs to cluster {own}: --ctrlers names another \
+         cluster, or the controllers have lost their data or were recovered"
+    )]
+    Cluster { expected: GroupIdentity, own: GroupIdentity },
+    #[error("the controllers record group {group} as {recorded}, not as {found}")]
+    Unrecorded { group: GroupId, recorded: GroupIdentity, found: GroupIdentity },
+    #[error("{}", cluster_mismatch(*own, *expected))]
+    OtherCluster { expected: u64, own: u64 },
+    #[error(
+        "the request is for the registered group {registered}, but this node belongs to group {own}; check `eraft status`"
+    )]
+    Receiver { registered: GroupIdentity, own: GroupIdentity },
+    #[error(
+        "the request comes from a node of group {found}, but the registered group is {registered}; use another node"
+    )]
+    Sender { registered: GroupIdentity, found: GroupIdentity },
+}
+
+impl Mismatch {
+    pub(crate) fn reason(self) -> RefusedReason {
+        match self {
+            // Either side may not have heard of a registration yet. The sender tries other nodes, and fetches the config again.
+            Self::Receiver { .. } | Self::Sender { .. } => RefusedReason::RefusedUnhealthy,
+            _ => RefusedReason::RefusedNotServed,
+        }
+    }
+}
+
+/// Accepts a request only from the node's `own` cluster, from a registered epoch, and for the node's own epoch.
+pub(crate) fn check_route(
+    route: pb::Route,
+    own: Identities,
+    epochs: &Epochs,
+    mutants: Mutants,
+) -> Result<(), Mismatch> {
+    let (cluster, own) = (own.of_cluster(), own.of_group());
+    if route.cluster != 0 && cluster.id != 0 && route.cluster != cluster.id {
+        return Err(Mismatch::OtherCluster { expected: route.cluster, own: cluster.id });
+    }
+    mutate!(mutants, (), FencingRouteUnchecked => return Ok(()));
+    let receiver = Registration {
+        identity: route.receiver,
+        released: route.receiver_has_left,
+        ..Registration::default()
+    };
+    receiver.check(own).map_err(|registered| Mismatch::Receiver { registered, own })?;
+    let Some(found) = route.sender else { return Ok(()) };
+    let checked = match GroupId(route.sender_group) {
+        // The controllers are not in their own registry. A group records the epoch of those that it follows.
+        GroupId(0) if cluster.id != 0 && found.relation_to(cluster) != Relation::Same => Err(cluster),
+        group => epochs.of(group).check(found),
+    };
+    checked.map_err(|registered| Mismatch::Sender { registered, found })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_route_accepts_only_the_own_cluster_and_registered_epochs() {
+        let identity = |id, epoch, nonce| Some(GroupIdentity { id, epoch, nonce });
+        let own = Identities { group: identity(7, 1, 11), cluster: identity(3, 1, 31), log_version: 0 };
+        let (epochs, sender) = (Epochs::default(), identity(8, 1, 21));
+        let groups = vec![Registration { group: 2, identity: sender, ..Default::default() }];
+        epochs.learn(eraft_proto::ctrler::Registry { groups, ..Default::default() });
+        let right =
+            pb::Route { cluster: 3, receiver: own.group, sender, sender_group: 2, receiver_has_left: false };
+        let left = |receiver| pb::Route { receiver, receiver_has_left: true, ..right };
+        for (case, route, is_accepted) in [
+            ("registered", right, true),
+            ("an earlier release", pb::Route::default(), true),
+            ("unfenced", pb::Route { sender: identity(8, 3, 21), ..right }, true),
+            ("a controller", pb::Route { sender: own.cluster, sender_group: 0, ..right }, true),
+            (
+                "a replaced controller",
+                pb::Route { sender: identity(3, 0, 0), sender_group: 0, ..right },
+                false,
+            ),
+            ("another cluster", pb::Route { cluster: 4, ..right }, false),
+            ("a replaced member", pb::Route { sender: identity(8, 0, 0), ..right }, false),
+            ("for a group that has left", left(identity(9, 0, 0)), true),
+            ("for a later epoch that has left", left(identity(7, 2, 12)), false),
+            ("a rival", pb::Route { sender: identity(8, 1, 22), ..right }, false),
+            ("a rehearsal", pb::Route { sender: identity(8, 2, 23), ..right }, false),
+            ("for an earlier epoch", pb::Route { receiver: identity(7, 0, 0), ..right }, false),
+            ("for a later epoch", pb::Route { receiver: identity(7, 2, 12), ..right }, false),
+        ] {
+            assert_eq!(check_route(route, own, &epochs, Mutants::default()).is_ok(), is_accepted, "{case}");
+        }
+    }
+}
