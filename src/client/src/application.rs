@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::group::{Request, Router};
 use super::{Client, Outcome, Refused, own, unexpected};
+use crate::session::{Request, Router};
 use eraft_proto::kv::{Read, done, mutation, mutation_result, request};
 
 impl Client {

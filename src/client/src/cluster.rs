@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use crate::Epochs;
-use crate::forwarding::Host;
+use crate::host::Host;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_env::names::one_dialable;

@@ -24,8 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
 use super::cluster::Cluster;
-use super::group::Context;
 use crate::Routed;
+use crate::context::Context;
 use eraft_base::errors::for_display;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};

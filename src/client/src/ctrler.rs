@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::group::{Request, Router};
 use super::{Client, Outcome, Refused, Target, unexpected};
+use crate::session::{Request, Router};
 use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{Config, Past};

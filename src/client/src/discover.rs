@@ -7,9 +7,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tonic::{Code, Status};
 
-use crate::follow::Follower;
-use crate::store::Error;
-use crate::{Addresses, Client, ClientOptions, Endpoints, Env, ErrorCode, Role, named_members};
+use crate::error::Error;
+use crate::{Addresses, Endpoints, Env, ErrorCode};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::errors::for_display;
 use eraft_env::names::{one_dialable, written};
@@ -46,19 +45,6 @@ pub struct Discovered {
     pub topology: Topology,
     /// The cluster's ID, or 0 if it has no permanent one yet.
     pub id: u64,
-}
-
-impl Discovered {
-    /// Creates a client of this cluster that follows its members in the background, and falls back to `seeds`. Replaces
-    /// `options.nodes`. With `forwards`, the client is that of a standalone gateway.
-    pub fn client(&self, seeds: Endpoints, options: ClientOptions, env: Env, forwards: bool) -> Client {
-        let (Topology::Single(nodes) | Topology::Sharded(nodes)) = &self.topology;
-        let options = ClientOptions { nodes: named_members(nodes, &env.link), ..options };
-        let role = Role { is_sharded: matches!(self.topology, Topology::Sharded(_)), forwards, host: None };
-        let client = Client::build(options, env, role, None);
-        client.context.cluster.pin(self.id);
-        Client { follower: Some(Follower::spawn(&client, seeds)), ..client }
-    }
 }
 
 /// The cluster that a node must belong to.

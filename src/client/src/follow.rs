@@ -12,11 +12,14 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Members;
-use crate::discover::{Expected, ask_all};
-use crate::group::{Context, Group, Request, Router as _};
-use crate::{Client, ClientOptions, Endpoints, Epochs, Outcome, Topology};
+use crate::context::Context;
+use crate::discover::{Discovered, Expected, ask_all};
+use crate::group::Group;
+use crate::session::{Request, Router as _};
+use crate::{Client, ClientOptions, Endpoints, Env, Epochs, Outcome, Role, Topology, named_members};
 use eraft_env::BoxFuture;
-use eraft_proto::kv::{self as pb, done, request};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{done, request};
 use eraft_proto::raft::GroupIdentity;
 
 /// The duration of a long poll. It also bounds the backoff after failed polls.
@@ -146,5 +149,18 @@ async fn ask_seeds(group: &Group, seeds: &Endpoints) {
     addresses.dedup();
     if !addresses.is_empty() {
         context.cluster.members().addresses = addresses;
+    }
+}
+
+impl Discovered {
+    /// Creates a client of this cluster that follows its members in the background, and falls back to `seeds`. Replaces
+    /// `options.nodes`. With `forwards`, the client is that of a standalone gateway.
+    pub fn client(&self, seeds: Endpoints, options: ClientOptions, env: Env, forwards: bool) -> Client {
+        let (Topology::Single(nodes) | Topology::Sharded(nodes)) = &self.topology;
+        let options = ClientOptions { nodes: named_members(nodes, &env.link), ..options };
+        let role = Role { is_sharded: matches!(self.topology, Topology::Sharded(_)), forwards, host: None };
+        let client = Client::build(options, env, role, None);
+        client.context.cluster.pin(self.id);
+        Client { follower: Some(Follower::spawn(&client, seeds)), ..client }
     }
 }

@@ -1,66 +1,23 @@
 //! The client inside a node or gateway, which forwards the requests of other callers.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::Context;
-use super::{Client, ClientOptions, Epochs, Role, Routed};
+use super::{Client, ClientOptions, Role};
+use crate::context::Context;
+use crate::host::Host;
 use eraft_base::mutants::mutate;
 use eraft_base::types::GroupId;
+use eraft_env::Env;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Traced;
-use eraft_env::{BoxFuture, Env};
 use eraft_machine::ctrler::Config;
 use eraft_proto::ctrler::{Query, query};
-use eraft_proto::kv::{self as pb, done, reply, request};
-use eraft_proto::raft::GroupIdentity;
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{done, reply, request};
 
 /// How long a request waits for the host's group to join. It covers a join in progress, and soon frees the caller to try another node.
 const JOIN_WAIT: Duration = Duration::from_secs(2);
-
-/// The node that a forwarding client runs in. Requests for this node bypass the network.
-#[doc(hidden)]
-pub trait Host: Send + Sync + 'static {
-    /// The node's advertised address.
-    fn address(&self) -> SocketAddr;
-
-    /// The random ID of the node's cluster, or 0 if it is not known. Nodes of another cluster reject the client.
-    fn cluster(&self) -> u64;
-
-    /// Whether the node belongs to a group. Until then it forwards nothing, because it cannot tell its cluster from another.
-    fn is_initialized(&self) -> bool {
-        true
-    }
-
-    /// The number and the identity of the node's group in a sharded cluster. The controllers have the number 0.
-    fn group(&self) -> Option<(GroupId, GroupIdentity)> {
-        None
-    }
-
-    /// The identity of the controllers in a sharded cluster, as far as the node has heard of their recoveries.
-    fn controllers(&self) -> Option<GroupIdentity> {
-        None
-    }
-
-    /// The node's copy of the controllers' registry.
-    fn epochs(&self) -> Arc<Epochs> {
-        Arc::default()
-    }
-
-    /// The latest addresses of the members of an unsharded cluster, or of the controllers.
-    fn members(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Executes `request` on the node. Returns `None` if the node has stopped and did not accept the request.
-    fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>>;
-
-    /// Like [`Self::call`], with a route for the node to check.
-    fn call_routed(&self, request: Routed) -> Option<BoxFuture<pb::Reply>> {
-        self.call(request.traced)
-    }
-}
 
 impl Client {
     /// Creates a client that forwards requests for callers that its owner has authorized. `options.nodes` are the controllers

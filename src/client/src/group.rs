@@ -14,107 +14,26 @@ mod slow_link;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::cluster::Cluster;
+use super::Outcome;
 use super::connection::Connection;
-use super::session::Session;
-use super::{ClientOptions, Outcome};
-pub(super) use attempts::{Attempt, Attempts};
+use crate::context::Context;
+use crate::session::{Request, Router};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::mutants::mutate;
-use eraft_base::types::{GroupId, NodeId, ShardId};
-use eraft_env::Surroundings;
+use eraft_base::types::{GroupId, NodeId};
 use eraft_env::buggify::Point;
 use eraft_env::names::one_dialable;
-use eraft_env::random::{Draw, Site};
-use eraft_env::timers::{Clock, Moment};
-use eraft_env::trace::{TraceId, TraceParent};
-use eraft_proto::kv::{self as pb, RefusedReason, reply, request};
+use eraft_env::timers::Moment;
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{RefusedReason, reply, request};
 use eraft_proto::raft::GroupIdentity;
 use eraft_proto::txn::Form;
 
-/// The longest pause before a request to a locked key is repeated.
-const LOCK_PAUSE_MAX: Duration = Duration::from_millis(32);
-
-/// The state that all parts of a client share.
-pub(super) struct Context {
-    pub options: ClientOptions,
-    pub surroundings: Surroundings,
-    /// The trace that the client's operations belong to.
-    pub trace: OnceLock<TraceId>,
-    pub cluster: Arc<Cluster>,
-    /// Whether the client forwards requests for other callers.
-    pub forwards: bool,
-    jitter: Mutex<Site>,
-    ids: Mutex<Site>,
-}
-
-impl Context {
-    #[cfg(all(test, not(madsim)))]
-    pub(super) fn new(options: ClientOptions, surroundings: Surroundings) -> Arc<Self> {
-        Self::of_cluster(options, surroundings, Arc::default(), false)
-    }
-
-    pub(super) fn of_cluster(
-        options: ClientOptions,
-        surroundings: Surroundings,
-        cluster: Arc<Cluster>,
-        forwards: bool,
-    ) -> Arc<Self> {
-        let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
-        let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
-        Arc::new(Self { options, surroundings, trace: OnceLock::new(), cluster, forwards, jitter, ids })
-    }
-
-    pub(super) fn clock(&self) -> &Clock {
-        &self.surroundings.clock
-    }
-
-    /// Generates a random ID for the next session.
-    pub(super) fn draw_id(&self) -> Draw {
-        self.ids.lock().expect("nothing panics while it draws").next()
-    }
-
-    /// Returns the backoff that follows a backoff of `pause_ms`.
-    pub(super) fn longer(&self, pause_ms: u64) -> u64 {
-        self.options.backoff_ms.1.min(pause_ms.saturating_mul(2).max(1))
-    }
-
-    /// Pauses before a request to a locked key is repeated. `pause` starts at zero and grows. Returns whether time is left.
-    pub(super) async fn wait_for_lock(&self, pause: &mut Duration, deadline: Moment) -> bool {
-        *pause = (*pause * 2).clamp(Duration::from_millis(1), LOCK_PAUSE_MAX);
-        let micros =
-            self.jitter.lock().expect("nothing panics while it draws").next().below(pause.as_micros() as u64);
-        self.clock().sleep(Duration::from_micros(micros).min(deadline.since(self.clock().now()))).await;
-        self.clock().now() < deadline
-    }
-
-    /// The deadline of an operation that begins now.
-    pub(super) fn deadline(&self) -> Moment {
-        self.deadline_within(u64::MAX)
-    }
-
-    /// As [`Self::deadline`], for an operation that takes at most `most_ms`.
-    pub(super) fn deadline_within(&self, most_ms: u64) -> Moment {
-        self.clock().now().after(Duration::from_millis(self.options.deadline_ms.min(most_ms)))
-    }
-}
-
-/// A request to whichever node can execute it.
-pub(super) struct Request<'a> {
-    pub operation: request::Operation,
-    /// The target shard, in a sharded store.
-    pub shard: Option<ShardId>,
-    /// The session of a mutation. If set, an attempt that got no response may have been executed.
-    pub session: Option<&'a Session>,
-    /// The span that the request belongs to.
-    pub parent: Option<TraceParent>,
-    /// Set when an attempt ends without a reply, so that a node may still receive that attempt.
-    pub is_unanswered: Option<&'a AtomicBool>,
-}
+pub(super) use attempts::{Attempt, Attempts};
 
 impl Request<'_> {
     /// Creates a request without a session, for a read-only or idempotent operation.
@@ -172,13 +91,6 @@ pub(super) fn read_operation(form: Form, read: pb::lookup::Read) -> request::Ope
             request::Operation::Lookup(pb::Lookup { read: Some(read), form: form.into(), is_passive: false })
         }
     }
-}
-
-/// Finds the node that executes a request.
-pub(super) trait Router {
-    /// Sends `request` until there is an answer or the deadline passes.
-    fn send(&self, request: &Request<'_>, deadline: Moment)
-    -> impl Future<Output = Outcome<pb::Done>> + Send;
 }
 
 type Connections = BTreeMap<NodeId, Arc<Connection>>;

@@ -50,16 +50,19 @@ mod application;
 mod batch;
 mod cluster;
 mod connection;
+mod context;
 mod ctrler;
 mod discover;
 mod endpoints;
 mod epochs;
+mod error;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
 mod follow;
 mod forwarding;
 mod group;
 pub mod history;
+mod host;
 mod members;
 mod routed;
 mod scan;
@@ -96,8 +99,9 @@ use eraft_env::Surroundings;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceId;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
+pub use error::Error;
 #[doc(hidden)]
-pub use forwarding::Host;
+pub use host::Host;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub use members::look_up;
@@ -107,14 +111,16 @@ pub use routed::Routed;
 pub use scan::Page;
 #[cfg(not(madsim))]
 pub use store::{Builder, connect};
-pub use store::{Error, IntoBytes, Scan, Store, Watch};
+pub use store::{IntoBytes, Scan, Store, Watch};
 #[doc(hidden)]
 pub use transfer::Handover;
 
 use cluster::Cluster;
+use context::Context;
 use follow::Follower;
-use group::{Context, Group, Request, Router};
+use group::Group;
 use session::Session;
+use session::{Request, Router};
 use shards::Shards;
 
 /// The timeout for closing a session, in milliseconds.

@@ -8,9 +8,10 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
 
-use super::group::{Request, Router, read_operation};
+use super::group::read_operation;
 use super::shards::Shards;
 use super::{Client, ErrorCode, Outcome, Target, own, unexpected};
+use crate::session::{Request, Router};
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;

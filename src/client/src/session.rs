@@ -17,13 +17,14 @@ use std::sync::{Arc, Mutex};
 use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-use super::group::{Context, Request, Router};
 use super::{Outcome, Refused};
+use crate::context::Context;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_env::trace::{CommandId, TraceParent};
-use eraft_proto::kv::{self as pb, mutation, request};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{mutation, request};
 
 /// The most sessions that one operation opens in place of expired ones. One is enough, unless clocks jump.
 const RENEWALS_MAX: usize = 3;
@@ -292,6 +293,26 @@ enum Taken<'a> {
     Number(Number<'a>),
     NotOpen,
     WindowFull,
+}
+
+/// A request to whichever node can execute it.
+pub(super) struct Request<'a> {
+    pub operation: request::Operation,
+    /// The target shard, in a sharded store.
+    pub shard: Option<ShardId>,
+    /// The session of a mutation. If set, an attempt that got no response may have been executed.
+    pub session: Option<&'a Session>,
+    /// The span that the request belongs to.
+    pub parent: Option<TraceParent>,
+    /// Set when an attempt ends without a reply, so that a node may still receive that attempt.
+    pub is_unanswered: Option<&'a AtomicBool>,
+}
+
+/// Finds the node that executes a request.
+pub(super) trait Router {
+    /// Sends `request` until there is an answer or the deadline passes.
+    fn send(&self, request: &Request<'_>, deadline: Moment)
+    -> impl Future<Output = Outcome<pb::Done>> + Send;
 }
 
 #[cfg(all(test, not(madsim)))]

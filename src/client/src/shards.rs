@@ -17,11 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::ctrler::{ConfigCache, found};
-use super::group::{Attempt, Attempts, Context, Group, Request, Router};
+use super::group::{Attempt, Attempts, Group};
 use super::members::named_members;
 use super::session::Session;
 use super::{Outcome, Refused, Which, read_or_mutate};
+use crate::context::Context;
 use crate::history::Operation;
+use crate::session::{Request, Router};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};

@@ -1,7 +1,7 @@
 //! Shard migration requests between the groups of a sharded store.
 
-use super::group::{Request, Router};
 use super::{Client, Outcome, unexpected};
+use crate::session::{Request, Router};
 use eraft_base::types::ShardId;
 use eraft_machine::shardkv::TenureId;
 use eraft_proto::kv::{Done, done, request};

@@ -21,7 +21,9 @@ pub mod application;
 pub mod ctrler;
 #[cfg(test)]
 mod error_code_tests;
+mod etag;
 pub mod kv;
+mod kv_types;
 pub mod session;
 pub mod shardkv;
 #[doc(hidden)] // shared with the client, the node and the operator tools

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::Context;
 use crate::Routed;
 use crate::connection::{Connection, Lost};
+use crate::context::Context;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Traced;
 use eraft_proto::kv::{self as pb, request::Operation};

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 
 use super::Error;
 use super::lanes::Lanes;
-use crate::group::{Request, Router as _};
+use crate::session::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, unexpected};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;

@@ -3,7 +3,6 @@
 #[cfg(not(madsim))]
 mod builder;
 mod commit;
-mod error;
 mod events;
 mod feeds;
 mod heartbeats;
@@ -28,8 +27,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::group::{Request, Router as _, read_operation};
+pub use crate::error::Error;
+use crate::group::read_operation;
 use crate::session::Session;
+use crate::session::{Request, Router as _};
 use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
 #[cfg(not(madsim))]
 pub use builder::{Builder, connect};
@@ -41,7 +42,6 @@ use eraft_env::trace::TraceParent;
 pub use eraft_machine::kv::ETag;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result};
 use eraft_proto::txn::Form;
-pub use error::Error;
 pub use events::{Cursor, Event, Events, PrefixWatch};
 use feeds::Feeds;
 pub use into_bytes::IntoBytes;

@@ -12,7 +12,7 @@ use prost::Message as _;
 use super::Error;
 use super::feeds::{POLL, SILENCE_MAX};
 use super::lanes::Lanes;
-use crate::group::{Request, Router as _};
+use crate::session::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, unexpected};
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;

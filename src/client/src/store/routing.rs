@@ -1,6 +1,7 @@
 //! Sends a [`Store`](super::Store)'s requests to the only group, or to the group that owns a key's shard.
 
-use crate::group::{Group, Request, Router};
+use crate::group::Group;
+use crate::session::{Request, Router};
 use crate::{Client, Outcome, Refused, Target};
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::group::Context;
+use crate::context::Context;
 use crate::session::Session;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;

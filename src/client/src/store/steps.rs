@@ -1,7 +1,7 @@
 //! Sends the commands of `proto/txn.proto` to a shard.
 
 use super::{CallOptions, Error, Store};
-use crate::group::{Request, Router as _};
+use crate::session::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, Refused, unexpected};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;

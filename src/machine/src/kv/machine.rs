@@ -1,13 +1,11 @@
 //! The key-value state machine. Each command produces one write batch and one reply.
 
-use bytes::Bytes;
-
 use super::operation::{execute, is_append, keys_of, user_key};
-use super::{KvLimits, LimitError};
 use crate::StateMachine;
+use crate::kv_types::{KvAnswer, KvLimits, KvQuery, KvStatus, LimitError};
 use crate::session::{self, Keyed, OWN_PREFIXES, Reply, SessionCommand, Sessions, load_table};
 use crate::txn::{self, Applied, Context, Edit};
-use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
+use crate::view::{Batch, KeyRange, View, ViewError, collect};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_messages::kv::MutationResult;
@@ -20,55 +18,6 @@ use eraft_messages::txn::step::Kind;
 pub struct KvMachine {
     limits: KvLimits,
     mutants: Mutants,
-}
-
-/// A query of the store's state.
-#[derive(Clone, Debug)]
-pub enum KvQuery {
-    /// The value of a key.
-    Get {
-        /// The user's key.
-        key: Bytes,
-    },
-    /// A page of the keys that start with `prefix`, in order.
-    Scan {
-        /// The key prefix; empty to match all keys.
-        prefix: Bytes,
-        /// The key after which the page begins; `None` for the first page.
-        after: Option<Bytes>,
-        /// The maximum size of the page.
-        limit: PageLimit,
-    },
-    /// The state machine's section of the node status.
-    Status,
-}
-
-/// The answer to a query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KvAnswer {
-    /// The answer to [`KvQuery::Get`].
-    Value {
-        /// The value; `None` if there is no such key.
-        value: Option<Vec<u8>>,
-    },
-    /// The answer to [`KvQuery::Scan`].
-    Pairs {
-        /// Keys and values.
-        pairs: Vec<Pair>,
-        /// True if there are no further pairs.
-        all: bool,
-    },
-    /// The answer to [`KvQuery::Status`].
-    Status(KvStatus),
-}
-
-/// The state machine's section of the node status.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KvStatus {
-    /// The number of open sessions.
-    pub sessions: u64,
-    /// The highest timestamp applied so far, in milliseconds.
-    pub time_ms: u64,
 }
 
 impl KvStatus {

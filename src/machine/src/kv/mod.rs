@@ -31,7 +31,6 @@
 //! limits are replayed after a restart with new ones. The active mutant still affects the result, which is
 //! why `kv.no_dedup` is enabled for a whole group.
 
-mod etag;
 mod machine;
 mod operation;
 
@@ -44,109 +43,19 @@ mod version_tests;
 #[cfg(test)]
 mod write_tests;
 
-use crate::session::{Reply, SessionCommand, SessionLimits, WINDOW_CEILING};
-use eraft_messages::kv::Limits;
+use crate::session::{Reply, SessionCommand};
 
+pub use crate::etag::{ETag, InvalidETag};
+#[doc(hidden)]
+pub use crate::kv_types::USER_PREFIX;
+#[doc(hidden)]
+pub use crate::kv_types::change_hash;
+pub use crate::kv_types::{KEY_BYTES_CEILING, KvLimits, LimitError, VALUE_BYTES_CEILING};
+pub use crate::kv_types::{KvAnswer, KvQuery, KvStatus};
 pub use crate::session::Reply as KvReply;
-pub use etag::{ETag, InvalidETag};
-pub use machine::{KvAnswer, KvMachine, KvQuery, KvStatus};
+pub use machine::KvMachine;
 #[doc(hidden)]
-pub use operation::{USER_PREFIX, key_of, keys_of, unconditional};
-
-/// The upper bound for `value_bytes_max`. A value must fit into a few 4 MiB messages.
-pub const VALUE_BYTES_CEILING: usize = 8 << 20;
-
-/// The upper bound for `key_bytes_max`.
-pub const KEY_BYTES_CEILING: usize = 64 << 10;
-
-/// The hash by which a change log names a key; see `ChangesResult` in `proto/kv.proto`.
-#[doc(hidden)]
-pub fn change_hash(key: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(key)
-}
-
-/// Limits on keys, values and sessions. Each command carries them; see the module documentation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct KvLimits {
-    /// The maximum value size. A put, append or compare-and-swap that would exceed it is rejected.
-    pub value_bytes_max: usize,
-    /// The maximum key size. Mutations of longer keys are rejected.
-    pub key_bytes_max: usize,
-    /// The session limits.
-    pub sessions: SessionLimits,
-}
-
-impl Default for KvLimits {
-    fn default() -> Self {
-        Self { value_bytes_max: 1 << 20, key_bytes_max: 4 << 10, sessions: SessionLimits::default() }
-    }
-}
-
-/// A limit is outside its allowed range.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{limit} is {value}; it must be between {least} and {most}")]
-pub struct LimitError {
-    /// The name of the field in [`KvLimits`].
-    pub limit: &'static str,
-    /// The value that it was set to.
-    pub value: u64,
-    /// The smallest value that is allowed.
-    pub least: u64,
-    /// The largest value that is allowed.
-    pub most: u64,
-}
-
-impl KvLimits {
-    /// Checks that every limit is within its allowed range.
-    pub fn validate(&self) -> Result<(), LimitError> {
-        let bounds = [
-            ("value_bytes_max", self.value_bytes_max as u64, 1, VALUE_BYTES_CEILING as u64),
-            ("key_bytes_max", self.key_bytes_max as u64, 1, KEY_BYTES_CEILING as u64),
-            ("session_window", self.sessions.session_window, 1, WINDOW_CEILING),
-            ("sessions_max", self.sessions.sessions_max, 1, u64::MAX),
-        ];
-        for (limit, value, least, most) in bounds {
-            if !(least..=most).contains(&value) {
-                return Err(LimitError { limit, value, least, most });
-            }
-        }
-        Ok(())
-    }
-}
-
-impl From<KvLimits> for Limits {
-    fn from(limits: KvLimits) -> Self {
-        Self {
-            value_bytes_max: limits.value_bytes_max as u64,
-            key_bytes_max: limits.key_bytes_max as u64,
-            session_window: limits.sessions.session_window,
-            sessions_max: limits.sessions.sessions_max,
-            session_idle_ms: limits.sessions.session_idle_ms,
-            session_idle_entries: limits.sessions.session_idle_entries,
-        }
-    }
-}
-
-impl TryFrom<Limits> for KvLimits {
-    type Error = LimitError;
-
-    /// Returns an error for limits that [`KvLimits::validate`] refuses.
-    fn try_from(limits: Limits) -> Result<Self, LimitError> {
-        // A number that does not fit into `usize` is far above the ceilings anyway.
-        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let limits = Self {
-            value_bytes_max: size(limits.value_bytes_max),
-            key_bytes_max: size(limits.key_bytes_max),
-            sessions: SessionLimits {
-                session_window: limits.session_window,
-                sessions_max: limits.sessions_max,
-                session_idle_ms: limits.session_idle_ms,
-                session_idle_entries: limits.session_idle_entries,
-            },
-        };
-        limits.validate().map(|()| limits)
-    }
-}
+pub use operation::{key_of, keys_of, unconditional};
 
 impl SessionCommand {
     /// The limits that apply to the command: the proposer's limits, or `own` if the command carries none.
@@ -160,6 +69,7 @@ impl SessionCommand {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::SessionLimits;
 
     #[test]
     fn the_default_limits_are_valid_and_a_limit_out_of_bounds_is_named() {

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{ETag, KvLimits};
+use super::ETag;
+use crate::kv_types::{KvLimits, USER_PREFIX};
 use crate::session::SessionCommand;
 use crate::txn;
 use crate::view::{Batch, View, ViewError};
@@ -15,10 +16,6 @@ use eraft_messages::kv::mutation::Operation;
 use eraft_messages::kv::mutation_result::Result as Did;
 use eraft_messages::kv::{Append, Cas, Delete, Put, Tags, Write, WriteKind};
 use eraft_messages::txn::step::Kind;
-
-/// User keys live under this prefix.
-#[doc(hidden)]
-pub const USER_PREFIX: &[u8] = b"k/";
 
 /// Returns the key under which the state store holds the user's `key`.
 pub(super) fn user_key(key: &[u8]) -> Vec<u8> {

@@ -4,7 +4,7 @@
 
 use super::edit::Edit;
 use super::{keys_of, transaction_of, written_keys};
-use crate::kv::change_hash;
+use crate::kv_types::change_hash;
 use eraft_messages::txn::{self as pb, step::Kind};
 
 fn sorted_hashes<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Vec<u64> {

@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::edit::Edit;
 use super::evaluate::outcome;
 use super::{PREPARED_MAX, claims, operations_of, read};
-use crate::kv::change_hash;
+use crate::kv_types::change_hash;
 use crate::view::ViewError;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::kv::{KvLimits, USER_PREFIX};
+use crate::kv_types::{KvLimits, USER_PREFIX};
 use crate::session::{decode_record, load};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_messages::txn::{self as pb, KeyRecord};
+use eraft_messages::txn as pb;
+use eraft_messages::txn::KeyRecord;
 
 /// The key of a shard's [`pb::State`].
 pub const STATE_KEY: &[u8] = b"tz";

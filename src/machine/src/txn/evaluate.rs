@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::edit::{Edit, Stored, item};
 use super::{EXPIRING_MAX, RESULT_BYTES_MAX};
-use crate::kv::ETag;
+use crate::etag::ETag;
 use crate::view::ViewError;
 use eraft_base::mutants::mutate;
 use eraft_messages::txn::{self as pb, Action, Failure, KeyRecord, compare::Expected};

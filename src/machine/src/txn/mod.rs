@@ -37,7 +37,7 @@ use std::collections::BTreeSet;
 
 use prost::Message as _;
 
-use crate::kv::VALUE_BYTES_CEILING;
+use crate::kv_types::VALUE_BYTES_CEILING;
 use crate::session::Reply;
 use crate::view::ViewError;
 use eraft_base::errors::ErrorCode;

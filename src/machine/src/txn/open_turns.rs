@@ -5,7 +5,7 @@
 //! *open turn*, which ends when a client creates the key or after [`OPEN_MS`].
 
 use super::edit::{Edit, LOG_VERSION_OPEN_TURNS};
-use crate::kv::change_hash;
+use crate::kv_types::change_hash;
 use crate::view::ViewError;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;

@@ -8,10 +8,11 @@ use super::edit::{
 };
 use super::expiry::lease_key;
 use super::written_keys;
-use crate::kv::{KvAnswer, KvQuery, change_hash};
+use crate::kv_types::{KvAnswer, KvQuery, change_hash};
 use crate::session::load;
 use crate::view::{KeyRange, PageLimit, View, ViewError};
-use eraft_messages::txn::{self as pb, Form};
+use eraft_messages::txn as pb;
+use eraft_messages::txn::Form;
 
 /// Returns the part of `answer` that no prepared transaction may change, or `None` if the reader has to wait. A scan ends before
 /// the first such key, so that it advances even if some key of its range is always locked.

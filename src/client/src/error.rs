@@ -1,4 +1,4 @@
-//! The errors of [`Store`](super::Store).
+//! The errors of [`Store`](crate::store::Store).
 
 use crate::{ErrorCode, Outcome};
 use eraft_base::errors::for_display;
