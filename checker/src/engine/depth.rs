@@ -13,13 +13,13 @@
 
 use rustc_hash::FxHashMap as HashMap;
 
+use super::found::Found;
 use crate::engine::OperationOf;
 use crate::engine::breadth::{COMPARISONS_PER_STEP, DEAD_ENDS_MAX, Stop};
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::config::Config;
 use crate::engine::numbered::StatesOf;
 use crate::engine::part::Part;
-use crate::engine::search::Found;
 use crate::engine::slots::Slots;
 use crate::engine::states::{AnyStates, Kind, StateId};
 use crate::engine::trail::{Path, StepId};

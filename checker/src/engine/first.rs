@@ -3,10 +3,10 @@
 //!
 //! Every prefix of a linearizable history is linearizable, so a binary search finds that return.
 
+use super::found::Found;
 use crate::engine::OperationOf;
 use crate::engine::budget::{Exhausted, Wanted};
 use crate::engine::part::Part;
-use crate::engine::search::Found;
 use crate::model::Model;
 
 /// Finds the first return that makes the partition impossible, and an order of all that was known before it. The partition

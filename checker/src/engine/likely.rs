@@ -2,13 +2,13 @@
 //!
 //! It either finds an order, which the caller verifies by replay, or gives up, which proves nothing.
 
+use super::found::{Failure, Found};
 use crate::engine::beam::Beam;
 use crate::engine::breadth::Stop;
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::ledger::Ledger;
 use crate::engine::numbered::Hints;
 use crate::engine::part::Part;
-use crate::engine::search::{Failure, Found};
 use crate::model::Model;
 
 /// Searches a partition, from the start as if other attempts had failed so often.

@@ -15,11 +15,11 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use rustc_hash::FxHashMap;
 
+use super::found::{Failure, Found};
 use crate::engine::OperationOf;
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::first::first_dead_end;
 use crate::engine::part::Part;
-use crate::engine::search::{Failure, Found};
 use crate::engine::window::NEVER;
 use crate::model::{Class, Content, Model, Reveal};
 use crate::value::Value;

@@ -19,6 +19,7 @@ mod config;
 mod depth;
 pub(crate) mod fast;
 mod first;
+mod found;
 pub(crate) mod greedy;
 mod hinted;
 mod ledger;
@@ -44,11 +45,12 @@ use crate::engine::fast::{Fast, Known, Proof};
 use crate::engine::greedy::{Care, Guessed, Scratch};
 use crate::engine::numbered::Hints;
 use crate::engine::part::Part;
-use crate::engine::search::{Failure, Found, search};
+use crate::engine::search::search;
 use crate::engine::states::WrongHint;
 use crate::history::{Operation, Outcome, Position};
 use crate::model::{Class, Model};
 pub use budget::Engine;
+use found::{Failure, Found};
 
 /// Steps for confirming a violation without hints; if they do not suffice, it is undecided.
 const CONFIRM_STEPS_MAX: u64 = 50_000;

@@ -14,10 +14,10 @@ use std::collections::BinaryHeap;
 
 use rustc_hash::FxHashMap;
 
+use super::found::{Failure, Found};
 use crate::engine::OperationOf;
 use crate::engine::budget::Budget;
 use crate::engine::part::Part;
-use crate::engine::search::{Failure, Found};
 use crate::engine::window::NEVER;
 use crate::model::{Model, Passage};
 

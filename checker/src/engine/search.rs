@@ -12,23 +12,19 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::engine::OperationOf;
+use super::found::{Failure, Found};
 use crate::engine::beam::Beam;
 use crate::engine::breadth::{Returned, Stop};
-use crate::engine::budget::Engine;
-use crate::engine::budget::{Budget, Exhausted};
+use crate::engine::budget::{Budget, Engine, Exhausted};
 use crate::engine::depth::{Deep, Script, deep};
 use crate::engine::ledger::Ledger;
-use crate::engine::likely;
-use crate::engine::lists;
 use crate::engine::numbered::{Hints, StatesOf};
 use crate::engine::part::Part;
-use crate::engine::queues;
 use crate::engine::reachable::impossible_return;
 use crate::engine::states::WrongHint;
-use crate::engine::sums;
 use crate::engine::width::Frontier;
 use crate::engine::window::NEVER;
+use crate::engine::{OperationOf, likely, lists, queues, sums};
 use crate::model::Model;
 
 /// The frontier search runs alone for this many steps, and this many more with each return: if it stays narrow, it
@@ -51,39 +47,6 @@ const BEAM_FACTOR: u64 = 4;
 
 /// It begins when turns are that long: most partitions are decided by then.
 const BEAM_TURN_MIN: u64 = 1 << 13;
-
-/// What the search found.
-pub(crate) enum Found {
-    /// An order of operations, by place, that explains everything. Free operations are not in it.
-    Order(Vec<u32>),
-    /// No order explains the return at `event` of the operation at `place`.
-    DeadEnd {
-        place: u32,
-        event: usize,
-        /// The orders, of different final states, after which it was tried last.
-        orders: Vec<Vec<u32>>,
-        /// Whether there were more.
-        more: bool,
-        /// Whether all that returned before has an order.
-        is_first: bool,
-    },
-}
-
-/// Why there is no answer.
-pub(crate) enum Failure {
-    /// `returned` operations of the partition had been explained by then.
-    Exhausted {
-        exhausted: Exhausted,
-        returned: usize,
-    },
-    WrongHint,
-}
-
-impl From<WrongHint> for Failure {
-    fn from(_: WrongHint) -> Failure {
-        Failure::WrongHint
-    }
-}
 
 /// The frontier over the events of a partition.
 struct Walk<'p, 'a, M: Model> {

@@ -44,10 +44,10 @@ mod ones;
 mod subsets;
 mod tape;
 
+use super::found::{Failure, Found};
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::first::first_dead_end;
 use crate::engine::part::Part;
-use crate::engine::search::{Failure, Found};
 use crate::engine::sums::fill::Fill;
 use crate::engine::sums::tape::Tape;
 use crate::engine::window::NEVER;

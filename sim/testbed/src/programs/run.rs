@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_os::kernel::{self, Event, Host};
 
 use super::container::Container;
-use super::crash_points::Watch;
+use super::crash_watch::Watch;
+use super::inbox::{FIRST_LABEL, Inbox};
 use super::installation::{Installation, Table};
 use super::lines::Lines;
-use super::maelstrom::Services;
-use super::runner::{FIRST_LABEL, Inbox};
+use super::maelstrom_services::Services;
 use super::statements;
 use crate::description::programs::Hosts;
 use crate::hosts::Shared;

@@ -1,12 +1,11 @@
 //! Starts the commands of a test when they are due, and checks how they end.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_testbed_os::kernel::{self, Host, Kernel};
-
+use super::inbox::FIRST_LABEL;
 use super::lines::Tail;
 use super::run::Run;
 use crate::description::commands::{Command, Stage};
@@ -20,28 +19,12 @@ use crate::recording::observer::WORLD;
 use crate::recording::outcome::Remark;
 use crate::recording::property::{Claim, Property};
 use crate::rng::Rng;
+use eraft_testbed_os::kernel::{self, Host, Kernel};
 
 const THREADS_LISTED_MAX: usize = 6;
-/// A command's label is also the number of its output stream. That of an invocation is this number plus its ID.
-pub(super) const FIRST_LABEL: u32 = 16;
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
 const PREPARED_BYTES_MAX: usize = 1 << 30;
-
-/// What the hosts tell the driver.
-#[derive(Default)]
-pub(super) struct Inbox {
-    ended: Vec<(u32, Result<ExitStatus, String>)>,
-    /// The end of the output of each running command.
-    pub tails: BTreeMap<u32, Tail>,
-    /// Whether a program has stated one of the following since the driver was last interrupted.
-    pub has_news: bool,
-    pub is_setup_complete: bool,
-    /// The containers and the awaited hosts whose main programs have exited with status 0.
-    pub completed: BTreeSet<Host>,
-    /// The time until which a program has asked for no faults.
-    pub quiet_until: Option<u64>,
-}
 
 enum Step {
     /// Waits until the hosts before this one are ready.

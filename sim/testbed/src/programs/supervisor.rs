@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_os::kernel::{self, Conditions, Host, Kernel, Options, Switches};
 use eraft_testbed_os::process::renew_time_limit;
 
-use super::crash_points::Watch;
+use super::crash_watch::Watch;
+use super::inbox::FIRST_LABEL;
 use super::launch::Launch;
 use super::maelstrom;
 use super::run::Run;
-use super::runner::{FIRST_LABEL, Runner};
+use super::runner::Runner;
 use crate::description::programs::Protocol;
 use crate::execution::request::{Attachment, Job};
 use crate::execution::test::seconds_max;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use eraft_testbed_os::kernel::{self, ATTRIBUTES, DiskNotes, Kernel, Loss, STORE, States, Wanted};
 use eraft_testbed_os::process::renew_time_limit;
 
-use super::crash_points::{HOST, OUTPUT, Point, SYNC};
+use super::crash_watch::{HOST, OUTPUT, Point, SYNC};
 use crate::execution::test::seconds_max;
 use crate::plan::crash::{Crash, Survey};
 use crate::plan::{FaultKind, MS};

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 
 use super::super::client::{Waiting, quote, violate};
 use super::super::models::{CasOp, CasRegisters, CasRet, Model};
-use super::{DEFINITE, KEY_DOES_NOT_EXIST, Message, PORT, PRECONDITION_FAILED, line, listen, node_id, send};
+use super::{DEFINITE, Message, PORT, line, listen, node_id, send};
 use crate::description::workload::Workload;
 use crate::description::workloads::{MicroOp, TransactionSettings, Transactions};
 use crate::hosts::{Call, Client, Error, Rejected};
 use crate::plan::RequestId;
+use crate::programs::maelstrom_services::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 
 /// In plans of earlier releases, the further messages of an operation have its ID plus multiples of this number.
 const ID_STEP: RequestId = 10_000_000;

@@ -6,7 +6,6 @@
 mod calls;
 mod clients;
 mod kafka;
-mod services;
 mod weak;
 
 use std::net::UdpSocket;
@@ -15,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-pub(super) use services::Services;
 
 use super::client::quote;
 use super::installation::Installation;
 use super::launch::Launch;
+use super::maelstrom_services::{KEY_DOES_NOT_EXIST, NOT_SUPPORTED, PRECONDITION_FAILED};
 use super::models::CasRegisters;
 use super::run::Run;
 use crate::description::config::Config;
@@ -41,9 +40,6 @@ const PORT: u16 = 7_000;
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// The sender of the message `init`.
 const INITIALIZER: &str = "c0";
-const NOT_SUPPORTED: u64 = 10;
-const KEY_DOES_NOT_EXIST: u64 = 20;
-const PRECONDITION_FAILED: u64 = 22;
 /// The error codes that say that a request has had no effect.
 const DEFINITE: [u64; 9] = [1, NOT_SUPPORTED, 11, 12, 14, KEY_DOES_NOT_EXIST, 21, PRECONDITION_FAILED, 30];
 
@@ -172,7 +168,7 @@ pub(super) async fn node(node: Node, launch: Arc<Launch>, run: Arc<Run>) -> Resu
         } else if dest == INITIALIZER {
             let input = input.clone();
             listen(&socket, move |line| _ = input.send(line.to_owned()));
-        } else if services::NAMES.contains(&dest.as_str()) {
+        } else if super::maelstrom_services::NAMES.contains(&dest.as_str()) {
             let mut reply = lock(&run.maelstrom_services).answer(&dest, node.id(), &body, rng.as_mut());
             reply["in_reply_to"] = body["msg_id"].clone();
             // Without a latency, no other node could ever come between a read and a write.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{KEY_DOES_NOT_EXIST, NOT_SUPPORTED, PRECONDITION_FAILED};
 use crate::plan::NodeId;
 use crate::rng::Rng;
 
@@ -86,6 +85,12 @@ impl Services {
         reply
     }
 }
+
+pub(super) const NOT_SUPPORTED: u64 = 10;
+
+pub(super) const KEY_DOES_NOT_EXIST: u64 = 20;
+
+pub(super) const PRECONDITION_FAILED: u64 = 22;
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,130 @@
+//! Notices the points at which a crash test can cut the power.
+
+use std::process::ExitStatus;
+
+use crate::plan::MS;
+use eraft_testbed_os::kernel::{self, Event, Host, Origin, STORE, SYNC_BEGINS};
+
+/// A crash test has one host.
+pub(super) const HOST: Host = 0;
+
+/// The causes of a crash point, besides the operations of [`Event::Changed`].
+pub(super) const OUTPUT: &str = "output";
+
+pub(super) const SYNC: &str = "sync";
+
+pub(super) const END: &str = "end";
+
+pub(super) const BACKGROUND_END: &str = "end in the background";
+
+pub(super) const ERROR: &str = "error";
+
+/// A full disk has space again this long after its first error, or after this many errors.
+pub(super) const FULL: u64 = 300_000 * MS;
+
+pub(super) const FULL_ERRORS: u32 = 256;
+
+/// What has happened since the last crash point.
+#[derive(Default)]
+pub(super) struct Point {
+    pub causes: Vec<&'static str>,
+    /// The length of the last write.
+    pub written: usize,
+    /// The system call that has just ended.
+    pub call: Option<String>,
+}
+
+impl Point {
+    pub fn has(&self, cause: &str) -> bool {
+        self.causes.contains(&cause)
+    }
+
+    /// Whether no later crash can lose more of the changes so far, or the command promises that none can.
+    pub fn is_peak(&self) -> bool {
+        [SYNC_BEGINS, END, BACKGROUND_END].into_iter().any(|cause| self.has(cause))
+    }
+
+    pub fn changes_files(&self) -> bool {
+        self.causes.iter().any(|cause| ![OUTPUT, END, BACKGROUND_END].contains(cause))
+    }
+
+    pub fn describe(&self) -> &str {
+        match &self.call {
+            _ if self.has(END) => "the command has exited",
+            _ if self.has(BACKGROUND_END) => "a background process has exited",
+            _ if self.has(SYNC_BEGINS) => "a sync has begun",
+            Some(call) if self.causes != [STORE] => call,
+            _ => "a program has changed a mapped file",
+        }
+    }
+}
+
+/// The errors of a full disk so far, and the time at which it has space again.
+#[derive(Default)]
+pub(super) struct Shortage {
+    pub errors: u32,
+    pub until: Option<u64>,
+}
+
+/// Collects the kernel's events while the command runs.
+#[derive(Default)]
+pub(super) struct Watch {
+    pub label: u32,
+    pub next: Point,
+    pub output: Vec<u8>,
+    pub status: Option<ExitStatus>,
+}
+
+impl Watch {
+    pub fn is_at_point(&self) -> bool {
+        !self.next.causes.is_empty()
+    }
+
+    /// Returns whether the event is a crash point.
+    pub fn trace(&mut self, event: &Event<'_>) -> bool {
+        let cause = match *event {
+            Event::Changed(HOST, operation) => operation,
+            Event::Synced(HOST, _) => SYNC,
+            Event::DiskError(HOST, _) => ERROR,
+            Event::Output(HOST, stream, bytes) if stream as u32 == self.label => {
+                self.output.extend(bytes.iter().take(OUTPUT_BYTES_MAX - self.output.len()));
+                OUTPUT
+            }
+            Event::Ended(HOST, _) if self.status.is_some() => BACKGROUND_END,
+            Event::Ended(HOST, ref exit) if exit.origin == Origin::Started => {
+                self.status = Some(exit.status);
+                END
+            }
+            Event::Written(HOST, bytes) => {
+                self.next.written = bytes.len();
+                return false;
+            }
+            Event::Stopped(HOST, ref call) if self.is_at_point() => {
+                self.next.call = Some(format!("{} has called {}", call.thread, call.text));
+                return false;
+            }
+            _ => return false,
+        };
+        self.next.causes.push(cause);
+        true
+    }
+
+    /// Differs between two points at which the files for the check differ.
+    pub fn progress(&self) -> u64 {
+        2 * self.output.len() as u64 + u64::from(self.status.is_some())
+    }
+
+    pub fn install_files(&self) {
+        kernel::add_file(OUTPUT_FILE.as_ref(), Some(&self.output), 0o444);
+        if let Some(status) = self.status {
+            let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
+            kernel::add_file(STATUS_FILE.as_ref(), Some(format!("{code}\n").as_bytes()), 0o444);
+        }
+    }
+}
+
+pub(super) const OUTPUT_FILE: &str = "/run/crash/output";
+
+pub(super) const STATUS_FILE: &str = "/run/crash/status";
+
+pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 20;

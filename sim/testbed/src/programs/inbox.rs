@@ -1,0 +1,25 @@
+//! What the hosts report to the runner about a test's commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitStatus;
+
+use super::lines::Tail;
+use eraft_testbed_os::kernel::Host;
+
+/// A command's label is also the number of its output stream. That of an invocation is this number plus its ID.
+pub(super) const FIRST_LABEL: u32 = 16;
+
+/// What the hosts tell the driver.
+#[derive(Default)]
+pub(super) struct Inbox {
+    pub ended: Vec<(u32, Result<ExitStatus, String>)>,
+    /// The end of the output of each running command.
+    pub tails: BTreeMap<u32, Tail>,
+    /// Whether a program has stated one of the following since the driver was last interrupted.
+    pub has_news: bool,
+    pub is_setup_complete: bool,
+    /// The containers and the awaited hosts whose main programs have exited with status 0.
+    pub completed: BTreeSet<Host>,
+    /// The time until which a program has asked for no faults.
+    pub quiet_until: Option<u64>,
+}

@@ -1,0 +1,179 @@
+//! Starts the process of a command in a run, and judges its exit.
+
+use std::io::{self, BufReader};
+use std::os::fd::RawFd;
+use std::process::ExitStatus;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use super::contents::SDK_ENVIRONMENT;
+use super::launch::{Execution, Launch};
+use super::lookup;
+use super::run::Run;
+use crate::description::programs::Signal;
+use crate::description::programs::containers::Restart;
+use crate::hosts::{Error, Excuse, Node, processes};
+use crate::lock::lock;
+use crate::recording::output::is_sdk_banner;
+use eraft_testbed_os::kernel::{self, Child, Host};
+
+impl Launch {
+    /// The variables that the table's own `env` may replace.
+    fn environment(&self, run: &Run, host: Host) -> Vec<(String, String)> {
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let count =
+            Some(run.shared.workers.load(Ordering::Relaxed)).filter(|it| *it > 0).map(|it| it.to_string());
+        let workers = count.iter().flat_map(|count| WORKERS_VARIABLES.map(|name| (name, count.as_str())));
+        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| run.shared.plan.tests_applications).map(owned);
+        let common = workers.chain([UNBUFFERED]).map(owned);
+        if let Some(container) = &self.contents.container {
+            let name =
+                run.hosts(host).and_then(|it| it.hostname.clone()).unwrap_or_else(|| run.shared.lane(host));
+            let own = container.environment.iter().cloned().chain([("HOSTNAME".to_owned(), name)]);
+            return common.chain(own).collect();
+        }
+        // The programs of all hosts are at the end of the `PATH`.
+        let mut path = [self.directories.as_slice(), &[lookup::SYSTEM_PATH.to_owned()]].concat().join(":");
+        for directory in &run.installation.directories {
+            if path.split(':').all(|it| it != directory) {
+                path += &format!(":{directory}");
+            }
+        }
+        common.chain(ENVIRONMENT.into_iter().chain([("PATH", &*path)]).map(owned)).chain(sdk).collect()
+    }
+
+    /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
+    pub fn start(&self, run: &Run, streams: [RawFd; 3], label: u32) -> Result<Child, Error> {
+        let host = kernel::current_host().ok_or("no host is running")?;
+        let fill = self.contents.filler(&run.shared, host);
+        if lock(&run.installed).insert(host) {
+            self.contents.install(&run.shared, host);
+        }
+        let mut environment = self.environment(run, host);
+        environment.extend(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b))));
+        // A service may name its own file for the SDKs, whose assertions would then be lost.
+        let sdk = SDK_ENVIRONMENT.iter().filter(|_| self.contents.container.is_some());
+        environment.extend(sdk.map(|(name, value)| (name.to_string(), value.to_string())));
+        let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
+        // Programs such as Python find their installation through this path, and the working directory is another one.
+        if arguments[0].contains('/') {
+            arguments[0] = self.executable.display().to_string();
+        }
+        let identity = self.contents.container.as_ref().map(|it| (it.directory.clone(), it.user.clone()));
+        let start: Execution = (self.executable.clone(), arguments, environment, identity);
+        let (child, [errors, _]) = processes::spawn(&start, streams, label)?;
+        match processes::receive::<String>(&errors) {
+            Some(error) => Err(format!("cannot execute {}: {error}", self.executable.display()).into()),
+            None => Ok(child),
+        }
+    }
+
+    /// Runs a command to its end on the calling host. Its output is the stream with the number of its label.
+    pub fn run_command(&self, run: &Run, label: u32) -> Result<ExitStatus, Error> {
+        let output = kernel::open_output(label as i32)?;
+        Ok(self.start(run, [0, output.as_raw_fd(), output.as_raw_fd()], label)?.wait()?)
+    }
+
+    /// The main function of a node.
+    pub async fn run_node(self: Arc<Self>, node: Node, run: Arc<Run>) -> Result<(), Error> {
+        // Nothing is ever written to this pipe, so a shell waits for its input.
+        let input =
+            run.hosts(node.identity.host).is_some_and(|it| it.stdin_open).then(io::pipe).transpose()?;
+        let input_descriptor = input.as_ref().map_or(0, |(reader, _)| reader.as_raw_fd());
+        loop {
+            let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
+            let listener = node.clone();
+            let signals = tokio::task::spawn_local(async move {
+                loop {
+                    let (name, _) = listener.next_action().await;
+                    Signal::ALL
+                        .into_iter()
+                        .filter(|it| it.name() == name)
+                        .for_each(|it| child.signal_if_handled(it as i32));
+                }
+            });
+            let status = tokio::task::spawn_blocking(move || child.wait()).await??;
+            signals.abort();
+            let is_terminating = node.shared.is_terminating(node.identity.host);
+            let has_policy =
+                self.restart == Restart::Always || (self.restart == Restart::OnFailure && !status.success());
+            let restarts = has_policy || run.passes_on_kill(node.identity.host, status);
+            if !is_terminating && !restarts && !status.success() {
+                return Err(self.describe_exit(&run, status).into());
+            }
+            // A program that has succeeded may have left a daemon, or have been a step of the setup.
+            let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
+            node.shared.observe(|observer| observer.note(node.id(), "note", &text));
+            let excuse = if has_policy { Excuse::Restart } else { Excuse::ChildKilled };
+            self.excuse(
+                &run,
+                node.identity.host,
+                status,
+                Some(if is_terminating { Excuse::Shutdown } else { excuse }),
+            );
+            if status.success() && !is_terminating && (!restarts || run.is_one_shot(node.identity.host)) {
+                run.note_completion(node.identity.host);
+            }
+            if is_terminating || !restarts {
+                return Ok(());
+            }
+            self.count_failure(&run, node.identity.host, status);
+            tokio::time::sleep(RESTART_DELAY).await;
+        }
+    }
+
+    fn count_failure(&self, run: &Run, host: Host, status: ExitStatus) {
+        let (mut all, text) =
+            (lock(&run.failed_starts), format!("{} {}", self.arguments[0], processes::describe(status)));
+        let (mut times, _) = all.remove(&host).unwrap_or_default();
+        times.push(kernel::now());
+        all.extend((!status.success()).then_some((host, (times, text))));
+    }
+
+    /// Describes the unexpected end of the calling host's program, and reports it if a fault excuses it.
+    pub fn describe_exit(&self, run: &Run, status: ExitStatus) -> String {
+        let host = kernel::current_host().unwrap_or_default();
+        self.excuse(run, host, status, run.shared.excuse_of(host));
+        let lines = lock(&run.lines).remove(&host).unwrap_or_default();
+        format!(
+            "{} {}{}",
+            self.arguments[0],
+            processes::describe(status),
+            lines.quote(run.shared.plan.follows_conventions)
+        )
+    }
+
+    fn excuse(&self, run: &Run, host: Host, status: ExitStatus, excuse: Option<Excuse>) {
+        if let Some(excuse) = excuse {
+            run.shared.observe(|observer| {
+                run.shared.excuse_exit(observer, host, &self.arguments[0], status, excuse)
+            });
+        }
+    }
+
+    /// Starts a program that exchanges lines. Returns it with the sender of its input, which never blocks, and its output.
+    pub fn start_piped(
+        &self,
+        run: &Run,
+    ) -> Result<(Child, mpsc::Sender<String>, impl Iterator<Item = String> + use<>), Error> {
+        let ((input, mut writer), (reader, output)) = (io::pipe()?, io::pipe()?);
+        let child = self.start(run, [input.as_raw_fd(), output.as_raw_fd(), 2], 0)?;
+        let (sender, receiver) = mpsc::channel::<String>();
+        std::thread::spawn(move || {
+            receiver.iter().try_for_each(|line| writer.write_all((line + "\n").as_bytes()))
+        });
+        let lines = BufReader::new(reader).split(b'\n').map_while(Result::ok);
+        let lines = lines.map(|line| String::from_utf8_lossy(&line).trim().to_owned());
+        Ok((child, sender, lines.filter(|line| !line.is_empty() && !is_sdk_banner(line))))
+    }
+}
+
+const ENVIRONMENT: [(&str, &str); 2] = [("HOME", "/data"), ("LANG", "C.UTF-8")];
+
+const UNBUFFERED: (&str, &str) = ("PYTHONUNBUFFERED", "1");
+
+const WORKERS_VARIABLES: [&str; 4] =
+    ["GOMAXPROCS", "OMP_NUM_THREADS", "RAYON_NUM_THREADS", "TOKIO_WORKER_THREADS"];
+
+const RESTART_DELAY: Duration = Duration::from_millis(200);
