@@ -2,6 +2,8 @@
 //!
 //! Each rule states its reason. The rules ignore comments and test modules.
 
+mod imports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -424,7 +426,7 @@ fn every_version_knows_what_is_in_the_log() {
         found == known,
         "the messages in the Raft log have changed. A member of an earlier version cannot apply them, so its state would \
          diverge. Raise LOG_VERSION in src/node/src/replica/identity.rs, and propose the new command only if \
-         `Handle::all_apply` allows it, as src/node/src/service/shardkv/worker/configs.rs does. Document the restriction \
+         `Handle::all_apply` allows it, as src/node/src/service/machines/shardkv/worker/configs.rs does. Document the restriction \
          in docs/operate/OPERATIONS.md, \"Versions\". Then regenerate {KNOWN_LOG} with WRITE_DOCS=1. The log now \
          contains:\n{found}"
     );
@@ -562,9 +564,13 @@ fn the_rules_see_what_they_look_for() {
     assert!(mentions("tokio::select! {", "select!") && !mentions("reselect! {", "select!"));
     assert!(mentions("#[ignore = \"later\"]", "#[ignore"));
     for (file, code, upwards) in [
-        ("src/node/src/service/kv.rs", "use crate::replica::Handle; crate::process::{a}", &["process"][..]),
         (
-            "src/node/src/replica/state.rs",
+            "src/node/src/service/machines/kv.rs",
+            "use crate::replica::Handle; crate::process::{a}",
+            &["process"][..],
+        ),
+        (
+            "src/node/src/replica/handle.rs",
             "use super::super::service::Served; use super::Handle;",
             &["service"],
         ),
