@@ -14,12 +14,18 @@ PRODUCTION_SEEDS ?= 0..10
 # With huge pages in its allocator, rustc takes about an eighth less CPU time and a fifth more memory.
 demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
 
-.PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production fuzz-scenarios programs
-.PHONY: bench-bugs bench-crash bench-images crash-states coverage mutations dist dist-check etcd-suites etcd-differential
+.PHONY: help help-more setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench release deb deploy-check mutants torture soak
+.PHONY: adapters compatibility fuzz-production fuzz-scenarios programs
+.PHONY: crash-states coverage mutations dist dist-check etcd-suites etcd-differential
 
-help: ## show this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
+# Lists the targets of a file whose descriptions start with a given mark.
+describe = sed -nE 's/^([a-z-]+):.* $(2) /\1\t/p' $(1) | expand -t 20
+
+help:
+	@$(call describe,Makefile,##)
+
+help-more: ## list the specialized checks
+	@$(call describe,Makefile,###)
 
 setup: ## install the build dependencies, or list the missing ones
 	@scripts/setup
@@ -65,7 +71,7 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 
-install-check: setup ## test every way to install or depend on the packages, outside the checkout
+install-check: setup ### test every way to install or depend on the packages, outside the checkout
 	@scripts/install-check
 
 fuzz-ci:
@@ -93,58 +99,43 @@ fuzz: ## run the default campaign, the mutants, the corpus, the models and the p
 	$(PRODUCTION) fuzz --seeds $(PRODUCTION_SEEDS) --check-determinism 10
 	@scripts/same-digests
 
-fuzz-scenarios: ## run each scenario with random faults alone, and check that none is vacuous; takes about an hour
+fuzz-scenarios: ### run each scenario with random faults alone, and check that none is vacuous; takes about an hour
 	$(SIM) fuzz $(SCENARIOS) --seeds $(FUZZ_SEEDS) --check-determinism 5 --keep-going
 
-fuzz-production: setup ## fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
+fuzz-production: setup ### fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
 	$(PRODUCTION) fuzz --seeds $(FUZZ_SEEDS)
 	@for file in sim/production/mutants/*.json; do mutant=$$(basename $$file .json); \
 	  $(PRODUCTION) fuzz $$mutant --seeds 0..5000 --check-determinism 0 | grep ': fail: ' || \
 	  { echo "$$mutant is not detected" >&2; exit 1; }; done
 
-etcd-differential: setup ## compare the answers of eraft-etcd to 100,000 requests with those of etcd 3.5, which must be on the PATH
+etcd-differential: setup ### compare the answers of eraft-etcd to 100,000 requests with those of etcd 3.5, which must be on the PATH
 	DIFFERENTIAL_REQUESTS=$${DIFFERENTIAL_REQUESTS:-100000} cargo test -p eraft-etcd --lib differential
 
-adapters: ## find, shrink and draw known bugs of published crates, and run their controls
+adapters: ### find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
 
-programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
+programs: ### find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
 	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md docs/testbed/TUTORIAL_COMPOSE.md
 
-bench-programs: ## compare the speed of campaigns on five real servers with that of release 0.1.4
-	@scripts/bench-programs
-
-bench-images: ## compare etcd from an image with etcd from this machine, and measure the cost of a large cached image
-	@scripts/bench-images
-
-bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 0.1.4: ARGS="--half held-out"
-	@scripts/bench-bugs $(ARGS)
-
-bench-crash: ## compare the CPU time of a crash test of Git with that of release 0.1.4
-	@scripts/bench-crash
-
-crash-states: ## check the disk model against forced shutdowns of ext4 and XFS images (needs root)
+crash-states: ### check the disk model against forced shutdowns of ext4 and XFS images (needs root)
 	@scripts/compare-crash-states
 
-bench-search: ## compare guided and random search on the hard bugs that it was not tuned on
-	@scripts/bench-search
-
-compatibility: ## run SQLite, LMDB, redb, fjall, quinn, smol and 100,000 call sequences on the simulated kernel
+compatibility: ### run SQLite, LMDB, redb, fjall, quinn, smol and 100,000 call sequences on the simulated kernel
 	@scripts/compatibility
 
-etcd-suites: ## run the test suites of the Python clients aetcd and etcd3gw against eraft-etcd; needs etcdctl
+etcd-suites: ### run the test suites of the Python clients aetcd and etcd3gw against eraft-etcd; needs etcdctl
 	@scripts/etcd-suites
 
 torture: setup ## kill, pause and partition real processes: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture run $(or $(TORTURE),scenarios/swarm/kv.toml) --minutes $(or $(MINUTES),1) --eraft target/release/eraft-planted
 
-soak: release ## run twelve scenarios on real processes for ten minutes each: SOAK="--jobs 2 --minutes 60" make soak
+soak: release ### run twelve scenarios on real processes for ten minutes each: SOAK="--jobs 2 --minutes 60" make soak
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture soak $(SOAK)
 
-lab: setup ## run the test suites ported from eRaft: 50 seeds each, 500 for Figure 8
+lab: setup ### run the test suites ported from eRaft: 50 seeds each, 500 for Figure 8
 	cargo sim-release fuzz scenarios/lab/*.toml --seeds 0..50 --keep-going
 	cargo sim-release fuzz scenarios/lab/TestFigure8*.toml --seeds 0..500 --keep-going
 
@@ -173,50 +164,13 @@ deny:
 	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; install it with: cargo install --locked cargo-deny" >&2; exit 3; }
 	cargo deny --locked check bans licenses sources
 
-bench: setup ## measure throughput, latency and simulator speed
-	@scripts/bench
+include benches/benchmarks.mk
 
-bench-cluster: setup ## measure a real cluster with a dead follower, a million keys, a long log and no load
-	@scripts/bench-cluster
-	@scripts/bench-cluster long
-
-bench-scale: setup ## measure how throughput grows with up to 4 real and 32 simulated groups of a fixed capacity
-	@scripts/bench-shards groups simulated
-
-bench-shards: setup ## time the migration of 100 MB of shards, and of one large shard
-	@scripts/bench-shards
-
-bench-etcd: setup ## compare eraft and eraft-etcd with etcd under the same load
-	@scripts/bench-etcd
-	@scripts/bench-etcd server
-
-bench-failover: setup ## compare the longest put with etcd's when the leader is killed
-	@scripts/bench-etcd failover
-
-bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
-	@scripts/bench-api
-	@scripts/bench-api watches
-
-bench-coordination: setup ## measure transactions, leases and prefix watches beside etcd, and plain requests beside BASELINE
-	@scripts/bench-coordination
-
-bench-operations: setup ## measure the overhead of metrics, logs and health checks, and a rolling restart under load
-	@scripts/bench-operations
-
-bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1 make bench-backup
-	@scripts/bench-backup
-
-bench-build: setup ## measure cold installations, the demo and the tests beside release 0.1.5, in about an hour: STEPS="demo test"
-	@scripts/bench-build
-
-bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and turmoil
-	@scripts/bench-testbed
-
-bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
-	@cargo bench -p eraft-checker --bench porcupine
-
-bench-transactions: ## compare the checker of transactions with the crate adya
-	@cargo run -q --release --locked --manifest-path checker/comparison/Cargo.toml --target-dir target/comparison
+# Some systems set NAME in the environment, so only the command line counts.
+NAME := basic
+bench: ## run a benchmark: make bench NAME=etcd; NAME=list shows them all
+	$(if $(filter $(NAME),$(BENCHMARKS)),,$(error there is no benchmark "$(NAME)"; choose one of: $(BENCHMARKS)))
+	@$(MAKE) --no-print-directory bench-$(NAME)
 
 release: setup ## build the release binary, without mutants: target/release/eraft
 	. scripts/optimized && cargo build --release -p eraft
@@ -244,19 +198,19 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	$(call archive,eraft-sim) scenarios --transform 's,^scripts/demo$$,eraft-demo,' scripts/demo -C target/$(DIST_TARGET)/sim eraft-sim
 	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
 
-dist-check: ## install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba
+dist-check: ### install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba
 	@scripts/install-check dist
 
-deploy-check: ## validate the files in deploy/
+deploy-check: ### validate the files in deploy/
 	@scripts/deploy-check
 
 mutants: setup ## measure how quickly each layer detects each mutant
 	cargo sim-release mutants
 
-coverage: setup ## list the product lines that no simulation executes: COVERAGE="--scale 5" make coverage
+coverage: setup ### list the product lines that no simulation executes: COVERAGE="--scale 5" make coverage
 	@scripts/blind-spots test
 	@scripts/blind-spots coverage $(COVERAGE)
 
-mutations: setup ## measure how many mechanical mutations `make fuzz` detects: MUTATIONS="--half held-out" make mutations
+mutations: setup ### measure how many mechanical mutations `make fuzz` detects: MUTATIONS="--half held-out" make mutations
 	@scripts/blind-spots test
 	@scripts/blind-spots mutations $(MUTATIONS)
