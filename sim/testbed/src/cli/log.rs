@@ -125,8 +125,9 @@ pub(super) struct Log {
     pub unshrunk: Option<Trial>,
     writer: Option<Writer>,
     limit_from: f64,
-    /// The campaign's age in seconds when this process took it over, and the time of that.
-    begun: (f64, Instant),
+    /// The duration of the campaign before this process continued it.
+    earlier_seconds: f64,
+    begun: Instant,
     written: Instant,
 }
 
@@ -141,7 +142,8 @@ impl Log {
             unshrunk: None,
             writer: None,
             limit_from: 0.0,
-            begun: (0.0, now),
+            earlier_seconds: 0.0,
+            begun: now,
             written: now,
         }
     }
@@ -189,26 +191,28 @@ impl Log {
     fn with_lines(path: &Path, head: Head, lines: Vec<Line>) -> Result<Self, Failure> {
         let mut log = Self { writer: Some(Writer::create(path, &head, &lines)?), ..Self::in_memory(head) };
         for line in lines {
-            (log.limit_from, log.unshrunk) = (line.limit_from, line.unshrunk);
+            log.limit_from = line.limit_from;
+            log.unshrunk = line.unshrunk;
             log.total.append(line.tally);
         }
-        (log.recent, log.begun.0) = (log.total.successor(), log.total.seconds);
+        log.recent = log.total.successor();
+        log.earlier_seconds = log.total.seconds;
         Ok(log)
     }
 
     /// The seconds of its time limit that the campaign has used before an interruption.
     pub fn seconds_used(&self) -> f64 {
-        self.begun.0 - self.limit_from
+        self.earlier_seconds - self.limit_from
     }
 
     pub fn write_if_due(&mut self) -> Result<(), Failure> {
-        let interval = (self.begun.1.elapsed() / 100).clamp(INTERVALS[0], INTERVALS[1]);
+        let interval = (self.begun.elapsed() / 100).clamp(INTERVALS[0], INTERVALS[1]);
         if self.written.elapsed() >= interval { self.write() } else { Ok(()) }
     }
 
     /// Writes the recent results, and adds them to the total.
     pub fn write(&mut self) -> Result<(), Failure> {
-        self.recent.seconds = self.begun.0 + self.begun.1.elapsed().as_secs_f64();
+        self.recent.seconds = self.earlier_seconds + self.begun.elapsed().as_secs_f64();
         let next = self.recent.successor();
         let tally = std::mem::replace(&mut self.recent, next);
         let line = Line { tally, limit_from: self.limit_from, unshrunk: self.unshrunk.clone() };

@@ -106,8 +106,12 @@ mod tests {
     fn snapshot_is_not_blamed_if_any_further_run_deviates() {
         let is_blamed = |deviating: usize| {
             let mut runs = 0..;
-            let run = |kind| Ok([7, 8][kind ^ usize::from(runs.next() == Some(deviating))]);
-            each_kind_repeats([7, 8], run).unwrap()
+            let digests = [7, 8];
+            let run = |kind: usize| {
+                let deviates = runs.next() == Some(deviating);
+                Ok(if deviates { digests[1 - kind] } else { digests[kind] })
+            };
+            each_kind_repeats(digests, run).unwrap()
         };
         assert_eq!((0..).find(|run| is_blamed(*run)), Some(2 * CONFIRMATIONS));
     }

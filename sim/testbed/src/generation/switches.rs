@@ -72,7 +72,8 @@ fn switching(plan: &Plan, rng: &mut Rng) -> Switching {
 fn tie_faults(config: &Config, plan: &mut Plan, rng: &mut Rng) {
     let (mut kinds, nodes) = (config.fault_kinds(), swarm::targets(config, plan));
     kinds.retain(|kind| matches!(kind, FaultKind::Kill | FaultKind::Crash | FaultKind::Pause));
-    for _ in 0..if kinds.is_empty() || nodes.is_empty() { 0 } else { rng.below(TIED_MAX + 1) } {
+    let tied_faults = if kinds.is_empty() || nodes.is_empty() { 0 } else { rng.below(TIED_MAX + 1) };
+    for _ in 0..tied_faults {
         let node = rng.pick(&nodes);
         let fault = swarm::fault(rng.pick(&kinds), plan, &[node], rng);
         plan.faults.push(Fault { duration_ms: fault.duration_ms.div_ceil(4), ..fault });
