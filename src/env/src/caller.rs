@@ -1,7 +1,7 @@
 //! The identity and roles of a node's callers.
 //!
 //! A node without TLS trusts every caller. With TLS, a caller is identified by its certificate, or is anonymous if it
-//! has none. `service/access.rs` lists the roles that each call requires.
+//! has none. `service/admission/access.rs` lists the roles that each call requires.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -10,7 +10,7 @@
 //! - The table's `time_ms` never decreases, even if the clocks of successive leaders disagree.
 //!
 //! The table's time does not advance while the proposer's clock is behind it. Proposers adjust their
-//! timestamps so that this does not last long (`service/stamps.rs`).
+//! timestamps so that this does not last long (`service/pipeline/stamps.rs`).
 //!
 //! # Eviction
 //!

@@ -7,6 +7,7 @@ use super::tests::{Journal, open_session, replica_on, soon};
 use super::*;
 use crate::replica::Options;
 use crate::replica::handle::Handle;
+use crate::replica::outcome::{Decision, Denial};
 use eraft_base::types::NodeId;
 use eraft_machine::kv::KvMachine;
 use eraft_raft::Config;

@@ -13,6 +13,7 @@ use eraft_machine::Content;
 use eraft_machine::view::Batch;
 use eraft_raft::founding::Place;
 use eraft_raft::{Base, Config, HardState, Membership, Position};
+use eraft_storage::Volume as _;
 use eraft_storage::memory::MemoryVolume;
 
 /// The state is ahead of the log, as after a crash between the switch to a snapshot and the log's reset.

@@ -178,14 +178,19 @@ mod tests {
     use super::super::testing::context;
     use super::super::tests::soon;
     use super::*;
-    use eraft_machine::kv::{KvMachine, KvQuery};
+    use eraft_machine::kv::{KvAnswer, KvQuery};
 
     #[tokio::test]
     async fn reads_are_ready_only_when_confirmed_and_applied() {
         let (context, mut ids, mut reads) = (context(), RequestIds::default(), Reads::default());
         let [(first, first_outcome), (_, second_outcome)] = [(); 2].map(|()| {
             let (reply, outcome) = oneshot::channel();
-            let id = reads.admit(Read::new(KvQuery::Status, reply.into()), soon(), &mut ids, &context);
+            let id = reads.admit(
+                Read::new(AnyQuery::new(KvQuery::Status), reply.into()),
+                soon(),
+                &mut ids,
+                &context,
+            );
             (id.expect("the read is admitted"), outcome)
         });
         assert!(!reads.has_ready(Index(9)), "no read is confirmed");
@@ -195,7 +200,10 @@ mod tests {
         reads.abort();
         assert!(!reads.has_ready(Index(5)));
         for mut outcome in [first_outcome, second_outcome] {
-            assert_eq!(outcome.try_recv(), Ok(Decision::Refused(Denial::NotLeader(None))));
+            assert_eq!(
+                outcome.try_recv().map(Decision::downcast::<KvAnswer>),
+                Ok(Decision::Refused(Denial::NotLeader(None)))
+            );
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::tests::{propose, replica_on, soon};
 use super::*;
 use crate::replica::Options;
+use crate::replica::outcome::Decision;
 use eraft_base::types::NodeId;
 use eraft_env::observe::Observer;
 use eraft_machine::kv::{KvMachine, KvQuery};

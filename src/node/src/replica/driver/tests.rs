@@ -10,6 +10,10 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::testing::{TestDisk, surroundings};
 use super::*;
+use crate::replica::event::Answer;
+use crate::replica::handle::Handle;
+use crate::replica::machine::AnyReply;
+use crate::replica::outcome::{Decision, Denial, TransferError};
 use crate::replica::setup::Setup;
 use crate::replica::{Identity, Options, Replica, Service, Tuning};
 use eraft_base::mutants::Mutants;
@@ -99,7 +103,7 @@ async fn eraft_b13_a_heartbeat_in_the_same_batch_disarms_a_timeout_that_is_due()
 }
 
 /// Makes the replica of `handle` the leader of term 1, with answers sent in the name of its peers.
-pub(super) async fn elect(handle: &crate::replica::handle::Handle<KvMachine>, journal: &Journal) {
+pub(super) async fn elect(handle: &Handle<KvMachine>, journal: &Journal) {
     while !journal.mentions("PreVote { last") {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -114,15 +118,13 @@ pub(super) async fn elect(handle: &crate::replica::handle::Handle<KvMachine>, jo
 }
 
 /// Hands `body` to the replica of `handle` as a message of node `from`.
-pub(super) fn say(handle: &crate::replica::handle::Handle<KvMachine>, from: u64, term: u64, body: Body) {
+pub(super) fn say(handle: &Handle<KvMachine>, from: u64, term: u64, body: Body) {
     let messages = vec![Message { term: Term(term), body }];
     let (from, store, condition) = (NodeId(from), StoreId(0), Default::default());
     assert!(handle.events.try_send(Event::Messages { from, store, condition, messages }).is_ok());
 }
 
-async fn leader_of_one(
-    volume: Arc<MemoryVolume>,
-) -> (crate::replica::handle::Handle<KvMachine>, oneshot::Sender<()>) {
+async fn leader_of_one(volume: Arc<MemoryVolume>) -> (Handle<KvMachine>, oneshot::Sender<()>) {
     let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..Options::default() };
     let replica = replica(1, options, Arc::default(), volume).await;
     let handle = replica.handle();
@@ -175,7 +177,7 @@ async fn a_request_whose_time_is_up_is_refused_before_it_is_proposed() {
 /// A change happens as a whole or not at all, and giving up a disk is an entry of its own kind.
 #[tokio::test]
 async fn a_disk_is_not_given_up_together_with_other_changes() {
-    use crate::replica::{Change, ChangeError};
+    use crate::replica::members::{Change, ChangeError};
 
     let (handle, _stop) = leader_of_one(Arc::default()).await;
     let alone = Change { disk_gone: Some(NodeId(2)), force: true, ..Change::default() };
@@ -206,11 +208,12 @@ async fn eraft_b20_when_a_replica_has_stopped_nobody_holds_its_stores() {
 
 /// Puts a proposal into the inbox of a replica that runs.
 pub(super) fn propose(
-    handle: &crate::replica::handle::Handle<KvMachine>,
+    handle: &Handle<KvMachine>,
     client: u64,
 ) -> oneshot::Receiver<Decision<eraft_machine::session::Reply>> {
     let (reply, decided) = oneshot::channel();
-    let propose = Event::Propose { command: open_session(client), deadline: soon(), reply: reply.into() };
+    let reply = Answer::then(|decision: Decision<AnyReply>, _| drop(reply.send(decision.downcast())));
+    let propose = Event::Propose { command: open_session(client), deadline: soon(), reply };
     assert!(handle.events.try_send(propose).is_ok());
     decided
 }
@@ -282,7 +285,7 @@ async fn a_full_node_says_so_and_keeps_no_more() {
 
 /// Puts a proposal into the inbox. Returns its outcome if it is refused at once, and `None` if it waits for the driver.
 fn begin_to_propose(
-    handle: &crate::replica::handle::Handle<KvMachine>,
+    handle: &Handle<KvMachine>,
     client: u64,
 ) -> Option<Decision<eraft_machine::session::Reply>> {
     use std::future::Future as _;
@@ -440,7 +443,7 @@ async fn a_member_whose_log_is_full_is_sent_no_entries() {
         stream.send(Ok(frame(Content::Hello(hello.clone())))).expect("it is open");
         let (handle, caller) = (handle.clone(), Caller::trusted("127.0.0.1:1".parse().expect("an address")));
         let frames = futures_util::stream::poll_fn(move |context| frames.poll_recv(context)).boxed();
-        tokio::spawn(async move { handle.receive_messages(frames, &caller).await });
+        tokio::spawn(async move { handle.erased().receive_messages(frames, &caller).await });
         stream
     };
     let append = |entries| {

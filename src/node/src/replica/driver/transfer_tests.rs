@@ -7,6 +7,8 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::tests::{Journal, elect, propose, replica, say, soon};
 use super::*;
+use crate::replica::machine::AnyQuery;
+use crate::replica::outcome::{Decision, Denial, TransferError};
 use crate::replica::{Options, Tuning};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_machine::kv::KvQuery;
@@ -72,7 +74,7 @@ async fn requests_wait_for_the_end_of_a_transfer_and_learn_who_leads() {
         assert!(handle.events.try_send(Event::Transfer { to: NodeId(2), reply }).is_ok());
         let mut refused = propose(&handle, 2);
         let (reply, mut read) = oneshot::channel();
-        let query = KvQuery::Status;
+        let query = AnyQuery::new(KvQuery::Status);
         let query = Event::Query { query, stale: false, deadline: soon(), reply: reply.into() };
         assert!(handle.events.try_send(query).is_ok());
         say(&handle, 2, 2, Body::Vote { last: Position { index: Index(2), term: Term(1) }, transfer: true });

@@ -144,6 +144,8 @@ pub(crate) async fn check_is_no_copy(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::membership::rivals::{Copies, TurnedAway};
+    use eraft_env::timers::Moment;
 
     /// Regression: a repeatedly restarted copy displaced a member that was restarting, and locked it out permanently.
     #[test]
