@@ -13,10 +13,10 @@ impl Status {
         self.role == Self::FENCED_ROLE
     }
 
-    /// Whether the node has bootstrapped a group by mistake, and was fenced by the group that it belongs to.
+    /// Whether the node has started alone on an empty or old directory, and was fenced by the group that it belongs to.
     #[doc(hidden)]
     pub fn is_second_cluster(&self) -> bool {
         let own = self.identities.unwrap_or_default().of_group();
-        self.fenced_by.is_some_and(|by| by.relation_to(own) == Relation::Foreign)
+        self.fenced_by.is_some_and(|by| by == own || by.relation_to(own) == Relation::Foreign)
     }
 }

@@ -142,7 +142,7 @@ catalogue! {
     FoundingOtherGroupHeard = "founding"."other_group_heard", caught by "raft.quorum" at [Unit, Simulation],
         "A node accepts messages from another group that has the same name and lists the node's address.",
         seen in "this project; cockroachdb/cockroach#15801, cockroachdb/cockroach#13807";
-    FoundingClaimIgnored = "founding"."claim_ignored", caught by "raft.election_safety" at [Simulation],
+    FoundingClaimIgnored = "founding"."claim_ignored", caught by "sim.liveness" at [Simulation],
         "An empty node that lists only itself bootstraps a group, although its old group still contacts it.",
         seen in "this project: 106 of 433 acknowledged writes were lost";
     FoundingStrangerKept = "founding"."stranger_kept", caught by "sim.script" at [Unit, Simulation],

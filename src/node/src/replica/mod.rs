@@ -194,11 +194,14 @@ impl<M> Replica<M> {
     }
 
     /// Returns the time for which the node must listen before it runs, so that a group whose data it has lost can claim it. A node
-    /// that lists other members asks those instead.
+    /// that needs other members to lead hears from those first anyway.
     pub(crate) fn grace_period(&self) -> Option<Duration> {
         let context = &self.handle.context;
-        let bootstraps_alone = matches!(self.start, Start::Joining(_)) && context.identity.nodes.len() == 1;
-        (bootstraps_alone && !context.volume.is_original()).then(|| grace_period(&context.options))
+        let leads_alone = match self.start {
+            Start::Joining(_) => context.identity.nodes.len() == 1,
+            Start::Member { .. } => context.membership_state.members_if_sole_voter().is_some(),
+        };
+        (leads_alone && !context.volume.is_original()).then(|| grace_period(&context.options))
     }
 
     /// Runs until `shutdown` resolves or something fails.

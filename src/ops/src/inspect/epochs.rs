@@ -66,7 +66,8 @@ pub(super) fn fenced(group: &RaftGroup<'_>) -> Option<Finding> {
     if let Some(status) =
         group.nodes.iter().filter_map(|node| node.status()).find(|it| it.is_second_cluster())
     {
-        let why = "a member lost its data directory, and bootstrapped a second cluster while its group could not reach it";
+        let why =
+            "a member has started on an empty or old data directory, on which it would be a second cluster";
         return Some(Finding::new(severity, "fenced", what, why, &status.notice));
     }
     Some(Finding::new(severity, "fenced", what, why, remedy))

@@ -52,6 +52,8 @@ drills! {
     lost_disks_are_replaced_until_the_quorum_is_lost: members::repair,
     wiped_first_node_rejoins_or_is_fenced_by_a_leader: unchanged_flags::late_claim,
     wiped_first_node_of_two_waits: unchanged_flags::claim_without_quorum,
+    wiped_only_voter_waits_if_it_has_a_learner: unchanged_flags::claim_of_learner,
+    first_node_on_a_copy_from_before_the_growth_is_fenced: unchanged_flags::copy_before_growth,
     member_on_an_old_copy_elects_no_leader_without_its_entries: unchanged_flags::old_copy,
     shard_node_finds_replaced_controllers_after_a_restart: unchanged_flags::replaced_controller,
     controllers_learn_the_addresses_of_new_members: announce::run,

@@ -71,6 +71,31 @@ pub(super) async fn claim_without_quorum(sandbox: &Sandbox) -> Checked {
     same("the role of a node that cannot be admitted", &*wipe_founder(sandbox, &group).await?, "waiting")
 }
 
+pub(super) async fn claim_of_learner(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 1);
+    let connection = group.start_all().await?;
+    members::add_learner(&connection, &group.address(2), &ChangeOptions::default(), &Reporter::default())
+        .await
+        .succeeds("adding a learner")?;
+    group.start(2);
+    sleep_ms(SETTLES_MS).await;
+    same("the role of a node that its learner claims", &*wipe_founder(sandbox, &group).await?, "waiting")
+}
+
+pub(super) async fn copy_before_growth(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 2);
+    group.start_all().await?;
+    let copy = group.copy_disk(1).await?;
+    grow(&group, 3).await?;
+    group.stop(1).await;
+    group.node(1).disk.replace(copy);
+    sleep_ms(sandbox.between(0, 10_000)).await;
+    group.start(1);
+    let pairs = sandbox.write(&sandbox.connect(group.list(&[1, 2, 3]))?, 0..3, 8).await?;
+    same("the role of the old copy", &*role_of_founder(&group).await?, "fenced")?;
+    expect_contents("at the other members", &sandbox.connect(group.list(&[2, 3]))?, &pairs).await
+}
+
 pub(super) async fn old_copy(sandbox: &Sandbox) -> Checked {
     let group = Group::kv(sandbox, 3, 0);
     let connection = group.start_all().await?;

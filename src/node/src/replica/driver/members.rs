@@ -238,9 +238,13 @@ impl Members {
             tracing::warn!(target: "eraft::node", node = %context.id, "{notice}");
             return Some(Input::Removed);
         }
-        if !is_removed && raft.leader().is_none() && raft.membership().has_lost(context.id) {
-            // The log holds this node's removal, but the leader no longer tells it whether the entry is committed. A
-            // request opens a stream, which a member that has committed the removal rejects with a removal notice.
+        // The log holds this node's removal, but the leader no longer tells it whether the entry is committed. A
+        // request opens a stream, which a member that has committed the removal rejects with a removal notice.
+        let membership = raft.membership();
+        let may_be_removed = raft.leader().is_none() && membership.has_lost(context.id);
+        // A learner ticks only without heartbeats. It never campaigns, but nobody else can claim an only voter that has lost its data.
+        let misses_only_voter = membership.voters.len() == 1 && membership.learners.contains(&context.id);
+        if !is_removed && (may_be_removed || misses_only_voter) {
             let body = Body::PreVote { last: raft.log().last() };
             for node in raft.membership().members() {
                 peers.send(node, Message { term: raft.hard().term, body: body.clone() });

@@ -168,6 +168,12 @@ impl MembershipState {
         members.members().len() > 1 || !members.removed.is_empty() || self.identities().of_group().epoch > 0
     }
 
+    /// The members in this node's log, if it commits entries alone.
+    pub fn members_if_sole_voter(&self) -> Option<Membership> {
+        let Place::Group(Known { members, .. }) = &*self.place() else { return None };
+        (members.outgoing.is_empty() && members.voters.iter().eq([&self.id()])).then(|| members.clone())
+    }
+
     /// Whether this node's configuration gives an address for `node`.
     pub fn was_told_of(&self, node: NodeId) -> bool {
         !self.joins && self.identity.nodes.contains_key(&node)

@@ -8,6 +8,9 @@
 //! - A node that was unreachable may have bootstrapped a group of one. A claim fences it, but only if it comes from a leader, so a
 //!   leftover member of a discarded cluster stops nobody.
 //! - A group is *established* once an operator has changed its members, recovered it or unfenced it. No claim stops it.
+//!
+//! An old copy of a directory has the expected store ID. It can form a second cluster only if it dates from a time when its member was
+//! the only voter, and is then fenced by any later member.
 
 use std::time::Duration;
 
@@ -38,6 +41,9 @@ impl Context {
     pub(crate) async fn check_claim(&self, hello: &Hello, caller: &Caller) -> Option<GroupIdentity> {
         mutate!(self.mutants, (), FoundingClaimIgnored => return None);
         let state = &self.membership_state;
+        if self.reveals_old_copy(hello, caller).await {
+            return state.identities().group;
+        }
         if !self.is_claim(hello, caller) || state.is_established() {
             return None;
         }
@@ -62,6 +68,37 @@ impl Context {
         let is_second_cluster = theirs.relation_to(state.identities().of_group()) == Relation::Foreign;
         let leads = status.leader == status.node_id;
         (is_confirmed && leads && is_second_cluster && !state.is_established()).then_some(theirs)
+    }
+
+    /// Whether this node is the only voter in its own log, and the sender of `hello` proves that this log has lost entries. Every
+    /// change of members commits only once the only voter has stored it, so that voter cannot lack a peer's addition or promotion.
+    async fn reveals_old_copy(&self, hello: &Hello, caller: &Caller) -> bool {
+        let state = &self.membership_state;
+        let from = NodeId(hello.from);
+        let (store, _) = state.names();
+        let own = state.identities().of_group();
+        let is_of_group = own.id != 0
+            && hello.identities.unwrap_or_default().of_group() == own
+            && store.0 != 0
+            && hello.known_store == store.0
+            && caller.check_node(&self.identity.service.node_name(from)).is_ok();
+        let members_without_its_vote =
+            || state.members_if_sole_voter().filter(|members| !members.has_lost(from));
+        if !is_of_group || self.volume.is_original() {
+            return false;
+        }
+        let Some(members) = members_without_its_vote() else { return false };
+        if !members.learners.contains(&from) {
+            return true;
+        }
+        let Some(address) = one_dialable(&hello.address) else { return false };
+        let status =
+            ask_status(&self.surroundings, state.id(), from, address, ms(self.options.connect_timeout_ms))
+                .await;
+        let Some(status) = status.filter(|status| status.store == hello.store) else { return false };
+        let is_voter = status.members.iter().any(|member| member.id == hello.from && member.role == "voter");
+        // This node may have promoted the learner meanwhile.
+        is_voter && members_without_its_vote().is_some()
     }
 
     fn is_claim(&self, hello: &Hello, caller: &Caller) -> bool {
