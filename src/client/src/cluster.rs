@@ -56,6 +56,11 @@ impl Cluster {
         }
     }
 
+    /// Whether the client works for a node whose group has not registered yet, so that any cluster may answer it.
+    pub fn is_unregistered(&self) -> bool {
+        self.is_assigned.load(Ordering::Relaxed) && self.id() == 0
+    }
+
     /// The ID that nodes must have, or 0 if it is not known yet.
     pub fn id(&self) -> u64 {
         mutate!(Mutants::of_process(), (), ClientTrustsNamedNodes => return 0);

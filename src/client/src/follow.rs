@@ -119,8 +119,12 @@ async fn follow(group: Group, seeds: Option<Endpoints>, controllers: impl Fn() -
         if let Outcome::Ok(pb::Done { result: Some(done::Result::Members(members)), .. }) =
             group.send(&request, context.clock().now().after(POLL + SEARCH)).await
         {
-            (known, epochs, pause) = (members.addresses, members.epochs, PAUSE_MIN);
-            context.cluster.epochs.learn_encoded(&epochs);
+            known = members.addresses;
+            epochs = members.epochs;
+            pause = PAUSE_MIN;
+            if !context.cluster.is_unregistered() {
+                context.cluster.epochs.learn_encoded(&epochs);
+            }
             *context.cluster.members() = Members { addresses: known.clone(), has_moved: group.has_moved() };
             context.cluster.members_heard.notify_one();
             continue;

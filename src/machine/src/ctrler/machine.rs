@@ -148,6 +148,18 @@ impl CtrlerMachine {
         if let Err(refusal) = stops::admit(view, &latest, &next, is_fenced, batch)? {
             return Ok(Did::Refused(refusal));
         }
+        self.append(view, state, latest, next, batch)
+    }
+
+    /// Stores the config `next`, which follows `latest`.
+    fn append(
+        &self,
+        view: &dyn View,
+        state: State,
+        latest: Config,
+        next: Config,
+        batch: &mut Batch,
+    ) -> Result<Did, ViewError> {
         let mut progress = load_progress(view)?;
         for group in next.groups.keys() {
             // A new group needs the configs from this one on. A group that still needs earlier ones keeps its place.
@@ -231,18 +243,40 @@ impl CtrlerMachine {
         let at = advertise.group.unwrap_or_default();
         let group = GroupId(at.group);
         let sender = advertise.sender.unwrap_or_default().of_group();
-        let Ok(addresses) = Addresses::new(at.addresses.clone()) else { return Ok(batch) };
+        let Ok(addresses) = Addresses::new(at.addresses) else { return Ok(batch) };
         let Some(mut record) = registry::with_advertised(view, group, sender, &addresses)? else {
             return Ok(batch);
         };
-        let update = pb::Change { change: Some(pb::change::Change::Update(pb::Groups { groups: vec![at] })) };
         if advertise.config == Some(load_state(view)?.latest.0)
-            && let Did::Config(num) = self.change(view, &update, &mut batch)?
+            && let Did::Config(num) = self.relocate(view, group, addresses, &mut batch)?
         {
             record.relocated_in = num;
         }
         registry::save(&mut batch, group, &record);
         Ok(batch)
+    }
+
+    /// Creates a config with new `addresses` for `group`, which may have left.
+    fn relocate(
+        &self,
+        view: &dyn View,
+        group: GroupId,
+        addresses: Addresses,
+        batch: &mut Batch,
+    ) -> Result<Did, ViewError> {
+        let state = load_state(view)?;
+        let latest = latest_config(view, &state)?;
+        let next = if latest.left.get(&group).is_some_and(|listed| *listed != addresses) {
+            let mut next = Config { num: latest.num.next(), ..latest.clone() };
+            next.left.insert(group, addresses);
+            within_limit(Ok(next))
+        } else {
+            self.next(&latest, &Change::Update(registry::with_displaced(view, &latest, group, addresses)?))
+        };
+        match next {
+            Ok(next) => self.append(view, state, latest, next, batch),
+            Err(refusal) => Ok(Did::Refused(refusal)),
+        }
     }
 
     /// Forgets some of the configs that neither groups nor operators need.

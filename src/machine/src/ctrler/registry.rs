@@ -7,8 +7,11 @@
 //!
 //! The cluster's version floor (`txn/recovery.rs`) is stored under `f` (8 bytes, big endian).
 
+use std::collections::BTreeMap;
+
 use prost::Message as _;
 
+use super::Config;
 use super::machine::latest_config;
 use super::records::{damaged, load_progress, load_state};
 use crate::txn::{floor_after_loss, floor_at};
@@ -16,7 +19,8 @@ use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, collect};
 use eraft_base::addresses::{ADDRESSES_MAX, Addresses};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
-use eraft_messages::ctrler::{self as pb, Claim};
+use eraft_messages::ctrler as pb;
+use eraft_messages::ctrler::Claim;
 use eraft_messages::fencing::Relation;
 use eraft_messages::raft::GroupIdentity;
 
@@ -85,6 +89,29 @@ pub(super) fn with_advertised(
     let earlier = record.advertised.iter().filter(|address| !latest.contains(address));
     let advertised = latest.iter().chain(earlier).take(2 * ADDRESSES_MAX).cloned().collect();
     Ok(Some(pb::Registration { advertised, ..record }))
+}
+
+/// Returns `group` at `addresses`, and the groups that it displaces in `config` at their latest advertised addresses. Groups that have
+/// swapped addresses can be updated only together, because no config may list an address twice.
+pub(super) fn with_displaced(
+    view: &dyn View,
+    config: &Config,
+    group: GroupId,
+    addresses: Addresses,
+) -> Result<BTreeMap<GroupId, Addresses>, ViewError> {
+    let mut moved = BTreeMap::from([(group, addresses)]);
+    loop {
+        let is_taken = |address| moved.values().any(|new| new.as_slice().contains(address));
+        let mut others = config.groups.iter().filter(|(other, _)| !moved.contains_key(other));
+        let Some((other, listed)) = others.find(|(_, listed)| listed.as_slice().iter().any(is_taken)) else {
+            return Ok(moved);
+        };
+        let mut advertised = load(view, *other)?.advertised;
+        advertised.truncate(listed.as_slice().len());
+        // If that group has not moved, the update is refused.
+        let Ok(advertised) = Addresses::new(advertised) else { return Ok(moved) };
+        moved.insert(*other, advertised);
+    }
 }
 
 /// Releases the record of `group`, if it has one.

@@ -27,6 +27,9 @@ use eraft_storage::{BoxFuture, Volume};
 pub use super::machines::shardkv::LiveMigration;
 pub use super::machines::shardkv::worker::MigrationOptions;
 
+/// A group that has not joined within this time may wait for long.
+const STANDBY_AFTER: Duration = Duration::from_secs(2);
+
 /// The options of a node of a group.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
@@ -134,11 +137,23 @@ fn background(
     Box::pin(futures_util::future::join3(remembering, following, worker.run()).map(drop))
 }
 
-/// Follows the controllers' members, once the group has registered with them. Followers need their addresses too: they forward
+/// Follows the controllers' members. Followers need their addresses too: they forward
 /// requests, and may become the leader.
 async fn follow_ctrlers(ctrlers: Arc<Client>, handle: Handle<ShardMachine>, clock: Clock) {
-    while handle.identities().of_cluster().id == 0 {
-        clock.sleep(Duration::from_millis(200)).await;
+    let registered = async {
+        while handle.identities().of_cluster().id == 0 {
+            clock.sleep(Duration::from_millis(200)).await;
+        }
+    };
+    // A standby group can outlive the controllers in its flags. Its poll is then restarted, because any cluster could answer it.
+    let standing_by = async {
+        clock.sleep(STANDBY_AFTER).await;
+        ctrlers.follow().await;
+    };
+    tokio::select! {
+        biased;
+        () = registered => {}
+        () = standing_by => {}
     }
     ctrlers.assign_cluster(handle.identities().of_cluster().id);
     ctrlers.follow_controllers(move || handle.identities().of_cluster()).await;

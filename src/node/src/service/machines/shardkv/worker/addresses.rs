@@ -9,10 +9,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::Worker;
+use super::concerns::{Concerns, Topic};
+use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ConfigNum;
 use eraft_env::timers::Moment;
-use eraft_proto::admin::MemberStatus;
+use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::ctrler::{Advertise, Group, Registration};
 
 /// What a leader has found out about the config's list.
@@ -38,11 +40,13 @@ impl Worker {
         latest: ConfigNum,
     ) -> Result<(), String> {
         mutate!(self.handle.mutants(), (), MembersAddressesNotReported => return Ok(()));
-        let mut voters = self.handle.status().await.ok_or("the replica has stopped")?.members;
+        let status = self.handle.status().await.ok_or("the replica has stopped")?;
+        let mut voters = status.members.clone();
         voters.retain(|member| ["voter", "joining"].contains(&member.role.as_str()));
         let addresses: Vec<String> = voters.iter().map(|member| member.address.clone()).collect();
-        let updates =
-            self.needs_update(record, &voters, &addresses).await && self.is_joined_in(latest).await?;
+        let updates = self.needs_update(record, &voters, &addresses).await
+            && self.may_update(latest, &addresses).await?;
+        self.check_for_copy(record, &status).await;
         if !updates && addresses.iter().all(|address| record.advertised.contains(address)) {
             return Ok(());
         }
@@ -56,9 +60,36 @@ impl Worker {
     }
 
     /// Controllers that have lost configs must first get those again, so the group has to be exactly at their `latest` one.
-    async fn is_joined_in(&self, latest: ConfigNum) -> Result<bool, String> {
-        let config = self.follower().await?.config;
-        Ok(config.is_some_and(|config| config.num == latest && config.groups.contains_key(&self.group)))
+    async fn may_update(&self, latest: ConfigNum, current: &[String]) -> Result<bool, String> {
+        let Some(config) = self.follower().await?.config.filter(|config| config.num == latest) else {
+            return Ok(false);
+        };
+        // A group that has left needs a new config only if its successors cannot find it at all.
+        let is_unreachable =
+            |listed: &Addresses| !listed.as_slice().iter().any(|address| current.contains(address));
+        Ok(config.groups.contains_key(&self.group)
+            || config.left.get(&self.group).is_some_and(is_unreachable))
+    }
+
+    /// Warns if a listed address leads to another process with this node's store ID. A group of one has no peer that would notice.
+    async fn check_for_copy(&self, record: &Registration, own: &Status) {
+        let aliases = self.listing.lock().await.aliases.clone();
+        let mut concerns = Concerns::new();
+        for address in record.addresses.iter().filter(|address| aliases.contains(*address)) {
+            if let Some(other) = self.handle.status_at(address).await
+                && other.store == own.store
+                && other.run != own.run
+            {
+                let words = format!(
+                    "clients are sent to {address}, which runs on a copy of this node's data directory; stop one of the two, and if this \
+                     one has the right data, run `eraft update {}={}`",
+                    self.group.0,
+                    self.handle.own_address()
+                );
+                concerns.insert(Topic::Copy, words);
+            }
+        }
+        self.tell(|topic| *topic == Topic::Copy, concerns);
     }
 
     async fn needs_update(

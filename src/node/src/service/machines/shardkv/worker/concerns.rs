@@ -22,6 +22,8 @@ pub(super) enum Topic {
     Identity,
     /// The group's data was rolled back.
     Older,
+    /// The config leads to a copy of this node.
+    Copy,
     /// Shard migrations are stalled.
     Shards {
         /// The group that the migration is waiting for; `None` if it is this group.
