@@ -11,7 +11,7 @@ use super::failure::{Code, Failure};
 use super::target::{Fallback, Target, TargetArgs};
 use super::tls::TlsArgs;
 use super::values::{Cluster, duration};
-use crate::client::{Client, ClientOptions};
+use crate::client::{Client, ClientOptions, Endpoints};
 use crate::env::Surroundings;
 use crate::env::trace::TraceId;
 use crate::history::Recorder;
@@ -67,9 +67,9 @@ pub(super) struct Reach {
     pub timeout: Duration,
     #[command(flatten)]
     tls: TlsArgs,
-    /// The ID of the cluster that `--endpoints` has led to.
+    /// The ID of the cluster that `--endpoints` has led to, and those endpoints.
     #[arg(skip)]
-    pub discovered: OnceLock<u64>,
+    pub discovered: OnceLock<(u64, Endpoints)>,
 }
 
 /// The flag for recording operations.
@@ -93,7 +93,10 @@ impl Reach {
         };
         connection.cluster_id.clone_from(&self.cluster_id);
         connection.timeout = self.timeout;
-        connection.of_cluster(self.discovered.get().copied().unwrap_or_default())
+        match self.discovered.get() {
+            Some((cluster, endpoints)) => connection.of_cluster(*cluster, endpoints.clone()),
+            None => connection,
+        }
     }
 
     /// Like [`Self::connection`], in a new environment. Fails if the TLS files are unusable.

@@ -200,7 +200,7 @@ async fn discover(endpoints: &Endpoints, reach: &Reach) -> Result<Target, Failur
         let code = if error.is_retryable() { Code::Unavailable } else { Code::Refused };
         Failure::new(code, format!("--endpoints: {}", error.message()))
     })?;
-    reach.discovered.get_or_init(|| found.id);
+    reach.discovered.get_or_init(|| (found.id, endpoints.clone()));
     Ok(found.topology.into())
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run};
+use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run, serve_as};
 
 /// Runs `eraft up` without a port flag. Returns its output up to the last line.
 fn up(data: &Path, port: u16, arguments: &[&str]) -> (Server, String) {
@@ -171,4 +171,22 @@ fn command_does_not_follow_a_member_address_to_another_cluster() {
     let _stranger = Server::start(stranger.args(["--cluster-id", "stranger"]));
     through(&addresses(port, 1), "put a 2").printed("OK\n");
     through(&healthy, "get a --timeout 30s").printed("1");
+}
+
+#[test]
+fn new_client_reads_through_a_shard_node_while_the_controllers_are_down() {
+    let directory = tempfile::tempdir().unwrap();
+    let ctrlers = addresses(free_ports(1), 1);
+    let group = addresses(free_ports(1), 1);
+    let ctrler = Server::start(&mut serve_as("ctrler", 1, &ctrlers, directory.path()));
+    let _group = Server::start(serve_as("shard", 1, &group, directory.path()).args([
+        "--gid",
+        "100",
+        "--ctrlers",
+        &ctrlers,
+    ]));
+    assert_eq!(through(&ctrlers, &format!("join 100={group}")).code, Some(0));
+    through(&ctrlers, "put a 1 --timeout 30s").printed("OK\n");
+    drop(ctrler);
+    through(&group, "get a").printed("1");
 }

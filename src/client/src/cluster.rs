@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::Notify;
 
@@ -18,7 +18,8 @@ use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_env::names::one_dialable;
 use eraft_proto::fencing::cluster_mismatch;
-use eraft_proto::kv::{self as pb, RefusedReason, reply};
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{RefusedReason, reply};
 
 /// The state that all connections of a client share.
 #[derive(Default)]
@@ -31,6 +32,8 @@ pub(crate) struct Cluster {
     /// Notified when the leader has reported the members.
     pub members_heard: Notify,
     pub epochs: Arc<Epochs>,
+    /// The nodes through which the client has found the cluster.
+    pub endpoints: OnceLock<Vec<SocketAddr>>,
     mutants: Mutants,
     /// The node that a forwarding client runs in. Its knowledge takes precedence.
     pub host: Option<Arc<dyn Host>>,

@@ -81,6 +81,11 @@ impl Client {
         self.context.cluster.members().addresses = addresses;
     }
 
+    /// Lets the client take its first config from `endpoints` if the controllers do not answer.
+    pub fn set_endpoints(&self, endpoints: &Endpoints) {
+        self.context.cluster.endpoints.get_or_init(|| endpoints.dialable());
+    }
+
     /// Resolves once [`Self::follow`] has heard of the members since the last call.
     pub async fn members_heard(&self) {
         self.context.cluster.members_heard.notified().await;
@@ -165,6 +170,7 @@ impl Discovered {
         let role = Role { is_sharded: matches!(self.topology, Topology::Sharded(_)), forwards, host: None };
         let client = Client::build(options, env, role, None);
         client.context.cluster.pin(self.id);
+        client.set_endpoints(&seeds);
         Client { follower: Some(Follower::spawn(&client, seeds)), ..client }
     }
 }

@@ -20,7 +20,7 @@ use super::ctrler::{ConfigCache, found};
 use super::group::{Attempt, Attempts, Group};
 use super::members::named_members;
 use super::session::Session;
-use super::{Outcome, Refused, Which, read_or_mutate};
+use super::{ClientOptions, Outcome, Refused, Which, read_or_mutate};
 use crate::context::Context;
 use crate::history::Operation;
 use crate::session::{Request, Router};
@@ -145,6 +145,9 @@ impl Shards {
         if let Some(config) = self.context.host_config().await {
             return Ok(self.configs.seed(config));
         }
+        if let Some(config) = Box::pin(self.config_of_endpoints(deadline)).await {
+            return Ok(self.configs.seed(config));
+        }
         let nobody = || unavailable("no group has joined the cluster".to_owned());
         let clock = self.context.clock();
         let mut config = match clock.timeout(deadline.since(clock.now()), self.configs.get()).await {
@@ -215,18 +218,48 @@ impl Shards {
 
     /// Returns the config that `group` has adopted if it is newer than `stale`, and `stale` otherwise.
     async fn newer_at(&self, group: &Group, stale: &Arc<Config>, deadline: Moment) -> Arc<Config> {
+        match self.adopted_by(group, deadline).await {
+            Some(config) if config.num > stale.num => self.configs.seed(config),
+            _ => stale.clone(),
+        }
+    }
+
+    /// Returns the config of the nodes through which the client has found the cluster, unless the controllers answer.
+    async fn config_of_endpoints(&self, deadline: Moment) -> Option<Config> {
+        let Context { cluster, options, surroundings, forwards, .. } = &*self.context;
+        let shard_nodes = cluster
+            .endpoints
+            .get()?
+            .iter()
+            .filter(|address| !options.nodes.values().any(|ctrler| ctrler == *address));
+        let nodes: BTreeMap<_, _> = (1..)
+            .zip(shard_nodes)
+            .map(|(place, address)| (surroundings.link.node_at(*address, place), *address))
+            .collect();
+        let clock = self.context.clock();
+        let within =
+            Duration::from_millis(options.attempt_ms.saturating_mul(2)).min(deadline.since(clock.now()) / 2);
+        if nodes.is_empty() || matches!(clock.timeout(within, self.configs.get()).await, Some(Outcome::Ok(_)))
+        {
+            return None;
+        }
+        let options = ClientOptions { nodes, ..options.clone() };
+        let endpoints =
+            Group::configured(Context::of_cluster(options, surroundings.clone(), cluster.clone(), *forwards));
+        self.adopted_by(&endpoints, deadline).await
+    }
+
+    /// Returns the config that `group` has adopted, if that has any groups.
+    async fn adopted_by(&self, group: &Group, deadline: Moment) -> Option<Config> {
         // Without a cluster ID, the group may belong to another cluster.
         if self.context.cluster.id() == 0 {
-            return stale.clone();
+            return None;
         }
         let query = Query { which: Some(query::Which::Latest(true)), ..Query::default() };
         let request = Request::new(pb::request::Operation::Query(query));
         let deadline = deadline.min(self.context.deadline_within(self.context.options.attempt_ms));
-        let adopted = Box::pin(group.send(&request, deadline)).await.and_then(found).into_result().ok();
-        match adopted.and_then(|found| found.config) {
-            Some(config) if config.num > stale.num && !config.groups.is_empty() => self.configs.seed(config),
-            _ => stale.clone(),
-        }
+        let adopted = Box::pin(group.send(&request, deadline)).await.and_then(found).into_result().ok()?;
+        adopted.config.filter(|config| !config.groups.is_empty())
     }
 
     /// The group to ask for `shard`: its owner, or the one that had it before if the owner does not have it yet. `last_takes`

@@ -8,7 +8,7 @@ use std::time::Duration;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::history::Recorder;
-use eraft_client::{Client, ClientOptions, Found, Which};
+use eraft_client::{Client, ClientOptions, Endpoints, Found, Which};
 use eraft_env::trace::TraceId;
 use eraft_env::{BoxFuture, Surroundings};
 
@@ -37,6 +37,8 @@ pub struct Connection {
     pub surroundings: Surroundings,
     /// The ID of the cluster whose node has named `nodes`, or 0. Another cluster may have taken over one of those addresses.
     cluster_uid: u64,
+    /// The nodes that were asked for `nodes`.
+    endpoints: Option<Endpoints>,
     #[doc(hidden)] // for the simulator
     pub mutants: Mutants,
     pub(crate) before_action: BeforeAction,
@@ -66,6 +68,7 @@ impl Connection {
             timeout: DEFAULT_TIMEOUT,
             trace: None,
             cluster_uid: 0,
+            endpoints: None,
             mutants: Mutants::default(),
             surroundings,
             before_action: BeforeAction::default(),
@@ -98,11 +101,14 @@ impl Connection {
 
     /// Makes the clients of this connection reject the nodes of any cluster but the one with this ID, unless it is 0.
     #[doc(hidden)] // for the command line
-    pub fn of_cluster(self, cluster_uid: u64) -> Self {
-        Self { cluster_uid, ..self }
+    pub fn of_cluster(self, cluster_uid: u64, endpoints: Endpoints) -> Self {
+        Self { cluster_uid, endpoints: Some(endpoints), ..self }
     }
 
     fn pin(&self, client: Client) -> Client {
+        if let Some(endpoints) = &self.endpoints {
+            client.set_endpoints(endpoints);
+        }
         if self.cluster_uid != 0 {
             client.assign_cluster(self.cluster_uid);
         }
