@@ -649,7 +649,16 @@ fn version_floor_follows_reports_and_jumps_once_for_each_loss() {
         let group = Some(eraft_messages::raft::GroupIdentity { id, epoch, nonce: epoch });
         let sender = Some(eraft_messages::raft::Identities { group, cluster: None, log_version: 0 });
         let (claim, version) = (claim.into(), day * DAY);
-        let report = pb::Report { group: 1, reached: 0, holds: true, sender, claim, node: 1, version };
+        let report = pb::Report {
+            receiving_since: 0,
+            group: 1,
+            reached: 0,
+            holds: true,
+            sender,
+            claim,
+            node: 1,
+            version,
+        };
         controllers.apply(command::Operation::Report(report));
         let answer = registry::look_up(&controllers.map, &[], Default::default()).unwrap();
         assert_eq!(answer.registry.unwrap().version_floor(), floor_day * DAY, "{case}");

@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::*;
 use crate::StateMachine;
-use crate::session::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
+use crate::session::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS, SessionLimits};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use super::machine_tests::{Group, Map, close, execute, open};
 use super::*;
 use crate::StateMachine;
+use crate::session::SessionLimits;
 use eraft_base::types::Position;
 use eraft_base::types::{Index, Term};
 use eraft_messages::kv::mutation::Operation;
