@@ -706,7 +706,7 @@ fn advertise_creates_a_config_only_for_the_recorded_group_and_the_latest_config(
 fn advertise_relocates_groups_that_have_swapped_addresses_or_left() {
     let mut controllers = Controllers::new();
     controllers.change(join(&[1, 2])).unwrap();
-    let advertise = |controllers: &mut Controllers, group: u64, address: &str| {
+    let advertise = |controllers: &mut Controllers, group: u64, host: &str| {
         let identity = eraft_messages::raft::GroupIdentity { id: group, ..Default::default() };
         let sender = Some(eraft_messages::raft::Identities { group: Some(identity), ..Default::default() });
         let report = pb::Report {
@@ -718,12 +718,12 @@ fn advertise_relocates_groups_that_have_swapped_addresses_or_left() {
         };
         controllers.apply(command::Operation::Report(report));
         let config = Some(controllers.latest().num.0);
-        let group = Some(pb::Group { group, addresses: vec![address.to_owned()] });
+        let group = Some(pb::Group { group, addresses: vec![format!("{host}:1"), format!("{host}:2")] });
         controllers.apply(command::Operation::Advertise(pb::Advertise { group, sender, node: 1, config }));
-        [1, 2].map(|group| controllers.latest().addresses(GroupId(group)).unwrap().to_string())
+        [1, 2].map(|group| controllers.latest().addresses(GroupId(group)).unwrap().as_slice()[0].clone())
     };
-    assert_eq!(advertise(&mut controllers, 1, "10.0.0.2:1"), ["10.0.0.1:1", "10.0.0.2:1"]);
-    assert_eq!(advertise(&mut controllers, 2, "10.0.0.1:1"), ["10.0.0.2:1", "10.0.0.1:1"]);
+    assert_eq!(advertise(&mut controllers, 1, "10.0.0.2"), ["10.0.0.1:1", "10.0.0.2:1"]);
+    assert_eq!(advertise(&mut controllers, 2, "10.0.0.1"), ["10.0.0.2:1", "10.0.0.1:1"]);
     controllers.change(leave(&[1])).unwrap();
-    assert_eq!(advertise(&mut controllers, 1, "new:1"), ["new:1", "10.0.0.1:1"]);
+    assert_eq!(advertise(&mut controllers, 1, "new"), ["new:1", "10.0.0.1:1"]);
 }

@@ -272,7 +272,7 @@ fn machines_and_processes_are_looked_at() {
     let notice =
         only(&kv(|id, status| status.notice = if id == 1 { "look here".into() } else { String::new() }));
     assert_eq!(notice.what, "n1 reports: look here");
-    assert!(notice.remedy.contains("OPERATIONS.md#replacing-members"), "{notice:?}");
+    assert!(notice.remedy.contains("TROUBLESHOOTING.md"), "{notice:?}");
 }
 
 #[test]

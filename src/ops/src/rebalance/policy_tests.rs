@@ -140,7 +140,8 @@ fn space_is_the_smallest_quota_or_disk_of_a_groups_nodes() {
         Node::new(Service::Shard(GroupId(group)), NodeId(1), ([127, 0, 0, 1], 1).into(), Ok(status), 0)
     };
     let nodes = [node(1, 0, 8_000), node(1, 700, 8_000), node(2, 700, 400), node(2, 0, 8_000)];
-    assert_eq!(space(&nodes), [(GroupId(1), 700), (GroupId(2), 300)].into());
+    // The default reserve takes 90 of the 400 free bytes.
+    assert_eq!(space(&nodes), [(GroupId(1), 700), (GroupId(2), 255)].into());
 }
 
 #[test]
