@@ -76,12 +76,13 @@ fn guarded(options: impl FnOnce(&mut ClientOptions)) -> (Group, Firewall, Client
 #[test]
 fn a_client_leaves_a_connection_that_went_silent() {
     let (group, firewall, client) = guarded(|_| {});
+    let before = firewall.opened.load(Ordering::SeqCst);
     for value in ["2", "3"] {
         firewall.forget_all();
         assert_eq!(group.here.block_on(client.append("a".into(), value.into())), Outcome::Ok(()));
     }
     assert_eq!(group.here.block_on(client.get("a".into())), Outcome::Ok(Some("123".into())));
-    assert_eq!(firewall.opened.load(Ordering::SeqCst), 3, "a connection that answers is kept");
+    assert_eq!(firewall.opened.load(Ordering::SeqCst), before + 2, "a connection that answers is kept");
 }
 
 #[cfg(feature = "mutants")]

@@ -170,6 +170,8 @@ async fn check_registry(
 ) -> Checked {
     let (registry, found_latest) = client.registry(sender, groups).await?;
     let expected = groups.iter().zip(records).map(|(GroupId(group), record)| Registration {
+        advertised: Vec::new(),
+        relocated_in: 0,
         group: *group,
         identity: record.identity,
         // These groups never own the shard, so a config drops their addresses when they leave.
