@@ -388,6 +388,7 @@ impl Router for Shards {
         let mut attempts = Attempts::new(&self.context, request, deadline);
         let mut next: Option<NodeId> = None;
         let mut unanswered = 0;
+        let mut source_redirects = 0;
         // False once every node of the shard's previous owner has permanently rejected this request.
         let mut last_takes = true;
         let mut frozen_since = None;
@@ -424,10 +425,10 @@ impl Router for Shards {
                 }
                 Attempt::Again(Some(referral)) if is_last => {
                     next = Some(attempts.follow(&group, node, Some(referral)).await);
-                    unanswered += 1;
+                    source_redirects += 1;
                     // The redirects form a cycle, or lead to a node that has stopped.
-                    if unanswered > group.size() {
-                        unanswered = 0;
+                    if source_redirects > group.size() {
+                        source_redirects = 0;
                         next = None;
                         self.turn_to_owner(shard, None);
                         config = self.newer_than(&config, deadline).await;

@@ -28,7 +28,7 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::replies::{Act, serve};
+use super::replies::{Act, not_leader, serve};
 use super::{ATTEMPT_MS, BACKOFF_MS, DEADLINE_MS, Drill, IP, Pending};
 use crate::drills::{Checked, lock, ms};
 
@@ -153,6 +153,10 @@ impl State {
             return;
         }
         let Traced { request, trace } = Traced::decode(message).unwrap_or_default();
+        // A node answers a ping without its replica, so it does so even while it holds other requests.
+        if request.operation == Some(pb::request::Operation::Members(pb::Members::default())) {
+            return self.act(stream, request.id, not_leader());
+        }
         let seen = Seen { server: *server, stream, at: Instant::now(), request, trace };
         if self.log.visits.len() < REQUESTS_MAX {
             let act = (self.script)(&seen);
