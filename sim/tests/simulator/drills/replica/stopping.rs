@@ -55,7 +55,8 @@ async fn interrupt(bench: &mut Bench, cause: Cause) -> Checked {
         }
         Cause::Removed => {
             node.peers.script_both(|script| script.ignores_entries = true);
-            let removal = Change { remove: [N1].into(), ..Change::default() };
+            // Without force, the leader would first wait for the peers to store an entry.
+            let removal = Change { remove: [N1].into(), force: true, ..Change::default() };
             same("the start of the removal", node.handle.change_members(removal).await, Ok(None))?;
             node.peers.acknowledge(index);
             settle().await;

@@ -107,13 +107,16 @@ impl Members {
         ids: &mut RequestIds,
         context: &Context,
     ) -> Option<Input> {
+        if self.quorum_check.is_some() {
+            return self.submit(Err(ChangeError::Busy), reply, ids);
+        }
         let planned = plan_on(raft, change, |node| self.liveness.is_reachable(node, context));
         let changes_voters =
             matches!(&planned, Ok(Plan { to: Some(to), .. }) if to.voters != raft.membership().voters);
         if mutate!(context.mutants, !changes_voters || change.force, MembersQuorumUnchecked => true) {
             return self.submit(planned, reply, ids);
         }
-        if self.quorum_check.is_some() || !raft.membership().outgoing.is_empty() {
+        if !raft.membership().outgoing.is_empty() {
             return self.submit(Err(ChangeError::Busy), reply, ids);
         }
         let id = ids.allocate();
