@@ -36,9 +36,19 @@ fn load(view: &dyn View, group: GroupId) -> Result<pb::Registration, ViewError> 
     pb::Registration::decode(&record[..]).map_err(|error| damaged(&key, &error.to_string()))
 }
 
-fn put(batch: &mut Batch, group: GroupId, identity: GroupIdentity, released: bool) {
-    let record = pb::Registration { identity: Some(identity), released, ..pb::Registration::default() };
+fn put(
+    view: &dyn View,
+    batch: &mut Batch,
+    group: GroupId,
+    identity: GroupIdentity,
+    released: bool,
+) -> Result<(), ViewError> {
+    // A rollback can bring back an earlier address, which the group must then recognize as its own.
+    let advertised = load(view, group)?.advertised;
+    let record =
+        pb::Registration { identity: Some(identity), released, advertised, ..pb::Registration::default() };
     save(batch, group, &record);
+    Ok(())
 }
 
 pub(super) fn save(batch: &mut Batch, group: GroupId, record: &pb::Registration) {
@@ -117,7 +127,7 @@ pub(super) fn with_displaced(
 /// Releases the record of `group`, if it has one.
 pub(super) fn release(view: &dyn View, group: GroupId, batch: &mut Batch) -> Result<(), ViewError> {
     if let Some(identity) = load(view, group)?.identity {
-        put(batch, group, identity, true);
+        put(view, batch, group, identity, true)?;
     }
     Ok(())
 }
@@ -144,7 +154,7 @@ pub(super) fn admit(
     // Members of one branch may have different counters for a while after they were unfenced.
     let same = record.identity.filter(|recorded| sender.relation_to(*recorded) == Relation::Same);
     let epoch = sender.epoch.max(same.unwrap_or_default().epoch);
-    put(batch, group, GroupIdentity { epoch, ..sender }, false);
+    put(view, batch, group, GroupIdentity { epoch, ..sender }, false)?;
     Ok(Ok(()))
 }
 

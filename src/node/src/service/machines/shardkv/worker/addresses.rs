@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 
 use super::Worker;
 use super::concerns::{Concerns, Topic};
-use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ConfigNum;
 use eraft_env::timers::Moment;
@@ -44,8 +43,7 @@ impl Worker {
         let mut voters = status.members.clone();
         voters.retain(|member| ["voter", "joining"].contains(&member.role.as_str()));
         let addresses: Vec<String> = voters.iter().map(|member| member.address.clone()).collect();
-        let updates = self.needs_update(record, &voters, &addresses).await
-            && self.may_update(latest, &addresses).await?;
+        let updates = self.needs_update(record, latest, &voters, &addresses).await?;
         self.check_for_copy(record, &status).await;
         if !updates && addresses.iter().all(|address| record.advertised.contains(address)) {
             return Ok(());
@@ -59,16 +57,28 @@ impl Worker {
         self.ctrlers.advertise(advertise).await.into_result()
     }
 
-    /// Controllers that have lost configs must first get those again, so the group has to be exactly at their `latest` one.
-    async fn may_update(&self, latest: ConfigNum, current: &[String]) -> Result<bool, String> {
+    /// Whether config `latest` should list the group at its `current` addresses, unless the listed ones turn out to be aliases.
+    async fn is_listed_wrongly(
+        &self,
+        record: &Registration,
+        latest: ConfigNum,
+        current: &[String],
+    ) -> Result<bool, String> {
+        let has_none = !record.addresses.iter().any(|address| current.contains(address));
+        if !has_none && !is_outdated(record, current) {
+            return Ok(false);
+        }
+        // Controllers that have lost configs must first get those again, so the group has to be exactly at their latest one.
         let Some(config) = self.follower().await?.config.filter(|config| config.num == latest) else {
             return Ok(false);
         };
-        // A group that has left needs a new config only if its successors cannot find it at all.
-        let is_unreachable =
-            |listed: &Addresses| !listed.as_slice().iter().any(|address| current.contains(address));
-        Ok(config.groups.contains_key(&self.group)
-            || config.left.get(&self.group).is_some_and(is_unreachable))
+        // A group that has left needs a new config only if its successors cannot find it at all. No operator can update its list.
+        let is_joined = config.groups.contains_key(&self.group);
+        Ok(if is_joined {
+            is_outdated(record, current)
+        } else {
+            has_none && config.left.contains_key(&self.group)
+        })
     }
 
     /// Warns if a listed address leads to another process with this node's store ID. A group of one has no peer that would notice.
@@ -95,22 +105,23 @@ impl Worker {
     async fn needs_update(
         &self,
         record: &Registration,
+        latest: ConfigNum,
         voters: &[MemberStatus],
         addresses: &[String],
-    ) -> bool {
+    ) -> Result<bool, String> {
         let mut listing = self.listing.lock().await;
-        if !is_outdated(record, addresses)
+        if !self.is_listed_wrongly(record, latest, addresses).await?
             || record.addresses.iter().any(|address| listing.aliases.contains(address))
         {
             listing.outdated_since = None;
-            return false;
+            return Ok(false);
         }
         // `eraft member` updates the config itself as soon as its change is complete.
         let now = self.surroundings.clock.now();
         if now.since(*listing.outdated_since.get_or_insert(now))
             < Duration::from_millis(self.options.config_poll_ms / 2)
         {
-            return false;
+            return Ok(false);
         }
         let own = self.handle.identities().of_group();
         let dropped = record.addresses.iter().filter(|address| !addresses.contains(address));
@@ -121,7 +132,7 @@ impl Worker {
             is_voter.then(|| address.clone())
         });
         listing.aliases = join_all(probes).await.into_iter().flatten().collect();
-        listing.aliases.is_empty()
+        Ok(listing.aliases.is_empty())
     }
 }
 
