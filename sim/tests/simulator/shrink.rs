@@ -59,11 +59,11 @@ fn shrink_replaces_a_partition_by_a_lost_reply() {
     );
 }
 
-/// One candidate of this search has a different result if its cutoff adds a timer to the run.
+/// A cutoff that added a timer to the run could change the result of a candidate.
 #[test]
 fn shrink_keeps_only_candidates_that_also_fail_without_a_cutoff() {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/swarm/members.toml");
-    let request = Source::read(&file).unwrap().request(22, Some("members.committed_elect"));
+    let request = Source::read(&file).unwrap().request(0, Some("members.committed_elect"));
     let violation =
         run(world::run, &request, &RunOptions::default()).unwrap().violation.expect("the seed fails");
     let effort = Effort { jobs: 1, runs_max: 200 };

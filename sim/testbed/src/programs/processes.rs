@@ -157,7 +157,8 @@ impl Launch {
         &self,
         run: &Run,
     ) -> Result<(Child, mpsc::Sender<String>, impl Iterator<Item = String> + use<>), Error> {
-        let ((input, mut writer), (reader, output)) = (io::pipe()?, io::pipe()?);
+        let (input, mut writer) = io::pipe()?;
+        let (reader, output) = io::pipe()?;
         let child = self.start(run, [input.as_raw_fd(), output.as_raw_fd(), 2], 0)?;
         let (sender, receiver) = mpsc::channel::<String>();
         std::thread::spawn(move || {

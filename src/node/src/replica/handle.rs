@@ -243,7 +243,8 @@ impl<M> Handle<M> {
     pub(crate) async fn status_at(&self, address: &str) -> Option<eraft_proto::admin::Status> {
         let Context { identity, surroundings, options, .. } = &*self.context;
         let address = names::one_dialable(address)?;
-        let (node, within) = (surroundings.link.node_at(address, 0), options::ms(options.connect_timeout_ms));
+        let node = surroundings.link.node_at(address, 0);
+        let within = options::ms(options.connect_timeout_ms);
         ask_status(surroundings, identity.id, node, address, within).await
     }
 
@@ -435,7 +436,7 @@ impl<M> Handle<M> {
 
     /// Gives the group an ID if it has none, and records its log version, once this replica leads and all members are upgraded.
     pub(crate) async fn adopt_identity(self) {
-        let (membership_state, surroundings) = (&self.context.membership_state, &self.context.surroundings);
+        let Context { membership_state, surroundings, .. } = &*self.context;
         let identities = draw(surroundings, membership_state.id());
         loop {
             self.leadership.begin().await;

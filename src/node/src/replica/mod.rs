@@ -1,7 +1,7 @@
 //! The async runtime around the Raft core: the event loop, timers, peer streams and stores.
 //!
 //! A [`Replica`] is one member of a Raft group with its state machine. The same code runs on tokio with LevelDB and in
-//! the simulator; [`Volume`] and [`Surroundings`] hide the differences.
+//! the simulator; [`Volume`](eraft_storage::Volume) and [`Surroundings`] hide the differences.
 
 mod condition;
 mod context;

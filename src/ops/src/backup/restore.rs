@@ -342,8 +342,8 @@ impl Checks<'_> {
         let names = names.await;
         if names.iter().any(|(_, name)| name.as_ref().is_ok_and(|name| name == saved)) {
             self.reporter.warn(&format!(
-                "the new cluster has the same name as the backed-up cluster, {}, so it will accept the old cluster's nodes \
-                 and clients; give it a different --cluster-id if any of them may return",
+                "the new cluster has the same name as the backed-up cluster, {}, so clients that restart cannot \
+                 tell them apart, and the old nodes can fence a single new one; give it a different --cluster-id if any of them may return",
                 shown(saved.as_bytes())
             ));
         }

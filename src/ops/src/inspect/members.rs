@@ -346,7 +346,7 @@ fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
         Cause::NodeList => {
             return format!("restart these nodes one at a time with --cluster {}", group.cluster());
         }
-        Cause::Membership => "follow the notice; see docs/operate/TROUBLESHOOTING.md#a-replaced-disk",
+        Cause::Membership => "follow the notice; see docs/operate/TROUBLESHOOTING.md#a-replaced-disk or #when-old-members-return",
         Cause::DiskSpace => "enlarge the disk, free up space outside the data directories, or delete keys",
         Cause::Quota => "delete keys, raise --quota, or add a group",
         Cause::Replica => "check the node's disk; see docs/operate/TROUBLESHOOTING.md#disk-corruption",

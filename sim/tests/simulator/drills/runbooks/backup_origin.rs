@@ -152,8 +152,16 @@ pub(super) async fn resumed_after_gap(sandbox: &Sandbox) -> Checked {
     cluster.add_groups(&[100, 101]).await?;
     let first = Restore::prepare(&cluster.connection, &path, &RestoreOptions::default(), &silent).await;
     let (first, down) = (first.succeeds("preparing a restore")?, &cluster.groups[&sandbox.pick(&[100, 101])]);
-    down.stop(1).await;
-    let stopped = first.run_until(sleep_ms(1_000)).await.err().ok_or("a restore ended without one group")?;
+    // A restore first raises the versions of all groups, and then waits for the controllers to learn of that.
+    let outage = async {
+        while down.status(1).await.is_ok_and(|status| status.txn.is_none()) {
+            sleep_ms(1).await;
+        }
+        sleep_ms(50).await;
+        down.stop(1).await;
+        sleep_ms(4_000).await;
+    };
+    let stopped = first.run_until(outage).await.err().ok_or("a restore ended without one group")?;
     ensure(stopped.counts.written > stopped.counts.written_in_order, || {
         "the restore left no gap".to_owned()
     })?;

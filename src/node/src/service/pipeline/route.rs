@@ -50,7 +50,8 @@ pub(crate) fn check_route(
     epochs: &Epochs,
     mutants: Mutants,
 ) -> Result<(), Mismatch> {
-    let (cluster, own) = (own.of_cluster(), own.of_group());
+    let cluster = own.of_cluster();
+    let own = own.of_group();
     if route.cluster != 0 && cluster.id != 0 && route.cluster != cluster.id {
         return Err(Mismatch::OtherCluster { expected: route.cluster, own: cluster.id });
     }
