@@ -1,5 +1,6 @@
 //! Notices the points at which a crash test can cut the power.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use crate::plan::MS;

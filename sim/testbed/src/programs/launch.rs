@@ -1,7 +1,8 @@
 //! Finds and starts one program of a table.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;

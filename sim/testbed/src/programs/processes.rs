@@ -1,7 +1,7 @@
 //! Starts the process of a command in a run, and judges its exit.
 
-use std::io::{self, BufReader};
-use std::os::fd::RawFd;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::{AsRawFd, RawFd};
 use std::process::ExitStatus;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
