@@ -500,7 +500,7 @@ impl Router for Shards {
                     } else {
                         attempts.pause().await;
                     }
-                    // The shard may have left and be on its way back. The cached config then has the right owner, but not the source
+                    // The shard may be migrating back to this group. The cached config then has the right owner, but not the source
                     // that serves it meanwhile.
                     let has_stalled = polled.is_none() && refresh_at <= self.context.clock().now();
                     if mutate!(self.context.options.mutants, has_stalled || self.configs.is_old(&config), MembersClientKeepsConfig => false)

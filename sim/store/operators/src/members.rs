@@ -158,7 +158,7 @@ impl Operators {
     fn any_voter(&self, status: &Status, draw: &mut Draw) -> Option<NodeId> {
         let voters = status.members.iter().filter(|member| member.role == "voter");
         let voters: Vec<NodeId> = voters.map(|member| NodeId(member.id)).collect();
-        // No group claims a removed founder, so on an empty disk it rightly starts a new cluster.
+        // A group does not contact a removed member. If that node lists only itself, an empty disk makes it bootstrap a new cluster.
         let must_stay = |id| self.world.plans(FaultKind::DiskReplaced) && self.world.is_sole_founder(id);
         draw.pick(&voters).copied().filter(|id| voters.len() > self.world.voters_min() && !must_stay(*id))
     }

@@ -89,7 +89,7 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
         () = outage => return,
         outcome = client.get(key.clone()) => outcome,
     };
-    // No client can catch a shard that moves on while each request is still on its way.
+    // A shard can migrate again while each slow request is in flight, so no client could guarantee progress.
     if is_slow && world.watcher.latest_config() != config {
         return;
     }

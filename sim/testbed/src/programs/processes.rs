@@ -1,4 +1,4 @@
-//! Starts the process of a command in a run, and judges its exit.
+//! Starts a command's process, and checks whether its exit status fails the run.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsRawFd, RawFd};

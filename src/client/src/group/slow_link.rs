@@ -1,4 +1,4 @@
-//! Extends an attempt whose request or reply may still be on its way over a slow link.
+//! Extends an attempt's timeout while its request or reply may be in flight on a slow link.
 //!
 //! Socket buffers and proxies hide the progress of a transfer, so pings tell a slow link from a failure. An attempt is extended only on
 //! a stream that was recently alive. A dead node completes no handshake, so it still costs one ordinary attempt.

@@ -32,15 +32,15 @@ impl World {
         self.first_members(Place::of(id)) == [id]
     }
 
-    /// Whether `id` is the sole founder of a group whose other voters can now commit without it. No other member of such a group
+    /// Whether `id` bootstrapped its group alone, and the other voters can now commit without it. No other member of such a group
     /// loses data.
     fn has_outgrown_founder(&self, id: NodeId) -> bool {
         let voters = self.watcher.committed_voters(Place::of(id));
         self.is_sole_founder(id) && voters.contains(&id) && voters.len() >= 3 && !self.is_astray(id)
     }
 
-    /// Delays the start of a sole founder on an empty disk while a fault could hide its group, because nothing could then tell
-    /// it from a new node.
+    /// Delays the start of an empty node that lists only itself, for as long as a fault could make its group unreachable. The
+    /// node would be indistinguishable from a new one.
     pub(super) async fn await_group_of_founder(&self) {
         use FaultKind::{DiskReplaced, OpsMembers, OpsTransfer};
         if self

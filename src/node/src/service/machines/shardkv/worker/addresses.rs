@@ -1,6 +1,6 @@
 //! Keeps the group's addresses in the controllers' config current.
 //!
-//! An operator may list a group at other addresses than its members advertise, such as those of proxies. The group therefore changes
+//! An operator may list a group at other addresses than its members advertise, such as those of proxies. A joined group therefore changes
 //! only a list that has one of its present or former addresses. The controllers remember the former ones.
 
 use std::collections::BTreeSet;
