@@ -78,7 +78,9 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
     let client_name = places::client_name(number);
     let situation = if is_slow { "over a slow link" } else { "after being idle" };
     world.watcher.note(&client_name, "client.call", &format!("get {name} {situation}"));
-    let config = world.watcher.latest_config();
+    let placement =
+        || world.watcher.latest_config().map(|config| config.placement(config.shard_of(&key)).cloned());
+    let placed_before = placement();
     let outage = async {
         while connect(world, NEW_NUMBER, ATTEMPT_MS).get(key.clone()).await.into_result().is_ok() {
             sleep(Duration::from_millis(ATTEMPT_MS / 2)).await;
@@ -90,7 +92,7 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
         outcome = client.get(key.clone()) => outcome,
     };
     // A shard can migrate again while each slow request is in flight, so no client could guarantee progress.
-    if is_slow && world.watcher.latest_config() != config {
+    if is_slow && placement() != placed_before {
         return;
     }
     let violation = outcome.into_result().err().map(|why| {

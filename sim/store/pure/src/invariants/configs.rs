@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, config_of_pair};
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::{Advertise, Change, Groups, change};
+use eraft_proto::ctrler::{Advertise, Change, Group, change};
 use eraft_proto::kv::{Command, command, mutation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
@@ -99,8 +99,12 @@ impl Configs {
                 }
             }
         }
-        let Some(change) = change_of(entry) else { return Ok(()) };
-        if let Some(change::Change::Stop(stop)) = change.change {
+        let change = change_of(entry);
+        let relocated = relocation_of(entry);
+        if change.is_none() && relocated.is_none() {
+            return Ok(());
+        }
+        if let Some(Change { change: Some(change::Change::Stop(stop)) }) = &change {
             self.refused.stopping.insert(GroupId(stop.group));
         }
         let latest = self.kept.last_key_value().map(|(num, _)| *num);
@@ -122,11 +126,16 @@ impl Configs {
             made = made.max(Some(config.num));
             self.kept.entry(config.num).or_insert(config);
         }
-        match made {
-            Some(num) if latest.is_none_or(|latest| num > latest) => self.made(num, &change, checks),
-            // An earlier controller has made this config, or the command was refused.
-            _ => Ok(()),
+        // Otherwise an earlier controller has made this config, or the command was refused.
+        let Some(num) = made.filter(|_| made > latest) else { return Ok(()) };
+        if let (Some(group), Some(latest)) = (relocated, latest) {
+            return judge(
+                "ctrler.minimal",
+                checks,
+                check_relocation(&group, &self.kept[&latest], &self.kept[&num]),
+            );
         }
+        change.map_or(Ok(()), |change| self.made(num, &change, checks))
     }
 
     fn made(
@@ -209,17 +218,43 @@ pub(super) fn judge(
 /// The change that an entry asks for, if it holds one.
 pub fn change_of(entry: &Entry) -> Option<Change> {
     let Payload::Command(bytes) = &entry.payload else { return None };
-    let execute = match Command::decode(bytes.as_ref()).ok()?.operation? {
-        command::Operation::Execute(execute) => execute,
-        command::Operation::Advertise(Advertise { group: Some(group), config: Some(_), .. }) => {
-            return Some(Change { change: Some(change::Change::Update(Groups { groups: vec![group] })) });
-        }
-        _ => return None,
+    let command::Operation::Execute(execute) = Command::decode(bytes.as_ref()).ok()?.operation? else {
+        return None;
     };
     match execute.mutation?.operation? {
         mutation::Operation::Change(change) => Some(change),
         _ => None,
     }
+}
+
+/// The group that asks for a config with its new addresses in `entry`.
+fn relocation_of(entry: &Entry) -> Option<Group> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    match Command::decode(bytes.as_ref()).ok()?.operation? {
+        command::Operation::Advertise(Advertise { group, config: Some(_), .. }) => group,
+        _ => None,
+    }
+}
+
+/// Checks that only the addresses of `group`, which may have left, and those of the groups that it displaces have changed.
+fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<(), String> {
+    let id = GroupId(group.group);
+    if after.addresses(id).is_none_or(|listed| listed.as_slice() != group.addresses) {
+        return Err(format!("config {} lacks the new addresses of group {id}", after.num));
+    }
+    if after.shards != before.shards || !after.groups.keys().eq(before.groups.keys()) {
+        return Err(format!("the relocation in config {} changes shards or groups", after.num));
+    }
+    for (other, old) in
+        before.groups.iter().filter(|(other, old)| **other != id && after.groups[*other] != **old)
+    {
+        let mut taken =
+            after.groups.iter().filter(|(taker, _)| *taker != other).flat_map(|(_, new)| new.as_slice());
+        if !taken.any(|address| old.as_slice().contains(address)) {
+            return Err(format!("the relocation in config {} moves group {other} needlessly", after.num));
+        }
+    }
+    Ok(())
 }
 
 /// The pinned shards, each with its group.
