@@ -41,9 +41,15 @@ pub struct Splitter {
 impl Splitter {
     /// The frames of `message`.
     pub fn split(&mut self, message: &impl prost::Message) -> Vec<Bytes> {
+        self.split_at(message, FRAME_PAYLOAD_BYTES_MAX)
+    }
+
+    /// The frames of `message`, each with at most `payload_max` of its bytes.
+    #[doc(hidden)]
+    pub fn split_at(&mut self, message: &impl prost::Message, payload_max: usize) -> Vec<Bytes> {
         self.messages += 1;
         let bytes = message.encoded_len();
-        let payload_max = Limit::FrameBytes.of(FRAME_PAYLOAD_BYTES_MAX);
+        let payload_max = Limit::FrameBytes.of(payload_max);
         if (1..=payload_max).contains(&bytes) {
             // Nearly all messages fit into one frame, and are encoded only once, directly into it.
             let header = Part { message: self.messages, part: 0, parts: 1, payload: Bytes::new() };
@@ -83,7 +89,10 @@ impl Joiner {
             return Ok(Some(part.payload));
         }
         if part.part == 0 {
-            *self = Self { message: part.message, parts: 0, buffer: BytesMut::new() };
+            // The log keeps this buffer, which doubling would leave half empty. The limit protects against a wrong count.
+            let expected = part.payload.len().saturating_mul(part.parts as usize);
+            let buffer = BytesMut::with_capacity(expected.min(2 * FRAME_PAYLOAD_BYTES_MAX));
+            *self = Self { message: part.message, parts: 0, buffer };
         } else if part.message != self.message || part.part != self.parts {
             *self = Self::default();
             return Ok(None);

@@ -28,6 +28,10 @@ pub(super) enum Event {
     PeerOpened {
         from: NodeId,
     },
+    /// A part of a large batch has arrived, and the peer's last event was at least a heartbeat interval ago.
+    BatchArriving {
+        from: NodeId,
+    },
     /// A stream on which a peer has acted as the leader has ended. All of its messages precede this event.
     LeaderStreamClosed {
         from: NodeId,
@@ -127,6 +131,7 @@ impl Event {
             | Event::Inspect(_)
             | Event::Unreadable(_)
             | Event::PeerOpened { .. }
+            | Event::BatchArriving { .. }
             | Event::LeaderStreamClosed { .. }
             | Event::LeaderProbed { .. }
             | Event::Identities(_)

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::context::Context;
 use super::event::Event;
 use super::handle::Handle;
+use super::options::ms;
 use super::snapshots::{Receiving, answer_frame, receive};
 use crate::replica::machine::AnyMachine;
 use eraft_base::types::{NodeId, StoreId};
@@ -168,8 +169,21 @@ impl Handle {
         let mut frames = self.context.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
         let mut close_notice = CloseNotice { events: &self.events, from, has_led: false };
+        let clock = &self.context.surroundings.clock;
+        let mut last_event = clock.now();
         while let Some(frame) = frames.next().await {
-            let Some(batch) = joiner.join(frame?)? else { continue };
+            let now = clock.now();
+            let Some(batch) = joiner.join(frame?)? else {
+                if is_heard && now.since(last_event) >= ms(self.context.options.heartbeat_ms) {
+                    last_event = now;
+                    self.events
+                        .send(Event::BatchArriving { from })
+                        .await
+                        .map_err(|_| "the node is stopping")?;
+                }
+                continue;
+            };
+            last_event = now;
             // Check the sender again if this node had no group when the stream began, or if the sender has been removed
             // or this node fenced since. The error tells the sender.
             if !is_heard || membership_state.has_lost(from) || membership_state.fencing.fenced_by().is_some()
@@ -184,7 +198,7 @@ impl Handle {
                 return Err("protocol error: expected Raft messages".to_owned());
             };
             if let Some(timing) = batch.timing {
-                self.context.condition.round_trips.received(from, timing, &self.context.surroundings.clock);
+                self.context.condition.round_trips.received(from, timing, clock);
             }
             let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
             let messages = messages.map_err(|error| error.to_string())?;

@@ -19,7 +19,7 @@ use eraft_env::buggify::Point;
 use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
-use eraft_raft::{Effect, Input, Message, Timer};
+use eraft_raft::{Body, Effect, Input, Message, Timer};
 
 impl Driver {
     /// Handles `first` and a bounded number of further events from the inbox. Consecutive proposals are handed to the
@@ -53,6 +53,7 @@ impl Driver {
                 self.peers.stream_opened(from);
                 self.snapshot_sender.stop_waiting_for(from);
             }
+            Event::BatchArriving { from } => self.count_as_heartbeat(from),
             Event::LeaderStreamClosed { from } => self.probe_leader(from),
             Event::LeaderProbed { leader, term, is_refused } => {
                 if is_refused {
@@ -129,6 +130,15 @@ impl Driver {
             }
         }
         self.continue_change();
+    }
+
+    /// Keeps a leader in office whose heartbeats wait behind a large entry on a slow link: this node restarts its election timer and
+    /// replies. That is as safe as a duplicate of the leader's first heartbeat, because it commits nothing and confirms no read.
+    fn count_as_heartbeat(&mut self, from: NodeId) {
+        if self.raft.leader() == Some(from) {
+            let body = Body::Heartbeat { commit: Index(0), round: 0 };
+            self.step(Input::Message { from, message: Message { term: self.raft.hard().term, body } });
+        }
     }
 
     /// Checks whether the process of `peer` has died, if this node follows it.

@@ -49,6 +49,9 @@ use eraft_env::direct::{self, Opened, Session, Writer};
 /// The most messages in one frame.
 const MESSAGES_PER_FRAME_MAX: usize = 128;
 
+/// The largest part of a batch. Each part shows the peer that its leader is alive, so one must take less than an election timeout.
+const PART_BYTES_MAX: usize = 32 << 10;
+
 /// Another process stands for this node if peers have turned it away for as long as this many silences.
 const TURNED_AWAY_SILENCES: u64 = 2;
 
@@ -408,7 +411,7 @@ impl Outbound {
                 let (condition, timing) =
                     (self.condition.told(), self.condition.round_trips.sending(self.to, &clock));
                 let content = pb::batch::Content::Messages(pb::Messages { messages, condition, timing });
-                for frame in splitter.split(&pb::Batch { content: Some(content) }) {
+                for frame in splitter.split_at(&pb::Batch { content: Some(content) }, PART_BYTES_MAX) {
                     tokio::select! {
                         biased;
                         sent = outlet.send(frame) => if let Err(broken) = sent {
