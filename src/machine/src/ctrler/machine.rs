@@ -247,6 +247,8 @@ impl CtrlerMachine {
         let Some(mut record) = registry::with_advertised(view, group, sender, &addresses)? else {
             return Ok(batch);
         };
+        record.reporter = advertise.node;
+        record.reporter_address = advertise.node_address;
         if advertise.config == Some(load_state(view)?.latest.0)
             && let Did::Config(num) = self.relocate(view, group, addresses, &mut batch)?
         {

@@ -696,7 +696,13 @@ fn advertise_creates_a_config_only_for_the_recorded_group_and_the_latest_config(
         let identity = eraft_messages::raft::GroupIdentity { id, ..Default::default() };
         let sender = Some(eraft_messages::raft::Identities { group: Some(identity), ..Default::default() });
         let group = Some(pb::Group { group: 1, addresses: vec![address.to_owned()] });
-        controllers.apply(command::Operation::Advertise(pb::Advertise { group, sender, node: 1, config }));
+        controllers.apply(command::Operation::Advertise(pb::Advertise {
+            group,
+            sender,
+            node: 1,
+            config,
+            ..Default::default()
+        }));
         assert_eq!(controllers.latest().num.0, latest, "{id} {address} {config:?}");
     }
     assert_eq!(controllers.latest().groups[&GroupId(1)].to_string(), "new:1");
@@ -719,7 +725,13 @@ fn advertise_relocates_groups_that_have_swapped_addresses_or_left() {
         controllers.apply(command::Operation::Report(report));
         let config = Some(controllers.latest().num.0);
         let group = Some(pb::Group { group, addresses: vec![format!("{host}:1"), format!("{host}:2")] });
-        controllers.apply(command::Operation::Advertise(pb::Advertise { group, sender, node: 1, config }));
+        controllers.apply(command::Operation::Advertise(pb::Advertise {
+            group,
+            sender,
+            node: 1,
+            config,
+            ..Default::default()
+        }));
         [1, 2].map(|group| controllers.latest().addresses(GroupId(group)).unwrap().as_slice()[0].clone())
     };
     assert_eq!(advertise(&mut controllers, 1, "10.0.0.2"), ["10.0.0.1:1", "10.0.0.2:1"]);

@@ -44,9 +44,12 @@ fn put(
     released: bool,
 ) -> Result<(), ViewError> {
     // A rollback can bring back an earlier address, which the group must then recognize as its own.
-    let advertised = load(view, group)?.advertised;
-    let record =
-        pb::Registration { identity: Some(identity), released, advertised, ..pb::Registration::default() };
+    let mut record = pb::Registration { released, relocated_in: 0, ..load(view, group)? };
+    let replaced = record.identity.replace(identity);
+    if !replaced.is_some_and(|replaced| identity.is_exactly(replaced)) {
+        record.reporter = 0;
+        record.reporter_address.clear();
+    }
     save(batch, group, &record);
     Ok(())
 }

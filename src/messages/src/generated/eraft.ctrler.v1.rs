@@ -235,7 +235,7 @@ pub struct Registry {
     #[prost(bool, tag = "4")]
     pub accepts_addresses: bool,
 }
-/// Also the record in the state store, with `identity` and `released` only.
+/// Also the record in the state store, without `group`, `addresses` and `active`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Registration {
     #[prost(uint64, tag = "1")]
@@ -258,6 +258,12 @@ pub struct Registration {
     /// the last config that an `Advertise` of the group has created, or 0
     #[prost(uint64, tag = "7")]
     pub relocated_in: u64,
+    /// the member that sent the last `Advertise`, or 0
+    #[prost(uint64, tag = "8")]
+    pub reporter: u64,
+    /// its address at that time
+    #[prost(string, tag = "9")]
+    pub reporter_address: ::prost::alloc::string::String,
 }
 /// A group's leader reports the addresses of its voters. Requires log version 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -273,6 +279,9 @@ pub struct Advertise {
     /// if this is the latest config, create the next one with these addresses
     #[prost(uint64, optional, tag = "4")]
     pub config: ::core::option::Option<u64>,
+    /// the address of `node`
+    #[prost(string, tag = "5")]
+    pub node_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct State {

@@ -229,9 +229,14 @@ impl<M> Handle<M> {
     }
 
     /// Whether this replica has bootstrapped a group by mistake, and was fenced by the group that it belongs to.
-    pub(crate) fn is_second_cluster(&self) -> bool {
+    pub(crate) fn has_bootstrapped_by_mistake(&self) -> bool {
         let fenced_by = self.context.membership_state.fencing.fenced_by();
         fenced_by.is_some_and(|by| by.relation_to(self.identities().of_group()) == Relation::Foreign)
+    }
+
+    /// The group's members, if this replica is the only voter.
+    pub(crate) fn members_if_sole_voter(&self) -> Option<eraft_raft::Membership> {
+        self.context.membership_state.members_if_sole_voter()
     }
 
     /// Asks the node at `address` for the identity of its group.

@@ -207,6 +207,7 @@ impl<M> Replica<M> {
     /// Runs until `shutdown` resolves or something fails.
     pub async fn run(self, shutdown: impl Future<Output = ()>) -> Result<(), ReplicaError> {
         let Self { shared, start, handle } = self;
+        let context = handle.context.clone();
         drop(handle);
         let mut shutdown = std::pin::pin!(shutdown);
         let (setup, opened, inbox) = match start {
@@ -219,6 +220,8 @@ impl<M> Replica<M> {
                 }) {
                     probe::start(membership_state, &setup.surroundings, &setup.options, peer);
                 }
+                let last = opened.raft.log().last().index;
+                context.fence_if_behind_a_learner(last).await;
                 (setup, opened, inbox)
             }
             Start::Joining(mut node) => {

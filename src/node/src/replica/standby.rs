@@ -16,8 +16,9 @@ pub(crate) const FENCED: &str = Status::FENCED_ROLE;
 /// Explains a fence to operators and clients.
 pub(in crate::replica) fn notice(own: GroupIdentity, by: GroupIdentity) -> String {
     if by == own {
-        return "this node is fenced and does not serve: its data directory is an old copy, from before its group gained members. Stop the node \
-                and move the directory aside. Then start the node on its latest directory, or on an empty one to rejoin".to_owned();
+        return "this node is fenced and does not serve: its data directory is an old copy, and another member has later entries. Stop the node \
+                and move the directory aside. Then start the node on its latest directory, or on an empty one to rejoin. If the other \
+                members are all learners, run `eraft data recover` on one of them instead of rejoining".to_owned();
     }
     if by.relation_to(own) == Relation::Foreign {
         return format!(

@@ -124,7 +124,13 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
     );
     let why = std::iter::once(serves.to_owned()).chain(silent.iter().map(|node| node.describe_error()));
     let why = why.collect::<Vec<_>>().join("; ");
-    let remedy = "restart the offline members; if a majority has permanently lost its data, see `eraft data recover --help`";
+    let if_moved = match group.service {
+        "shard" if there.is_empty() => "if they have moved, run `eraft update GID=HOST:PORT`; ",
+        _ => "",
+    };
+    let remedy = format!(
+        "restart the offline members; {if_moved}if a majority has permanently lost its data, see `eraft data recover --help`"
+    );
     let finding = Finding::new(Critical, "majority", what, why, remedy);
     Some(match silent.first() {
         Some(node) => finding.command(group.start(node.id)),

@@ -172,6 +172,8 @@ async fn check_registry(
     let expected = groups.iter().zip(records).map(|(GroupId(group), record)| Registration {
         advertised: Vec::new(),
         relocated_in: 0,
+        reporter: 0,
+        reporter_address: String::new(),
         group: *group,
         identity: record.identity,
         // These groups never own the shard, so a config drops their addresses when they leave.

@@ -164,6 +164,13 @@ impl<'a> Group<'a> {
         self.elected().await.map(drop)
     }
 
+    /// Restarts a node with its disk at another address.
+    pub(super) async fn move_node(&mut self, id: u64) {
+        self.stop(id).await;
+        self.nodes[id as usize - 1].machine = self.sandbox.machine();
+        self.start(id);
+    }
+
     /// Stops a node, copies its disk, and starts it again.
     pub(super) async fn copy_disk(&self, id: u64) -> Checked<MemoryVolume> {
         self.stop(id).await;

@@ -145,3 +145,13 @@ async fn failed_calls(sandbox: &Sandbox, group: &Group<'_>) -> Checked {
         .await
         .fails("draining a node of an earlier version", Refused)
 }
+
+pub(super) async fn slow_links(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 3, 0);
+    let connection = group.start_all().await?;
+    sandbox.write(&connection, 0..1, 8).await?;
+    let term = group.core(group.elected().await?).term;
+    group.network.throttle(250);
+    sandbox.write(&connection, 0..1, 600_000).await?;
+    same("the term after a large value", group.core(group.elected().await?).term, term)
+}

@@ -18,6 +18,7 @@ const SLOW_MS: u64 = 40;
 pub(super) struct Network {
     partitioned: Arc<Mutex<BTreeSet<Party>>>,
     slow: Arc<Mutex<Option<Party>>>,
+    bytes_per_ms: Arc<Mutex<Option<usize>>>,
 }
 
 impl Network {
@@ -33,6 +34,11 @@ impl Network {
     /// Limits the bandwidth towards one member, or none.
     pub(super) fn slow_down(&self, id: Option<u64>) {
         *lock(&self.slow) = id.map(|id| Party::Node(NodeId(id)));
+    }
+
+    /// Limits the bandwidth of each stream between the members.
+    pub(super) fn throttle(&self, bytes_per_ms: usize) {
+        *lock(&self.bytes_per_ms) = Some(bytes_per_ms);
     }
 
     fn blocks(&self, route: Route) -> bool {
@@ -58,7 +64,11 @@ impl Hook for Network {
         let network = self.clone();
         let delivered = frames.filter_map(move |frame| {
             let (is_blocked, is_slow) = (network.blocks(route), *lock(&network.slow) == Some(route.to));
+            let bytes_per_ms = *lock(&network.bytes_per_ms);
             async move {
+                if let (Ok(frame), Some(bytes_per_ms)) = (&frame, bytes_per_ms) {
+                    sleep_ms((frame.len() / bytes_per_ms) as u64).await;
+                }
                 if is_slow {
                     sleep_ms(SLOW_MS).await;
                 }

@@ -60,7 +60,7 @@ impl<'a> Sharded<'a> {
         self.settle().await.map(drop)
     }
 
-    async fn change(&self, change: Change) -> Checked {
+    pub(super) async fn change(&self, change: Change) -> Checked {
         let what = format!("{change:?}");
         self.operator.change(change).await.into_result().succeeds(&what).map(drop)
     }

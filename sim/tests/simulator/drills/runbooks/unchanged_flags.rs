@@ -1,5 +1,6 @@
 //! Runbooks in which a service manager restarts a node with flags that its cluster has outgrown, or on a wrong disk.
 
+use eraft::proto::ctrler::change::Change;
 use eraft::replica::Service;
 use eraft::types::NodeId;
 use eraft_ops::members::{self, ChangeOptions};
@@ -34,16 +35,25 @@ async fn grow(group: &Group<'_>, size: u64) -> Checked<Connection> {
     Ok(connection)
 }
 
+/// Replaces the only member of a group with node 2.
+async fn replace_first_node(group: &Group<'_>) -> Checked {
+    let connection = grow(group, 2).await?;
+    members::remove(&connection, &[NodeId(1)], &ChangeOptions::default(), &Reporter::default())
+        .await
+        .succeeds("the removal")
+        .map(drop)
+}
+
 /// Restarts the first node on an empty disk, and returns its role a while later.
-async fn wipe_founder(sandbox: &Sandbox, group: &Group<'_>) -> Checked<String> {
+async fn wipe_first_node(sandbox: &Sandbox, group: &Group<'_>) -> Checked<String> {
     group.stop(1).await;
     group.node(1).disk.take();
     sleep_ms(sandbox.between(0, 10_000)).await;
     group.start(1);
-    role_of_founder(group).await
+    role_of_first_node(group).await
 }
 
-async fn role_of_founder(group: &Group<'_>) -> Checked<String> {
+async fn role_of_first_node(group: &Group<'_>) -> Checked<String> {
     sleep_ms(SETTLES_MS).await;
     Ok(group.status(1).await?.role)
 }
@@ -54,13 +64,17 @@ pub(super) async fn late_claim(sandbox: &Sandbox) -> Checked {
     let connection = grow(&group, 3).await?;
     group.stop(2).await;
     group.stop(3).await;
-    same("the role of a node that nobody claims", &*wipe_founder(sandbox, &group).await?, "leader")?;
+    same("the role of a node that nobody claims", &*wipe_first_node(sandbox, &group).await?, "leader")?;
     group.start(2);
-    same("the role after the claim of a leftover member", &*role_of_founder(&group).await?, "leader")?;
+    same("the role after the claim of a leftover member", &*role_of_first_node(&group).await?, "leader")?;
     group.start(3);
-    same("the role after the claim of a leader", &*role_of_founder(&group).await?, "fenced")?;
+    same("the role after the claim of a leader", &*role_of_first_node(&group).await?, "fenced")?;
     expect_contents("through all three addresses", &sandbox.connect(group.list(&[1, 2, 3]))?, &pairs).await?;
-    same("the role of a node that is claimed in time", &*wipe_founder(sandbox, &group).await?, "follower")?;
+    same(
+        "the role of a node that is claimed in time",
+        &*wipe_first_node(sandbox, &group).await?,
+        "follower",
+    )?;
     expect_contents("through the first node", &connection, &pairs).await
 }
 
@@ -68,10 +82,10 @@ pub(super) async fn claim_without_quorum(sandbox: &Sandbox) -> Checked {
     let group = Group::kv(sandbox, 1, 1);
     group.start_all().await?;
     grow(&group, 2).await?;
-    same("the role of a node that cannot be admitted", &*wipe_founder(sandbox, &group).await?, "waiting")
+    same("the role of a node that cannot be admitted", &*wipe_first_node(sandbox, &group).await?, "waiting")
 }
 
-pub(super) async fn claim_of_learner(sandbox: &Sandbox) -> Checked {
+async fn voter_with_learner(sandbox: &Sandbox) -> Checked<Group<'_>> {
     let group = Group::kv(sandbox, 1, 1);
     let connection = group.start_all().await?;
     members::add_learner(&connection, &group.address(2), &ChangeOptions::default(), &Reporter::default())
@@ -79,7 +93,23 @@ pub(super) async fn claim_of_learner(sandbox: &Sandbox) -> Checked {
         .succeeds("adding a learner")?;
     group.start(2);
     sleep_ms(SETTLES_MS).await;
-    same("the role of a node that its learner claims", &*wipe_founder(sandbox, &group).await?, "waiting")
+    Ok(group)
+}
+
+pub(super) async fn copy_behind_learner(sandbox: &Sandbox) -> Checked {
+    let group = voter_with_learner(sandbox).await?;
+    let copy = group.copy_disk(1).await?;
+    sandbox.write(&group.connect()?, 0..3, 8).await?;
+    same("the role of the original", &*role_of_first_node(&group).await?, "leader")?;
+    group.stop(1).await;
+    group.node(1).disk.replace(copy);
+    group.start(1);
+    same("the role of the old copy", &*role_of_first_node(&group).await?, "fenced")
+}
+
+pub(super) async fn claim_of_learner(sandbox: &Sandbox) -> Checked {
+    let group = voter_with_learner(sandbox).await?;
+    same("the role of a node that its learner claims", &*wipe_first_node(sandbox, &group).await?, "waiting")
 }
 
 pub(super) async fn copy_before_growth(sandbox: &Sandbox) -> Checked {
@@ -92,7 +122,7 @@ pub(super) async fn copy_before_growth(sandbox: &Sandbox) -> Checked {
     sleep_ms(sandbox.between(0, 10_000)).await;
     group.start(1);
     let pairs = sandbox.write(&sandbox.connect(group.list(&[1, 2, 3]))?, 0..3, 8).await?;
-    same("the role of the old copy", &*role_of_founder(&group).await?, "fenced")?;
+    same("the role of the old copy", &*role_of_first_node(&group).await?, "fenced")?;
     expect_contents("at the other members", &sandbox.connect(group.list(&[2, 3]))?, &pairs).await
 }
 
@@ -116,13 +146,48 @@ pub(super) async fn old_copy(sandbox: &Sandbox) -> Checked {
 pub(super) async fn replaced_controller(sandbox: &Sandbox) -> Checked {
     let mut cluster = Sharded::with_ctrlers(sandbox, Group::new(sandbox, Service::Ctrler, 1, 1)).await?;
     cluster.add_groups(&[100, 101]).await?;
-    let connection = grow(&cluster.ctrlers, 2).await?;
-    members::remove(&connection, &[NodeId(1)], &ChangeOptions::default(), &Reporter::default())
-        .await
-        .succeeds("the removal")?;
-    cluster.migrate(0, &[101]).await?;
+    cluster.prepare(102, 1, 0).start(1);
+    sleep_ms(SETTLES_MS).await;
+    replace_first_node(&cluster.ctrlers).await?;
+    sleep_ms(SETTLES_MS).await;
     cluster.ctrlers.stop(1).await;
-    cluster.groups[&100].stop(1).await;
-    cluster.groups[&100].start(1);
-    cluster.migrate(0, &[100]).await
+    for joined_or_standby in [100, 102] {
+        cluster.groups[&joined_or_standby].stop(1).await;
+        cluster.groups[&joined_or_standby].start(1);
+    }
+    cluster.join(&[102]).await?;
+    cluster.migrate(0, &[100, 102]).await
+}
+
+pub(super) async fn moved_only_voter(sandbox: &Sandbox) -> Checked {
+    let mut cluster = Sharded::new(sandbox, 100).await?;
+    cluster.add_groups(&[100]).await?;
+    let pairs = sandbox.write(&cluster.connection, 0..3, 8).await?;
+    sleep_ms(SETTLES_MS).await;
+    let config = cluster.config().await?;
+    cluster.groups.get_mut(&100).expect("it was added").move_node(1).await;
+    sleep_ms(SETTLES_MS).await;
+    same("the config before the confirmation", cluster.config().await?, config)?;
+    let address = cluster.groups[&100].address(1);
+    let notice = cluster.groups[&100].status(1).await?.notice;
+    same(&notice, notice.contains(&format!("eraft update 100={address}")), true)?;
+    cluster.update(100, address).await?;
+    expect_contents("after the confirmation", &cluster.connection, &pairs).await
+}
+
+pub(super) async fn rollback_to_old_address(sandbox: &Sandbox) -> Checked {
+    let mut cluster = Sharded::new(sandbox, 100).await?;
+    cluster.add_groups(&[100]).await?;
+    cluster.prepare(101, 1, 1).start(1);
+    cluster.join(&[101]).await?;
+    let with_old_address = cluster.settle().await?.num;
+    let pairs = sandbox.write(&cluster.connection, 0..20, 8).await?;
+    replace_first_node(&cluster.groups[&101]).await?;
+    cluster.groups[&101].stop(1).await;
+    sleep_ms(SETTLES_MS).await;
+    cluster.leave(&[101]).await?;
+    sleep_ms(SETTLES_MS).await;
+    cluster.change(Change::Rollback(with_old_address.0)).await?;
+    sleep_ms(SETTLES_MS).await;
+    expect_contents("after the rollback", &cluster.connection, &pairs).await
 }

@@ -93,8 +93,8 @@ impl LogRegression {
         {
             self.lost = commit;
             tracing::warn!(
-                            target: "eraft::node", node = %context.id, index = commit.0,
-                            "log regression: this node lacks entries that it has acknowledged, and votes only for members that have them"
+                target: "eraft::node", node = %context.id, index = commit.0,
+                "log regression: this node lacks entries that it has acknowledged, and votes only for members that have them"
             );
         }
     }

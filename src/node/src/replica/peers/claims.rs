@@ -10,16 +10,18 @@
 //! - A group is *established* once an operator has changed its members, recovered it or unfenced it. No claim stops it.
 //!
 //! An old copy of a directory has the expected store ID. It can form a second cluster only if it dates from a time when its member was
-//! the only voter, and is then fenced by any later member.
+//! the only voter, and is then fenced by any later member, or by a learner that has committed entries which the copy lacks.
 
 use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use super::copies::ask_status;
 use crate::replica::context::Context;
 use crate::replica::membership::rivals::Claimant;
 use crate::replica::options::{Options, ms};
 use eraft_base::mutants::mutate;
-use eraft_base::types::NodeId;
+use eraft_base::types::{Index, NodeId};
 use eraft_env::caller::Caller;
 use eraft_env::names::one_dialable;
 use eraft_proto::fencing::{RECOVERED, Relation};
@@ -99,6 +101,25 @@ impl Context {
         let is_voter = status.members.iter().any(|member| member.id == hello.from && member.role == "voter");
         // This node may have promoted the learner meanwhile.
         is_voter && members_without_its_vote().is_some()
+    }
+
+    /// Fences this node if it is the only voter, and a learner has committed more than its log, which ends at `last`. Only what the
+    /// voter has stored can commit. The check must precede the election, after which new entries would hide the gap.
+    pub(crate) async fn fence_if_behind_a_learner(&self, last: Index) {
+        let state = &self.membership_state;
+        let Some(members) = state.members_if_sole_voter() else { return };
+        let own = state.identities().of_group();
+        let within = ms(self.options.connect_timeout_ms);
+        let statuses = members.learners.iter().filter_map(|learner| {
+            let address = one_dialable(&members.records.get(learner)?.address)?;
+            Some(ask_status(&self.surroundings, state.id(), *learner, address, within))
+        });
+        for status in join_all(statuses).await.into_iter().flatten() {
+            let is_of_group = own.id != 0 && status.identities.unwrap_or_default().of_group() == own;
+            if is_of_group && status.commit > last.0 {
+                state.fencing.fence(own);
+            }
+        }
     }
 
     fn is_claim(&self, hello: &Hello, caller: &Caller) -> bool {

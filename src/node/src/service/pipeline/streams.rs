@@ -70,7 +70,11 @@ impl<S: Services> Pipeline<S> {
 
     /// The cluster ID that clients may pin, or 0 if it can still change.
     pub(crate) fn permanent_cluster_id(&self) -> u64 {
-        if self.handle.has_had_leader() && !self.handle.is_second_cluster() { self.cluster_id() } else { 0 }
+        if self.handle.has_had_leader() && !self.handle.has_bootstrapped_by_mistake() {
+            self.cluster_id()
+        } else {
+            0
+        }
     }
 
     /// Returns an error if a request is for another cluster. `cluster_id` is the cluster's name or its ID.

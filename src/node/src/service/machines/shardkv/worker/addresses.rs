@@ -2,6 +2,9 @@
 //!
 //! An operator may list a group at other addresses than its members advertise, such as those of proxies. A joined group therefore changes
 //! only a list that has one of its present or former addresses. The controllers remember the former ones.
+//!
+//! A group's only voter has no peer that could tell its move from the start of an old copy of its directory. Sending clients to such a
+//! copy would lose writes, so an operator must confirm that move.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use futures_util::future::join_all;
 use super::Worker;
 use super::concerns::{Concerns, Topic};
 use eraft_base::mutants::mutate;
-use eraft_base::types::ConfigNum;
+use eraft_base::types::{ConfigNum, NodeId};
 use eraft_env::timers::Moment;
 use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::ctrler::{Advertise, Group, Registration};
@@ -44,17 +47,46 @@ impl Worker {
         voters.retain(|member| ["voter", "joining"].contains(&member.role.as_str()));
         let addresses: Vec<String> = voters.iter().map(|member| member.address.clone()).collect();
         let updates = self.needs_update(record, latest, &voters, &addresses).await?;
+        let node_address = self.handle.own_address();
+        if self.may_be_old_copy(record) {
+            let concerns = updates.then(|| (Topic::Copy, self.ask_for_confirmation(record)));
+            self.tell(|topic| *topic == Topic::Copy, concerns.into_iter().collect());
+            return Ok(());
+        }
         self.check_for_copy(record, &status).await;
-        if !updates && addresses.iter().all(|address| record.advertised.contains(address)) {
+        let is_advertised = addresses.iter().all(|address| record.advertised.contains(address));
+        let is_reporter = record.reporter == self.node.0 && record.reporter_address == node_address;
+        if !updates && is_advertised && (is_reporter || voters.len() > 1) {
             return Ok(());
         }
         let advertise = Advertise {
             group: Some(Group { group: self.group.0, addresses }),
             sender: Some(self.handle.identities()),
             node: self.node.0,
+            node_address,
             config: updates.then_some(latest.0),
         };
         self.ctrlers.advertise(advertise).await.into_result()
+    }
+
+    /// Whether this node is its group's only voter, and neither the config nor its log connects it to the last reporter in `record`.
+    pub(super) fn may_be_old_copy(&self, record: &Registration) -> bool {
+        let Some(members) = self.handle.members_if_sole_voter() else { return false };
+        let address = self.handle.own_address();
+        let reporter = NodeId(record.reporter);
+        let is_reporter = reporter == self.node && record.reporter_address == address;
+        let is_successor = members.has_lost(reporter) || members.learners.contains(&reporter);
+        record.reporter != 0 && !is_reporter && !is_successor && !record.addresses.contains(&address)
+    }
+
+    fn ask_for_confirmation(&self, record: &Registration) -> String {
+        let listed = record.addresses.join(",");
+        let group = self.group.0;
+        let address = self.handle.own_address();
+        format!(
+            "clients look for group {group} at {listed}; if this node has moved and is not an old copy, run `eraft update \
+             {group}={address}`, or `eraft join {group}={address}` if the group has left"
+        )
     }
 
     /// Whether config `latest` should list the group at its `current` addresses, unless the listed ones turn out to be aliases.
@@ -81,7 +113,7 @@ impl Worker {
         })
     }
 
-    /// Warns if a listed address leads to another process with this node's store ID. A group of one has no peer that would notice.
+    /// Warns if a listed address leads to another process with this node's store ID. The copies of a whole group have no common peer.
     async fn check_for_copy(&self, record: &Registration, own: &Status) {
         let aliases = self.listing.lock().await.aliases.clone();
         let mut concerns = Concerns::new();

@@ -85,7 +85,11 @@ impl Worker {
             && group.id != 0
             && !registration.current().is_some_and(is_current)
             && registration.identity.is_none_or(is_allowed);
-        if !is_due || !self.is_listed(group, &registration.addresses).await {
+        // A rollback lists a group that has left at its addresses of that time, which it corrects once it has the record again.
+        let is_returning = registration.identity.is_some_and(|recorded| group.is_exactly(recorded))
+            && registration.addresses.iter().any(|address| registration.advertised.contains(address))
+            && !self.may_be_old_copy(registration);
+        if !is_due || !(is_returning || self.is_listed(group, &registration.addresses).await) {
             return Ok(false);
         }
         let claim = if self.data_lost { Claim::DataLost } else { Claim::Register };
