@@ -73,7 +73,7 @@ impl Recover {
                 .json(&json!({ "cluster_id": cluster_id, "last": last.index.0, "recovery_epoch": epoch }));
         }
         let (number, address) = (id.0, address.as_deref().unwrap_or("HOST:PORT"));
-        let flags = match cluster_id.starts_with("etcd:") {
+        let flags = match cluster_id.starts_with(crate::proto::fencing::ETCD_CLUSTER_PREFIX) {
             true => "its original flags".to_owned(),
             false => format!("--id {number} --cluster {number}={address} --cluster-id {cluster_id}"),
         };

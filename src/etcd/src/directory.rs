@@ -80,7 +80,7 @@ pub fn write_whole<E: From<io::Error>>(
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?.sync_all()
+    eraft_storage::leveldb::sync_parent(path).map_err(io::Error::other)
 }
 
 impl Directory {

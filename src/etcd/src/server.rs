@@ -15,17 +15,16 @@ use crate::directory::{Directory, DirectoryError, Identity};
 use crate::member::{Local, Machine, Member, PEER_PREFIX};
 use crate::snapshot::Reader;
 use eraft_env::link::Link;
-use eraft_env::names::{await_first_lookup, one_dialable};
+use eraft_env::names::one_dialable;
 use eraft_env::observe::Both;
+use eraft_env::timers::Clock;
 use eraft_node::process::tls::{self, Files, NodeCredentials, Refused};
 use eraft_node::process::{self, NodeBuilder, NodeParts, RunError, RunningNode};
 use eraft_node::replica::Service;
 use eraft_node::service::{ClientPorts, CustomService};
-use eraft_proto::admin::admin_client::AdminClient;
-use eraft_proto::admin::{Status, StatusRequest};
+use eraft_proto::admin::Status;
+use eraft_proto::fencing::ETCD_CLUSTER_PREFIX as CLUSTER_PREFIX;
 
-/// The start of every cluster's name. It keeps `eraft serve` off the data.
-const CLUSTER_PREFIX: &str = "etcd:";
 /// Follows the token in the name of a restored cluster, with the snapshot's checksum. Only members with the same snapshot can
 /// therefore bootstrap together, and none serves before it is loaded.
 const RESTORED: &str = "+snapshot-";
@@ -142,15 +141,7 @@ async fn identity(config: &Config, directory: &Directory, link: &Link) -> Result
 
 async fn status_at(address: &str, link: &Link) -> Result<Status, String> {
     let address = one_dialable(address).ok_or("the address is invalid")?;
-    await_first_lookup(address).await;
-    let asking = async {
-        let channel = link.dial(address).await.map_err(|error| error.reason)?;
-        let status = AdminClient::new(channel).get_status(StatusRequest {}).await;
-        status.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
-    };
-    tokio::time::timeout(Duration::from_secs(2), asking)
-        .await
-        .unwrap_or_else(|_| Err("no response".to_owned()))
+    process::status_at(address, link, &Clock::default()).await
 }
 
 /// Asks the other members until one of them lists this member's address.

@@ -24,6 +24,10 @@ use crate::raft::{GroupIdentity, Identities};
 /// name, so that controllers and groups still find each other.
 pub const RECOVERED: char = '~';
 
+/// The start of the name of every cluster of eraft-etcd. It keeps `eraft serve` off the data.
+#[doc(hidden)]
+pub const ETCD_CLUSTER_PREFIX: &str = "etcd:";
+
 /// The name of the cluster that the group named `cluster_id` belongs to. Only a numeric suffix is stripped: `prod~a`
 /// and `prod~b` are different clusters.
 pub fn cluster_name(cluster_id: &str) -> &str {

@@ -13,8 +13,13 @@ use crate::proto::internal::command::Operation;
 use crate::proto::pb;
 use eraft_proto::admin::MemberStatus;
 
-pub async fn members(member: &Member) -> Result<Vec<pb::Member>> {
-    let (known, has_tls) = (member.status().await?.members, member.config.peer_tls.is_some());
+async fn members(member: &Member) -> Result<Vec<pb::Member>> {
+    with_attributes(member, member.status().await?.members).await
+}
+
+/// Completes the `known` members of Raft with what they have published.
+pub async fn with_attributes(member: &Member, known: Vec<MemberStatus>) -> Result<Vec<pb::Member>> {
+    let has_tls = member.config.peer_tls.is_some();
     member
         .inspect(move |view| {
             let describe = |status: &MemberStatus| {

@@ -69,26 +69,32 @@ pub async fn txn(member: Arc<Member>, request: pb::TxnRequest) -> Result<pb::Txn
     check_txn(&request, member.config.txn_operations_max, 0)?;
     check_writes(&request, true)?;
     check_writes(&request, false)?;
-    let ranges: Option<Vec<bool>> = (branch(&request, true).chain(branch(&request, false)))
-        .map(
-            |request| {
-                if let Request::RequestRange(range) = request { Some(range.serializable) } else { None }
-            },
-        )
-        .collect();
-    let mut response = match ranges {
-        Some(serializable) => {
-            // etcd does not wait for a Txn that only compares, although its result should be linearizable.
-            prepare_read(&member, !serializable.is_empty() && !serializable.contains(&false)).await?;
-            member.read(move |view| mvcc::read_txn(view, &request)).await?
-        }
-        None => match write(&member, request, Operation::Txn).await? {
+    let mut response = if is_read_only(&request) {
+        prepare_read(&member, is_serializable(&request)).await?;
+        member.read(move |view| mvcc::read_txn(view, &request)).await?
+    } else {
+        match write(&member, request, Operation::Txn).await? {
             Reply::Txn(response) => response,
             _ => unreachable!("a Txn's reply"),
-        },
+        }
     };
     member.fill(&mut response.header);
     Ok(response)
+}
+
+fn operations(txn: &pb::TxnRequest) -> impl Iterator<Item = &Request> {
+    branch(txn, true).chain(branch(txn, false))
+}
+
+pub fn is_read_only(txn: &pb::TxnRequest) -> bool {
+    operations(txn).all(|operation| matches!(operation, Request::RequestRange(_)))
+}
+
+/// etcd also counts a Txn that only compares, although its result should be linearizable.
+fn is_serializable(txn: &pb::TxnRequest) -> bool {
+    operations(txn).next().is_some()
+        && operations(txn)
+            .all(|operation| matches!(operation, Request::RequestRange(range) if range.serializable))
 }
 
 pub async fn compact(member: Arc<Member>, request: pb::CompactionRequest) -> Result<pb::CompactionResponse> {

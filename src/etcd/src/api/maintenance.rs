@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use futures_util::future::try_join;
 use tokio::sync::mpsc;
 
-use super::cluster::members;
+use super::cluster::with_attributes;
 use super::kv::prepare_read;
 use super::wire::Requests;
 use crate::error::{Error, Result};
@@ -37,10 +38,11 @@ pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb:
 }
 
 pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
-    // A member that waits for its cluster reports its status too.
-    let meta = tokio::time::timeout(member.config.election_timeout, member.meta()).await;
-    let revision = meta.ok().transpose()?.unwrap_or_default().revision;
     let status = member.status().await?;
+    // A member that waits for its cluster cannot read its state, and reports its status without it.
+    let stored = try_join(member.meta(), with_attributes(&member, status.members));
+    let stored = tokio::time::timeout(member.config.election_timeout, stored).await;
+    let (meta, members) = stored.ok().transpose()?.unwrap_or_default();
     let mut errors = Vec::new();
     if status.leader == 0 {
         errors.push(Error::NoLeader.to_string());
@@ -50,7 +52,7 @@ pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::Sta
     // Tools divide by the size, and compare it with the quota.
     let size = status.bytes.max(1) as i64;
     Ok(pb::StatusResponse {
-        header: member.header(revision),
+        header: member.header(meta.revision),
         version: crate::ETCD_VERSION.to_owned(),
         db_size: size,
         db_size_in_use: size,
@@ -59,7 +61,7 @@ pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::Sta
         raft_term: status.term,
         raft_applied_index: status.applied,
         errors,
-        is_learner: members(&member).await?.iter().any(|it| it.id == member.id.0 && it.is_learner),
+        is_learner: members.iter().any(|it| it.id == member.id.0 && it.is_learner),
     })
 }
 

@@ -16,14 +16,12 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Code;
 
 use self::wire::{Format, Requests};
@@ -32,15 +30,12 @@ use crate::member::{Member, lock};
 use crate::proto::pb;
 use eraft_env::BoxFuture;
 use eraft_node::process::admin::Watch;
-use eraft_node::service::Handler;
+use eraft_node::service::{Handler, ResponseLimit, grpc_frame};
 
 /// etcd accepts gRPC messages that exceed its request limit by this much, and refuses them with another error.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// A larger response is encoded outside the connection's task.
 const LARGE_RESPONSE_BYTES: usize = 1 << 20;
-/// The limit of the responses to ranges that clients have not read. Small ones are not counted.
-const UNSENT_KIB_MAX: usize = 1 << 20;
-const COUNTED_BYTES_MIN: usize = 16 << 10;
 /// A request that requires a leader waits this long for one, which is enough for a fast failover.
 const LEADER_PATIENCE: Duration = Duration::from_millis(100);
 
@@ -53,36 +48,46 @@ struct Route {
 }
 
 macro_rules! routes {
-    ($($name:literal $($path:literal)+ => $kind:ident($handler:path),)+) => {
-        &[$(Route { name: $name, paths: &[$($path),+], call: |call| Box::pin(call.$kind($handler)) },)+]
+    ($($name:literal $($path:literal)+ => $kind:ident($($argument:path),+),)+) => {
+        &[$(Route { name: $name, paths: &[$($path),+], call: |call| Box::pin(call.$kind($($argument),+)) },)+]
     };
 }
 
 const ROUTES: &[Route] = routes! {
-    "KV/Range" "kv/range" => unary(kv::range),
-    "KV/Put" "kv/put" => unary(kv::put),
-    "KV/Txn" "kv/txn" => unary(kv::txn),
-    "KV/DeleteRange" "kv/deleterange" => unary(kv::delete_range),
-    "KV/Compact" "kv/compaction" => unary(kv::compact),
+    "KV/Range" "kv/range" => unary(kv::range, reads),
+    "KV/Put" "kv/put" => unary(kv::put, writes),
+    "KV/Txn" "kv/txn" => unary(kv::txn, kv::is_read_only),
+    "KV/DeleteRange" "kv/deleterange" => unary(kv::delete_range, writes),
+    "KV/Compact" "kv/compaction" => unary(kv::compact, writes),
     "Watch/Watch" "watch" => streaming(watch::watch),
-    "Lease/LeaseGrant" "lease/grant" => unary(lease::grant),
-    "Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke),
+    "Lease/LeaseGrant" "lease/grant" => unary(lease::grant, writes),
+    "Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke, writes),
     "Lease/LeaseKeepAlive" "lease/keepalive" => streaming(lease::keep_alive),
-    "Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live),
-    "Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases),
-    "Cluster/MemberAdd" "cluster/member/add" => unary(cluster::add),
-    "Cluster/MemberRemove" "cluster/member/remove" => unary(cluster::remove),
-    "Cluster/MemberList" "cluster/member/list" => unary(cluster::list),
-    "Cluster/MemberPromote" "cluster/member/promote" => unary(cluster::promote),
-    "Maintenance/Alarm" "maintenance/alarm" => unary(maintenance::alarm),
-    "Maintenance/Status" "maintenance/status" => unary(maintenance::status),
-    "Maintenance/Defragment" "maintenance/defragment" => unary(maintenance::defragment),
-    "Maintenance/HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv),
+    "Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live, reads),
+    "Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases, reads),
+    "Cluster/MemberAdd" "cluster/member/add" => unary(cluster::add, writes),
+    "Cluster/MemberRemove" "cluster/member/remove" => unary(cluster::remove, writes),
+    "Cluster/MemberList" "cluster/member/list" => unary(cluster::list, reads),
+    "Cluster/MemberPromote" "cluster/member/promote" => unary(cluster::promote, writes),
+    "Maintenance/Alarm" "maintenance/alarm" => unary(maintenance::alarm, reads),
+    "Maintenance/Status" "maintenance/status" => unary(maintenance::status, reads),
+    "Maintenance/Defragment" "maintenance/defragment" => unary(maintenance::defragment, writes),
+    "Maintenance/HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv, reads),
     "Maintenance/Snapshot" "maintenance/snapshot" => streaming(maintenance::snapshot),
-    "Maintenance/MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader),
-    "Auth/AuthStatus" "auth/status" => unary(auth_status),
-    "Auth/Authenticate" "auth/authenticate" => unary(authenticate),
+    "Maintenance/MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader, writes),
+    "Auth/AuthStatus" "auth/status" => unary(auth_status, reads),
+    "Auth/Authenticate" "auth/authenticate" => unary(authenticate, reads),
 };
+
+/// Classifies every request of a call as read-only.
+fn reads<Q>(_: &Q) -> bool {
+    true
+}
+
+/// Classifies no request of a call as read-only.
+fn writes<Q>(_: &Q) -> bool {
+    false
+}
 
 /// The starts of the gateway's paths that etcd has and this server lacks.
 const UNSUPPORTED_PATHS: [&str; 6] =
@@ -93,7 +98,7 @@ async fn auth_status(member: Arc<Member>, _: pb::AuthStatusRequest) -> Result<pb
     Ok(pb::AuthStatusResponse { header, enabled: false, auth_revision: 1 })
 }
 
-/// With this error, clients that have a password continue without it.
+/// etcd gives this error while it has no users. Its Go client then continues without the password; other clients may fail.
 async fn authenticate(_: Arc<Member>, _: pb::AuthenticateRequest) -> Result<pb::AuthenticateResponse> {
     Err(Error::AuthNotEnabled)
 }
@@ -103,17 +108,11 @@ pub struct Api {
     node_metrics: Arc<Watch>,
     /// The numbers of calls that have started, and of those that have ended with each code.
     calls: Mutex<BTreeMap<(&'static str, Option<i32>), u64>>,
-    unsent_kib: Arc<Semaphore>,
 }
 
 impl Api {
     pub fn new(member: Arc<Member>, node_metrics: Arc<Watch>) -> Arc<Self> {
-        Arc::new(Self {
-            member,
-            node_metrics,
-            calls: Mutex::default(),
-            unsent_kib: Arc::new(Semaphore::new(UNSENT_KIB_MAX)),
-        })
+        Arc::new(Self { member, node_metrics, calls: Mutex::default() })
     }
 
     /// The handler of a client URL, or of a metrics URL if `has_api` is false.
@@ -122,7 +121,7 @@ impl Api {
         Arc::new(move |request| api.clone().route(request.map(Body::new), has_api))
     }
 
-    fn route(self: Arc<Self>, request: Request<Body>, has_api: bool) -> BoxFuture<Response> {
+    fn route(self: Arc<Self>, mut request: Request<Body>, has_api: bool) -> BoxFuture<Response> {
         let (path, headers) = (request.uri().path(), request.headers());
         let is_grpc =
             headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
@@ -142,12 +141,14 @@ impl Api {
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
                 self.count(route.name, None);
+                let limit = request.extensions_mut().remove().expect("the listener adds it");
                 let requests = Requests::new(request.into_body(), format, bytes_max);
                 return (route.call)(Call {
                     api: self,
                     name: route.name,
                     format,
                     needs_leader,
+                    limit,
                     requests: Some(requests),
                 });
             }
@@ -185,20 +186,11 @@ pub fn peer_handler(member: Arc<std::sync::OnceLock<Weak<Member>>>) -> Handler {
                 Ok::<_, Error>(member.ok_or(Error::Stopped)?.answer(question).await)
             };
             match answer.await {
-                Ok(answer) => Format::Grpc.success(wire::grpc_message(&answer)),
+                Ok(answer) => Format::Grpc.success(grpc_frame(&answer)),
                 Err(error) => Format::Grpc.failure(error.code(), &error.to_string()),
             }
         })
     })
-}
-
-/// The bytes of a response, which count as unsent until they are dropped.
-struct Counted(Bytes, #[allow(dead_code, reason = "it is only dropped")] OwnedSemaphorePermit);
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 struct Call {
@@ -207,6 +199,7 @@ struct Call {
     format: Format,
     /// Whether the client would rather get an error than wait while this member has no leader.
     needs_leader: bool,
+    limit: ResponseLimit,
     requests: Option<Requests>,
 }
 
@@ -223,7 +216,11 @@ impl Call {
         self.format.failure(error.code(), &error.to_string())
     }
 
-    async fn unary<Q, A, F>(mut self, handler: fn(Arc<Member>, Q) -> F) -> Response
+    async fn unary<Q, A, F>(
+        mut self,
+        handler: fn(Arc<Member>, Q) -> F,
+        is_read_only: fn(&Q) -> bool,
+    ) -> Response
     where
         Q: Message + Default + DeserializeOwned,
         A: Message + Serialize + 'static,
@@ -231,23 +228,24 @@ impl Call {
     {
         let encoded = async {
             let request = self.begin().await?.only().await?;
-            let (response, format) = (handler(self.api.member.clone(), request).await?, self.format);
+            // Refusing the result of a write would tell its client that nothing has changed.
+            let may_refuse = is_read_only(&request);
+            let limit = &self.limit;
+            let admit =
+                |bytes| if limit.fits(bytes) || !may_refuse { Ok(()) } else { Err(Error::TooManyRequests) };
+            let response = handler(self.api.member.clone(), request).await?;
             let bytes = response.encoded_len();
-            // The result of a write is never refused.
-            if bytes < COUNTED_BYTES_MIN || self.name != "KV/Range" && bytes < LARGE_RESPONSE_BYTES {
-                return Ok(format.encode(&response));
-            }
-            let permit = self.api.unsent_kib.clone().try_acquire_many_owned((bytes >> 10) as u32).ok();
-            if permit.is_none() && self.name == "KV/Range" {
-                return Err(Error::TooManyRequests);
-            }
+            admit(bytes)?;
+            let format = self.format;
             let encoded = match bytes {
                 ..LARGE_RESPONSE_BYTES => format.encode(&response),
                 _ => tokio::task::spawn_blocking(move || format.encode(&response))
                     .await
                     .map_err(|_| Error::Stopped)?,
             };
-            Ok(permit.map_or(encoded.clone(), |permit| Bytes::from_owner(Counted(encoded, permit))))
+            // JSON is larger, and other responses may have been counted meanwhile.
+            admit(encoded.len())?;
+            Ok(limit.count(encoded))
         };
         match encoded.await {
             Ok(encoded) => {

@@ -10,7 +10,7 @@ use super::GRPC_OVERHEAD_BYTES;
 use super::kv::prepare_read;
 use super::wire::Requests;
 use crate::error::Result;
-use crate::member::{Member, StreamId, lock};
+use crate::member::{Member, Queued, StreamId, Taken, lock};
 use crate::proto::pb;
 use crate::proto::pb::watch_request::RequestUnion;
 
@@ -23,6 +23,12 @@ impl Drop for Registration {
     }
 }
 
+/// The next task of a stream.
+enum Turn {
+    Request(Result<Option<pb::WatchRequest>>),
+    CatchUp,
+}
+
 pub fn watch(member: Arc<Member>, mut requests: Requests) -> impl Stream<Item = Result<pb::WatchResponse>> {
     async_stream::try_stream! {
         prepare_read(&member, true).await?;
@@ -31,36 +37,44 @@ pub fn watch(member: Arc<Member>, mut requests: Requests) -> impl Stream<Item = 
         let period = member.config.progress_interval;
         let mut progress = tokio::time::interval_at(Instant::now() + period, period);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut has_requests, mut caught_up) = (true, 0);
+        let mut has_requests = true;
+        let mut caught_up = 0;
         loop {
-            let (responses, is_behind) = lock(&member.local.watches).take(stream);
-            for (mut response, may_fragment) in responses {
+            let Taken { responses, is_behind } = lock(&member.local.watches).take(stream);
+            for Queued { mut response, may_fragment } in responses {
                 member.fill(&mut response.header);
                 while may_fragment && let Some(fragment) = split(&mut response, member.config.request_bytes_max + GRPC_OVERHEAD_BYTES) {
                     yield fragment;
                 }
                 yield response;
             }
-            let request = tokio::select! {
+            let turn = tokio::select! {
                 biased;
                 _ = progress.tick() => {
                     lock(&member.local.watches).notify_idle(stream);
                     continue;
                 }
-                request = requests.next::<pb::WatchRequest>(), if has_requests => Some(request),
-                () = std::future::ready(()), if is_behind => None,
+                request = requests.next::<pb::WatchRequest>(), if has_requests => Turn::Request(request),
+                () = std::future::ready(()), if is_behind => Turn::CatchUp,
                 () = wake.notified() => continue,
             };
             let local = member.local.clone();
-            match request.transpose()?.map(|request| request.map(|request| request.request_union)) {
-                None => caught_up = member.inspect(move |view| lock(&local.watches).catch_up(view, stream, caught_up)).await?,
-                Some(None) => has_requests = false,
-                Some(Some(Some(RequestUnion::CreateRequest(create)))) => {
+            let Turn::Request(request) = turn else {
+                caught_up = member.inspect(move |view| lock(&local.watches).catch_up(view, stream, caught_up)).await?;
+                continue;
+            };
+            // The watches continue after the client has closed its side.
+            let Some(request) = request? else {
+                has_requests = false;
+                continue;
+            };
+            match request.request_union {
+                Some(RequestUnion::CreateRequest(create)) => {
                     member.inspect(move |view| lock(&local.watches).create(view, stream, create.clone())).await?;
                 }
-                Some(Some(Some(RequestUnion::CancelRequest(cancel)))) => lock(&local.watches).cancel(stream, cancel.watch_id),
-                Some(Some(Some(RequestUnion::ProgressRequest(_)))) => lock(&local.watches).request_progress(stream),
-                Some(Some(None)) => {}
+                Some(RequestUnion::CancelRequest(cancel)) => lock(&local.watches).cancel(stream, cancel.watch_id),
+                Some(RequestUnion::ProgressRequest(_)) => lock(&local.watches).request_progress(stream),
+                None => {}
             }
         }
     }

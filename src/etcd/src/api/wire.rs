@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use axum::response::Response;
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
@@ -16,9 +16,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use crate::error::{Error, Result};
-
-/// A gRPC message is preceded by a compression flag and its length.
-const PREFIX_BYTES: usize = 5;
+use eraft_node::service::{GRPC_PREFIX_BYTES as PREFIX_BYTES, grpc_frame};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -157,15 +155,6 @@ impl Requests {
     }
 }
 
-pub fn grpc_message(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut output = Vec::with_capacity(PREFIX_BYTES + length);
-    output.put_u8(0);
-    output.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    message.encode(&mut output).expect("a vector grows as needed");
-    output.into()
-}
-
 fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     let _ = status.add_header(&mut trailers);
@@ -185,7 +174,7 @@ fn http_status(code: Code) -> StatusCode {
 impl Format {
     pub fn encode(self, message: &(impl Message + serde::Serialize)) -> Bytes {
         match self {
-            Self::Grpc => grpc_message(message),
+            Self::Grpc => grpc_frame(message),
             Self::Json => serde_json::to_vec(message).unwrap_or_default().into(),
         }
     }

@@ -65,6 +65,10 @@ impl Timers {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.leases.is_empty()
+    }
+
     pub fn deadline(&self, lease: &Lease) -> Instant {
         let restarted = self.restarted + ttl(lease);
         self.leases.get(&lease.id).map_or(restarted, |(_, deadline)| restarted.max(*deadline))

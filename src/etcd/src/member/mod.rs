@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 pub use self::leader::PEER_PREFIX;
 pub use self::replica::{Local, Machine};
 pub use self::upkeep::{attributes_note, voter_note};
-pub use self::watches::StreamId;
+pub use self::watches::{Queued, StreamId, Taken};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::proto::internal::{Proposal, Verdict};

@@ -30,6 +30,14 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
+/// Wakes the leader's background tasks, which would otherwise poll in an idle cluster. Each keeps a wake-up for a task that is busy.
+#[derive(Default)]
+pub struct WorkSignals {
+    pub lease: Notify,
+    pub compaction: Notify,
+    pub learner: Notify,
+}
+
 /// The state that the replica's event loop shares with request handlers.
 pub struct Local {
     /// Identifies this process's commands.
@@ -38,6 +46,7 @@ pub struct Local {
     pub waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Reply>>>>,
     pub watches: Mutex<Hub>,
     pub leases: Mutex<Timers>,
+    pub work: WorkSignals,
     leadership: Mutex<Leadership>,
     leadership_changed: Notify,
     pub leader_changes: AtomicU64,
@@ -57,6 +66,7 @@ impl Local {
             waiting: Mutex::default(),
             watches: Mutex::new(Hub::new(tuning.watch_queue_bytes)),
             leases: Mutex::default(),
+            work: WorkSignals::default(),
             leadership: Mutex::default(),
             leadership_changed: Notify::new(),
             leader_changes: AtomicU64::default(),
@@ -98,6 +108,9 @@ impl Observer for Local {
     fn observe(&self, _: NodeId, event: &Event<'_>) {
         match event {
             Event::Stepped { raft, .. } => {
+                if !raft.membership().learners.is_empty() {
+                    self.work.learner.notify_one();
+                }
                 let now = Leadership { term: raft.hard().term.0, leader: raft.leader() };
                 if std::mem::replace(&mut *lock(&self.leadership), now) != now {
                     if now.leader.is_some() {
@@ -144,6 +157,10 @@ impl StateMachine for Machine {
                 mvcc::apply_with_guessed_revision(view, at, entry, local.origin))?;
         if let Some((id, lease)) = applied.lease {
             lock(&local.leases).set(id, lease);
+            local.work.lease.notify_one();
+        }
+        if applied.after.sweep.is_some() {
+            local.work.compaction.notify_one();
         }
         lock(&local.watches).publish(view, &applied)?;
         // The proposer's next read runs in this loop too, so it sees the batch.

@@ -19,7 +19,7 @@ use crate::proto::pb;
 use crate::snapshot::{Reader, SnapshotError};
 use eraft_base::mutants::{Mutants, mutate};
 
-/// The interval at which the leader looks for work.
+/// The interval at which the leader checks leases, and repeats work that has failed.
 const TICK: Duration = Duration::from_millis(100);
 const EXPIRIES_PER_ROUND: usize = 512;
 
@@ -126,6 +126,9 @@ impl Member {
             leases.iter().for_each(|lease| timers.add(*lease));
         }
         loop {
+            if lock(&self.local.leases).is_empty() {
+                self.local.work.lease.notified().await;
+            }
             let expired = lock(&self.local.leases).expired(EXPIRIES_PER_ROUND);
             let results = join_all(expired.iter().map(|lease| self.attempt(Operation::Expire(*lease)))).await;
             for (lease, _) in
@@ -150,13 +153,16 @@ impl Member {
 
     async fn sweep(&self) {
         loop {
-            let _ = self.finish_sweep().await;
+            if self.finish_sweep().await.is_ok() {
+                self.local.work.compaction.notified().await;
+            }
             sleep(TICK).await;
         }
     }
 
     async fn promote_learners(&self) {
         loop {
+            self.local.work.learner.notified().await;
             let members = self.status().await.map(|status| status.members).unwrap_or_default();
             for learner in members.into_iter().filter(|member| member.role == "learner") {
                 let name = voter_note(&learner.address);
@@ -170,27 +176,27 @@ impl Member {
 
     /// Every member samples its revision, so that a new leader can continue the schedule.
     async fn compact_automatically(&self) {
-        let (interval, mut samples) = match self.config.retention {
-            Retention::Everything => return,
-            Retention::Revisions(_) => (Duration::from_secs(300), VecDeque::new()),
-            Retention::Period(period) => (period.min(Duration::from_secs(3600)), VecDeque::new()),
-        };
+        let mut samples = VecDeque::new();
         loop {
             let Ok(meta) = self.meta().await else { return };
             let mut floor = 0;
-            match self.config.retention {
+            let interval = match self.config.retention {
+                Retention::Everything => return,
+                Retention::Revisions(count) => {
+                    floor = meta.revision - count;
+                    Duration::from_secs(300)
+                }
                 Retention::Period(period) => {
                     samples.push_back((Instant::now(), meta.revision));
-                    while let Some((_, revision)) =
-                        samples.front().copied().filter(|(at, _)| at.elapsed() >= period)
+                    while let Some(&(sampled, revision)) = samples.front()
+                        && sampled.elapsed() >= period
                     {
                         floor = revision;
                         samples.pop_front();
                     }
+                    period.min(Duration::from_secs(3600))
                 }
-                Retention::Revisions(count) => floor = meta.revision - count,
-                Retention::Everything => {}
-            }
+            };
             if floor > meta.floor.max(0) && self.handle.leadership().term().is_some() {
                 let result = self.attempt(Operation::Compact(floor)).await;
                 tracing::info!(target: "eraft::etcd", revision = floor, succeeded = result.is_ok(), "automatic compaction");

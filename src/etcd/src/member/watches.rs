@@ -26,6 +26,21 @@ const WATCHES_PER_STREAM_MAX: usize = 100_000;
 
 pub type StreamId = u64;
 
+/// A response that waits for its stream.
+pub struct Queued {
+    pub response: pb::WatchResponse,
+    /// Whether its watch accepts it in fragments.
+    pub may_fragment: bool,
+}
+
+/// The work that a stream has taken.
+#[derive(Default)]
+pub struct Taken {
+    pub responses: Vec<Queued>,
+    /// Whether the stream must call [`Hub::catch_up`].
+    pub is_behind: bool,
+}
+
 pub struct Hub {
     /// The last revision that the watches in sync have received.
     revision: i64,
@@ -44,8 +59,7 @@ struct Stream {
     /// The watches that a compaction has ended. As in etcd, they keep their IDs until the client cancels them.
     compacted: BTreeSet<i64>,
     wants_progress: bool,
-    /// The responses, each with whether it may be sent in fragments.
-    queue: Vec<(pb::WatchResponse, bool)>,
+    queue: Vec<Queued>,
     queued_bytes: usize,
     wake: Arc<Notify>,
 }
@@ -94,7 +108,7 @@ impl Stream {
             (watch.is_idle, may_fragment) = (false, watch.request.fragment);
         }
         self.queued_bytes += response.encoded_len() + (1 + response.events.len()) * size_of::<Event>();
-        self.queue.push((response, may_fragment));
+        self.queue.push(Queued { response, may_fragment });
         self.wake.notify_one();
     }
 
@@ -153,11 +167,11 @@ impl Hub {
         (self.streams.len(), self.streams.values().map(|stream| stream.watches.len()).sum())
     }
 
-    /// Takes the responses of a stream. Also returns whether it must call [`Self::catch_up`].
-    pub fn take(&mut self, stream: StreamId) -> (Vec<(pb::WatchResponse, bool)>, bool) {
+    /// Takes the responses of a stream.
+    pub fn take(&mut self, stream: StreamId) -> Taken {
         let Some(stream) = self.streams.get_mut(&stream) else { return Default::default() };
         stream.queued_bytes = 0;
-        (std::mem::take(&mut stream.queue), !stream.behind.is_empty())
+        Taken { responses: std::mem::take(&mut stream.queue), is_behind: !stream.behind.is_empty() }
     }
 
     pub fn create(

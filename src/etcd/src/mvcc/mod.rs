@@ -69,6 +69,8 @@ pub fn apply(
     origin: u64,
 ) -> std::result::Result<Applied, ViewError> {
     let command = match entry.strip_prefix(MAGIC) {
+        // The log has checksums, so a command that cannot be decoded was proposed that way. Every replica skips it alike, and no
+        // client is told that it succeeded. An error would instead stop all of them at this entry, at every start.
         Some([VERSION, command @ ..]) => Command::decode(command).unwrap_or_default(),
         Some([version, ..]) if *version > VERSION => {
             return Err(ViewError(format!(

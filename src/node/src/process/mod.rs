@@ -20,7 +20,7 @@ mod transfer;
 
 pub use builder::{NodeBuilder, RunError, RunningNode, StartError};
 #[doc(hidden)] // shared with the command line
-pub use builder::{NodeParts, StartingNode};
+pub use builder::{NodeParts, StartingNode, status_at};
 pub use eraft_env::system::surroundings;
 pub use in_memory::serve_in_memory;
 pub use transfer::{Drain, drain_of, lead_while_open, take_leave};

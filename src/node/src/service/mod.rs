@@ -34,7 +34,7 @@ pub use admission::rate_limiter::RateLimiter;
 pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
 #[doc(hidden)] // shared with eraft-etcd
-pub use listen::{ClientPorts, CustomService, Handler};
+pub use listen::{ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, ResponseLimit, grpc_frame};
 pub use pipeline::answered::REQUESTS_PER_STREAM_MAX;
 #[cfg(not(madsim))]
 pub(crate) use pipeline::measured::command_of;

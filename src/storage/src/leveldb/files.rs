@@ -35,7 +35,7 @@ pub(super) fn create_directories(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Fsyncs the parent directory of `path`. A parent that this process may not open is skipped.
-pub(super) fn sync_parent(path: &Path) -> Result<(), StorageError> {
+pub fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = parent_of(path);
     match File::open(&parent) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

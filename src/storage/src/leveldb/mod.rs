@@ -39,6 +39,8 @@ mod writer;
 use std::path::Path;
 use std::sync::Arc;
 
+#[doc(hidden)] // shared with eraft-etcd
+pub use files::sync_parent;
 pub use handle::{BLOCK_CACHE_BYTES, BLOOM_BITS_PER_KEY, Sizes, WRITE_BUFFER_BYTES};
 pub use values::Compression;
 #[cfg(feature = "mutants")]

@@ -12,7 +12,9 @@ use eraft_base::errors::for_display;
 use eraft_base::types::NodeId;
 use eraft_client::look_up;
 use eraft_env::Surroundings;
+use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable, written};
+use eraft_env::timers::Clock;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 
@@ -49,7 +51,7 @@ pub(super) async fn place(
     for round in 0_u32.. {
         let mut why = "no member responds".to_owned();
         for address in join.nodes().into_values() {
-            match status_at(address, around).await {
+            match status_at(address, &around.link, &around.clock).await {
                 Ok(status) if status.cluster_id != cluster_id => {
                     let (members, expected) = (join.to_string(), cluster_id.to_owned());
                     return Err(StartError::WrongCluster { members, expected, found: status.cluster_id });
@@ -75,15 +77,15 @@ pub(super) async fn place(
 }
 
 /// Requests the status of the member at `address`, without retries.
-async fn status_at(address: SocketAddr, around: &Surroundings) -> Result<Status, String> {
+pub async fn status_at(address: SocketAddr, link: &Link, clock: &Clock) -> Result<Status, String> {
     await_first_lookup(address).await;
-    let dialing = around.link.dial(address);
+    let dialing = link.dial(address);
     let asking = async move {
         let channel = dialing.await.map_err(|error| error.reason)?;
         let answer = AdminClient::new(channel).get_status(StatusRequest {}).await;
         answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     };
-    match around.clock.timeout(ANSWER_MAX, asking).await {
+    match clock.timeout(ANSWER_MAX, asking).await {
         Some(answer) => answer.map_err(|reason: String| for_display(&reason).to_string()),
         None => Err(format!("no response within {}", humantime::format_duration(ANSWER_MAX))),
     }

@@ -25,6 +25,7 @@ use axum::Router;
 use axum::routing::get;
 
 pub use self::error::{RunError, StartError};
+pub use self::join::status_at;
 pub use self::running::RunningNode;
 pub use self::starting::{NodeParts, StartingNode};
 use super::admin;

@@ -29,6 +29,7 @@ pub(crate) const NO_ROOM: &str =
 /// The unsent responses of one server.
 pub(crate) struct Unsent {
     clock: Clock,
+    bytes_max: usize,
     state: Mutex<State>,
 }
 
@@ -74,7 +75,11 @@ impl State {
 
 impl Unsent {
     pub fn new(clock: Clock) -> Arc<Self> {
-        Arc::new(Self { clock, state: Mutex::default() })
+        Self::with_limit(clock, BYTES_MAX)
+    }
+
+    pub fn with_limit(clock: Clock, bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { clock, bytes_max, state: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -88,7 +93,7 @@ impl Unsent {
 
     fn make_room_at(&self, bytes: usize, now: Moment) -> bool {
         let mut state = self.lock();
-        while state.bytes + bytes > BYTES_MAX {
+        while state.bytes + bytes > self.bytes_max {
             let oldest =
                 state.responses.first_key_value().filter(|(_, oldest)| now.since(oldest.since) >= STALL);
             let Some(stalled) = oldest.map(|(number, _)| *number).and_then(|number| state.remove(number))
@@ -107,7 +112,8 @@ impl Unsent {
         }
         let response = Response { bytes: data.len(), since: self.clock.now(), close: close.clone() };
         let mut state = self.lock();
-        (state.bytes, state.last) = (state.bytes + data.len(), state.last + 1);
+        state.bytes += data.len();
+        state.last += 1;
         let number = state.last;
         state.responses.insert(number, response);
         drop(state);

@@ -4,15 +4,18 @@ use std::future::Future;
 use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 
 use super::authenticator::Authenticator;
 use super::guard::Admission;
 use super::limit::{ConnectionLimit, ConnectionState, admit_client, admit_peer};
 use super::routes::is_grpc;
 use super::tcp::{Listener, files_max, serve_router};
+use crate::service::admission::unsent::Unsent;
 use crate::service::gateway::Problem;
 use crate::service::gateway::http::{BodyRead, check_origin};
 use eraft_env::BoxFuture;
@@ -20,8 +23,30 @@ use eraft_env::caller::Role;
 use eraft_env::timers::Clock;
 use eraft_env::wire::BoxWire;
 
+/// The limit of the unread responses on [`ClientPorts`]. The largest response of eraft-etcd fits, also as JSON.
+const UNREAD_BYTES_MAX: usize = 1 << 30;
+
 /// Answers HTTP/1 and HTTP/2 requests. Its futures run in their connection's task, so they must not compute for long.
 pub type Handler = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<Response> + Send + Sync>;
+
+/// A request's access to its server's limit on unread responses. It is an extension of each request to a [`Handler`].
+#[derive(Clone)]
+pub struct ResponseLimit {
+    unsent: Arc<Unsent>,
+    close: Arc<Notify>,
+}
+
+impl ResponseLimit {
+    /// Whether a response of `bytes` fits. Closes stalled connections if necessary.
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.unsent.make_room(bytes)
+    }
+
+    /// Counts `response` until the returned bytes are dropped.
+    pub fn count(&self, response: Bytes) -> Bytes {
+        self.unsent.count(response, &self.close)
+    }
+}
 
 /// Wraps the stream of an HTTP/2 connection, from its preface on.
 type Filter = fn(BoxWire) -> BoxWire;
@@ -48,8 +73,9 @@ impl CustomService {
 
     pub(super) fn call(
         &self,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         connection: &ConnectionState,
+        unsent: &Arc<Unsent>,
     ) -> BoxFuture<Response> {
         let caller = connection.caller();
         let admitted = check_origin(&request, caller.has_tls())
@@ -62,6 +88,8 @@ impl CustomService {
             .and_then(|()| (self.admission)(connection).map_err(Problem::too_many_connections));
         let rejection = match admitted {
             Ok(()) => {
+                let limit = ResponseLimit { unsent: unsent.clone(), close: connection.close.clone() };
+                request.extensions_mut().insert(limit);
                 let response = (self.handler)(request);
                 return Box::pin(async move {
                     let mut response = response.await;
@@ -77,10 +105,11 @@ impl CustomService {
     }
 }
 
-/// Additional ports of a node's process, which share one connection limit.
+/// Additional ports of a node's process, which share the limits on connections and on unread responses.
 pub struct ClientPorts {
     name: String,
     limit: Arc<ConnectionLimit>,
+    unsent: Arc<Unsent>,
     http2_filter: Filter,
 }
 
@@ -88,7 +117,8 @@ impl ClientPorts {
     /// `name` names the server in messages.
     pub fn new(name: String, http2_filter: Filter) -> Self {
         // The rest is for the pending connections of the node's own port.
-        Self { limit: ConnectionLimit::new(&name, files_max() - files_max() / 16), name, http2_filter }
+        let limit = ConnectionLimit::new(&name, files_max() - files_max() / 16);
+        Self { name, limit, unsent: Unsent::with_limit(Clock::default(), UNREAD_BYTES_MAX), http2_filter }
     }
 
     /// Passes all requests on `tcp` to `handler`. Once `stopped` completes, lets requests in flight finish and returns.
@@ -108,7 +138,8 @@ impl ClientPorts {
         };
         let listener = Listener::new(tcp, Some(self.limit.clone()))
             .with_authenticator(authenticator.map(|it| Arc::new(it) as _));
-        let (routes, name) = (super::server().with_custom(Some(service)), self.name.clone());
+        let routes = super::server().with_custom(Some(service)).with_unsent(self.unsent.clone());
+        let name = self.name.clone();
         async move { serve_router(routes, listener, name.as_str(), Clock::default(), None, stopped).await }
     }
 }

@@ -44,7 +44,7 @@ use std::time::Duration;
 #[cfg(not(madsim))]
 pub(crate) use authenticator::Authenticator;
 #[cfg(not(madsim))]
-pub use custom::{ClientPorts, CustomService, Handler};
+pub use custom::{ClientPorts, CustomService, Handler, ResponseLimit};
 #[cfg(not(madsim))]
 pub(super) use routes::Routes;
 #[cfg(madsim)]
@@ -53,6 +53,8 @@ pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_
 pub(super) use tcp::{Listener, for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
 pub(super) use unary::TypedServer;
+#[cfg(not(madsim))]
+pub use unary::{PREFIX_BYTES as GRPC_PREFIX_BYTES, frame as grpc_frame};
 
 /// An HTTP/2 ping is sent to a client that has been silent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);

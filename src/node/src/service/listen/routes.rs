@@ -68,7 +68,7 @@ impl Routes {
         Self { http, ..self }
     }
 
-    /// Sets a service that takes precedence over the other routes. It limits its unsent responses itself.
+    /// Sets a service that takes precedence over the other routes.
     pub fn with_custom(self, custom: Option<CustomService>) -> Self {
         Self { custom, ..self }
     }
@@ -169,7 +169,7 @@ impl Server {
         connection: &ConnectionState,
     ) -> impl Future<Output = axum::response::Response> + Send + use<> {
         if let Some(custom) = self.routes.custom_for(&request) {
-            return Either::Right(Either::Left(custom.call(request, connection)));
+            return Either::Right(Either::Left(custom.call(request, connection, &self.unsent)));
         }
         let shutdown = is_wait(&request).then(|| self.shutdown.signal());
         let counter = self.counter(connection, request.uri().path() == TRANSACTION_PATH);

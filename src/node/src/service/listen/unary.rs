@@ -31,7 +31,7 @@ use eraft_proto::api::key_value_server::{KeyValue as _, KeyValueServer};
 use eraft_proto::api::locks_server::{Locks as _, LocksServer};
 
 /// A message is preceded by a compression flag and its length.
-const PREFIX_BYTES: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 /// The server of one service of `proto/api.proto`. `G` is the server that tonic has generated for it.
 #[derive(Clone)]
@@ -190,7 +190,8 @@ fn respond_with_stream<M: Message + 'static>(
     }))))
 }
 
-fn frame(message: &impl Message) -> Bytes {
+/// Encodes `message` with the prefix of gRPC.
+pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut output = Vec::with_capacity(PREFIX_BYTES + length);
     output.put_u8(0);
