@@ -104,12 +104,18 @@ pub(super) struct Join {
     /// Skip the check that the nodes at these addresses belong to the group.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    stops: StopArgs,
+    #[command(flatten)]
+    ctrlers: CtrlersArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct StopArgs {
     /// Add a group although the autoscaler's stop command for it has not finished. If that command still takes effect, the
     /// group's keys are unavailable until it is started again.
     #[arg(long)]
     ignore_pending_stop: bool,
-    #[command(flatten)]
-    ctrlers: CtrlersArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -156,10 +162,8 @@ pub(super) struct Update {
 pub(super) struct Rollback {
     /// Number of the config to restore.
     num: u64,
-    /// Add a group although the autoscaler's stop command for it has not finished. If that command still takes effect, the
-    /// group's keys are unavailable until it is started again.
-    #[arg(long)]
-    ignore_pending_stop: bool,
+    #[command(flatten)]
+    stops: StopArgs,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
 }
@@ -179,8 +183,8 @@ impl PlacementCommand {
         let mut to_visit = None;
         let mut overrides_stops = false;
         let (what, change, ctrlers) = match self {
-            Self::Join(Join { groups, force, ignore_pending_stop, ctrlers }) => {
-                overrides_stops = ignore_pending_stop;
+            Self::Join(Join { groups, force, stops, ctrlers }) => {
+                overrides_stops = stops.ignore_pending_stop;
                 to_visit = (!force).then(|| ("join", groups.clone()));
                 (format!("join {}", groups::ids(&groups)), Change::Join(encode(&groups)), ctrlers)
             }
@@ -198,8 +202,8 @@ impl PlacementCommand {
                 to_visit = (!force).then(|| ("update", groups.clone()));
                 (format!("update {}", groups::ids(&groups)), Change::Update(encode(&groups)), ctrlers)
             }
-            Self::Rollback(Rollback { num, ignore_pending_stop, ctrlers }) => {
-                overrides_stops = ignore_pending_stop;
+            Self::Rollback(Rollback { num, stops, ctrlers }) => {
+                overrides_stops = stops.ignore_pending_stop;
                 (format!("rollback {num}"), Change::Rollback(num), ctrlers)
             }
             Self::Create(CreateCluster { shards, ctrlers }) => {

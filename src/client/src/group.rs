@@ -68,18 +68,18 @@ impl Request<'_> {
     }
 }
 
-/// How long a node may deliberately delay its reply to `operation`.
-fn wait_of(operation: &request::Operation) -> Duration {
-    Duration::from_millis(match operation {
-        request::Operation::Changes(poll) => poll.wait_ms,
-        request::Operation::Members(poll) => poll.wait_ms,
-        request::Operation::Poll(poll) => poll.wait_ms,
-        request::Operation::Step(step) => match &step.kind {
-            Some(eraft_proto::txn::step::Kind::Acquire(acquire)) => acquire.wait_ms,
-            _ => 0,
+/// The field with the milliseconds for which a node may deliberately delay its reply to `operation`.
+fn wait_of(operation: &mut request::Operation) -> Option<&mut u64> {
+    match operation {
+        request::Operation::Changes(poll) => Some(&mut poll.wait_ms),
+        request::Operation::Members(poll) => Some(&mut poll.wait_ms),
+        request::Operation::Poll(poll) => Some(&mut poll.wait_ms),
+        request::Operation::Step(step) => match &mut step.kind {
+            Some(eraft_proto::txn::step::Kind::Acquire(acquire)) => Some(&mut acquire.wait_ms),
+            _ => None,
         },
-        _ => 0,
-    })
+        _ => None,
+    }
 }
 
 /// Returns the request for `read` with values in the given `form`. Nodes of all versions understand the one for plain values.

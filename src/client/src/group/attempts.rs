@@ -200,16 +200,14 @@ impl<'a> Attempts<'a> {
         was_locked: bool,
     ) -> Result<pb::Reply, Lost> {
         let mut operation = self.request.operation.clone();
-        if !self.timeouts.is_empty() {
-            match &mut operation {
-                Operation::Changes(poll) => poll.wait_ms = 0,
-                Operation::Members(poll) => poll.wait_ms = 0,
-                Operation::Poll(poll) => poll.wait_ms = 0,
-                _ => {}
-            }
+        // A poll can be repeated without its wait, but a lock would then be refused.
+        let skips_wait = !self.timeouts.is_empty() && !matches!(operation, Operation::Step(_));
+        if skips_wait && let Some(wait_ms) = wait_of(&mut operation) {
+            *wait_ms = 0;
         }
+        let wait = Duration::from_millis(wait_of(&mut operation).map_or(0, |wait_ms| *wait_ms));
         let left = self.deadline.since(self.context.clock().now());
-        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + wait_of(&operation));
+        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + wait);
         if self.context.surroundings.buggify.forces(Point::HastyClient) {
             left /= HASTE;
         }

@@ -17,26 +17,20 @@ use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command;
 
 impl Worker {
-    async fn versions(&self) -> Result<Versions, String> {
-        self.handle.inspect(Versions::of).await.ok_or_else(|| "the replica has stopped".to_owned())
-    }
-
-    /// Adopts the controllers' version floor, if it is higher than the group's.
-    pub(super) async fn adopt_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
-        let floor = registry.version_floor();
-        if floor != 0 && self.handle.all_apply(LOG_VERSION_FLOOR) && floor > self.versions().await?.floor {
+    /// Adopts the controllers' version floor if it is higher than the group's, and raises it if the group's versions are ahead of
+    /// it and of the clock.
+    pub(super) async fn exchange_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
+        let Some(floor) = registry.version_floor else { return Ok(()) };
+        let versions =
+            self.handle.inspect(Versions::of).await.ok_or_else(|| "the replica has stopped".to_owned())?;
+        if floor > versions.floor && self.handle.all_apply(LOG_VERSION_FLOOR) {
             self.propose(command::Operation::VersionFloor(floor)).await?;
         }
-        Ok(())
-    }
-
-    /// Raises the controllers' version floor, if the group's versions are ahead of it and of the clock.
-    pub(super) async fn report_versions(&self, registry: &Registry) -> Result<(), String> {
-        let Some(floor) = registry.version_floor else { return Ok(()) };
-        match version_to_report(self.versions().await?.highest, floor, self.surroundings.clock.wall_ms()) {
-            Some(version) => self.report(self.handle.identities(), Claim::None, version).await,
-            None => Ok(()),
+        if let Some(version) = version_to_report(versions.highest, floor, self.surroundings.clock.wall_ms()) {
+            // A failure is repaired by the next comparison.
+            let _ = self.report(self.handle.identities(), Claim::None, version).await;
         }
+        Ok(())
     }
 
     /// Deletes the copies whose next owners already have the shards. Never returns.

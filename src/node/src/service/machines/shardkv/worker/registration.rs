@@ -45,10 +45,9 @@ impl Worker {
         let concerns: Concerns = conflict.iter().map(|words| (Topic::Identity, words.clone())).collect();
         self.tell(|topic| *topic == Topic::Identity, concerns);
         if conflict.is_none() {
-            self.adopt_version_floor(&registry).await?;
-            // A failure is repaired by the next comparison.
-            let _ = self.report_versions(&registry).await;
+            self.exchange_version_floor(&registry).await?;
             if registry.accepts_addresses && registration.current().is_some() {
+                // A failure is repaired by the next comparison.
                 let _ = self.report_addresses(&registration, latest).await;
             }
         }
