@@ -1,14 +1,13 @@
 //! The campaign of one test: it runs the corpus and then the seeds, and records each result before it continues.
 
 use std::io::Write;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::seeds::Shard;
-use eraft_testbed_core::{Case, RunError, RunResult, campaign, files, output};
+use eraft_testbed_core::{Case, RunError, RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::corpus::{self, Corpus, Entry};
@@ -20,7 +19,7 @@ use super::proposals::{LAG, Proposals};
 use super::report::{self, Exhibit};
 use super::tally::{ARTIFACTS_MAX, Failed, Tally};
 use super::trial::{Origin, Trial, run_twice};
-use super::{paths, warn};
+use super::{parallel, paths, warn};
 use crate::execution::request::Attachment;
 use crate::execution::test::Test;
 use crate::plan::Plan;
@@ -76,11 +75,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
         log,
         corpus,
     };
-    let result = campaign.search();
-    // An interrupt cancels the runs in progress, which then end with errors.
-    if !interrupt::is_requested() {
-        result?;
-    }
+    parallel::unless_interrupted(campaign.search())?;
     campaign.conclude()
 }
 
@@ -113,19 +108,16 @@ impl<W: Write> Campaign<'_, W> {
         mut each: impl FnMut(&mut Self, T) -> Result<bool, Failure>,
         on_break: impl Fn(),
     ) -> Result<(), Failure> {
-        let (begun, has_stopped, mut result) = (self.begun, self.has_stopped(), Ok(true));
+        let begun = self.begun;
+        let has_stopped = self.has_stopped();
         let is_late = || limit.is_some_and(|limit| begun.elapsed().as_secs_f64() >= limit);
-        let is_stopped = || has_stopped || is_late() || interrupt::is_requested();
-        campaign::run(self.jobs(), 0, is_stopped, work, |finished| {
-            // The signal may also have reached the processes of the run, and made it fail.
-            result = if interrupt::is_requested() { Ok(false) } else { each(self, finished) };
-            if let Ok(true) = result {
-                return ControlFlow::Continue(());
-            }
-            on_break();
-            ControlFlow::Break(())
-        })?;
-        result.map(drop)
+        parallel::run(
+            self.jobs(),
+            || has_stopped || is_late(),
+            work,
+            |finished| each(self, finished),
+            on_break,
+        )
     }
 
     fn run_corpus(&mut self) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ mod log;
 #[cfg(all(test, feature = "programs"))]
 mod manual;
 mod merge;
+mod parallel;
 mod paths;
 #[cfg(feature = "programs")]
 pub(crate) mod programs;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -11,21 +10,21 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::seeds::Shard;
 use eraft_testbed_core::shrink::{Effort, RUNS_MAX, Search, ShrinkError};
-use eraft_testbed_core::{Case, RunResult, campaign, output};
+use eraft_testbed_core::{Case, RunResult, output};
 use eraft_testbed_os::interrupt;
 
 use super::progress::Progress;
 use super::report::{self, Exhibit};
 use super::tally::{ARTIFACTS_MAX, Failed, Tally};
 use super::trial::run_twice;
-use super::{artifacts, paths};
+use super::{artifacts, parallel, paths};
 use crate::execution::request::Attachment;
 use crate::execution::test::{AsSubject, Test};
 use crate::lock::lock;
 use crate::plan::crash::{Crash, Survey};
 use crate::plan::{Fault, FaultKind, Plan};
 use crate::recording::artifact::Artifact;
-use crate::recording::crash::{Candidate, Listed};
+use crate::recording::crash::{Candidate, Listed, SeenStates};
 use crate::recording::outcome::{Outcome, can_repeat};
 use crate::recording::story;
 use crate::search;
@@ -77,8 +76,7 @@ pub(super) struct Sweep<'a, W> {
     out: &'a mut W,
     progress: Progress,
     tally: Tally,
-    /// The disk and the progress of each crash so far.
-    seen: BTreeSet<(u64, u64)>,
+    seen: SeenStates,
     /// The disks on which the check has not read the command's progress. It would do the same with any other progress.
     settled: &'a Mutex<BTreeSet<u64>>,
     last_ms: u64,
@@ -98,27 +96,23 @@ impl<'a, W: Write> Sweep<'a, W> {
     ) -> Result<Tally, Failure> {
         let (mut tally, points) = (Tally::new(&test.config.name, 0, Shard::WHOLE), first.crash.points);
         tally.add(0, &case.plan, &first);
-        let (progress, seen, last_ms) = (Progress::new(), BTreeSet::new(), first.crash.last_ms);
-        let (settled, is_partial) = (&Mutex::default(), first.crash.is_partial);
+        let settled = &Mutex::default();
         let mut sweep = Sweep {
             options,
             test,
             case,
             out,
-            progress,
+            progress: Progress::new(),
             tally,
-            seen,
+            seen: SeenStates::default(),
             settled,
-            last_ms,
+            last_ms: first.crash.last_ms,
             fails_intact: false,
-            is_partial,
+            is_partial: first.crash.is_partial,
         };
         let mut passes = [Covered::default(); 2];
         let result = sweep.pass(Some(first), &mut passes[0]).and_then(|()| sweep.pass(None, &mut passes[1]));
-        // An interrupt cancels the runs in progress, which then end with errors.
-        if !interrupt::is_requested() {
-            result?;
-        }
+        parallel::unless_interrupted(result)?;
         sweep.conclude(points, passes)
     }
 
@@ -146,9 +140,7 @@ impl<'a, W: Write> Sweep<'a, W> {
             }
             let mut listed: Vec<Listed> = serde_json::from_slice(&survey.attachment)
                 .map_err(|error| Failure::internal(error.to_string()))?;
-            listed
-                .iter_mut()
-                .for_each(|point| point.crashes.retain(|it| self.seen.insert((it.disk, it.progress))));
+            listed.iter_mut().for_each(|point| self.seen.keep_new(&mut point.crashes));
             let crashes: Vec<&Candidate> = listed.iter().flat_map(|point| &point.crashes).collect();
             let (mut done, result) = self.try_all(&crashes, &is_late);
             next = survey.crash.next_point.filter(|_| done == crashes.len());
@@ -185,27 +177,21 @@ impl<'a, W: Write> Sweep<'a, W> {
             let run = if (first + position) % REPEATED_ONE_IN == 1 { run_twice } else { Test::execute };
             Some(run(test, &case, &Attachment::None).map(|outcome| Some((*disk, case, outcome))))
         };
-        let (mut result, mut done) = (Ok(()), 0);
-        let ended = campaign::run(self.options.jobs, 0, is_late, work, |run| {
-            // The signal may also have reached the processes of the run, and made it fail.
-            if interrupt::is_requested() {
-                return ControlFlow::Break(());
-            }
+        let jobs = self.options.jobs;
+        let mut done = 0;
+        let each = |run: Option<(u64, Case<Plan>, Outcome)>| {
             done += 1;
             // Another job may have settled the disk meanwhile, and the results must not depend on the jobs.
             if let Some((disk, case, outcome)) = run.filter(|(disk, ..)| !lock(settled).contains(disk)) {
                 lock(settled).extend((!outcome.crash.has_read_progress).then_some(disk));
-                result = self.record(case, outcome);
+                self.record(case, outcome)?;
             }
             let Tally { runs, failures, .. } = &self.tally;
             self.progress.show(|| format!("{}, {} failed", count(*runs, "run"), failures.len()));
-            if result.is_err() || self.has_failed() {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        });
-        (done, ended.map_err(Failure::from).and(result))
+            Ok(!self.has_failed())
+        };
+        let result = parallel::run(jobs, is_late, work, each, || {});
+        (done, result)
     }
 
     fn record(&mut self, case: Case<Plan>, outcome: Outcome) -> Result<(), Failure> {

@@ -68,7 +68,7 @@ impl Shared {
                 }
                 self.check_exit(observer, host, exit);
             }
-            Event::Changed(host, operation) => self.note_disk_operation(observer, host, operation),
+            Event::Changed(host, operation) => self.note_disk_operation(observer, host, operation.name()),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
                 if host >= hosts => {}

@@ -78,7 +78,7 @@ pub(super) fn read(root: &Path) -> Result<Tree, ImageError> {
         }
         nodes[position].content = Content::Directory(entries);
     }
-    Ok(Tree { store: PathBuf::new(), nodes })
+    Ok(Tree::new(PathBuf::new(), nodes))
 }
 
 /// A hash of the names, permissions and contents in a tree.

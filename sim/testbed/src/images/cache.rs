@@ -61,7 +61,10 @@ impl Cache {
             bytes.split_first_chunk().filter(|(sum, rest)| **sum == xxh3_64(rest).to_le_bytes())?;
         let (config, tree): (&[u8], Tree) = bincode::deserialize(index).ok()?;
         let config = Document::parse(config).ok()?.into_config();
-        Some(Image { digest: id.to_string(), tree: Arc::new(Tree { store, ..tree }), config })
+        let tree = Tree::new(store, tree.nodes);
+        // The runs are forked from this process, and inherit the counts.
+        tree.link_counts(Tree::ROOT);
+        Some(Image { digest: id.to_string(), tree: Arc::new(tree), config })
     }
 
     /// Returns `None` also if a power loss or a cleaning tool has damaged the image.

@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use eraft_testbed_os::tree::{Content, Node, Tree};
+use eraft_testbed_os::tree::{Content, Node, Tree, Walk};
 use tar::{Entry, EntryType};
 
 use super::archive::Archive;
@@ -24,7 +24,6 @@ const EMPTY: &str = "0";
 /// Linux's limits.
 const PATH_BYTES_MAX: usize = 4095;
 const NAME_BYTES_MAX: usize = 255;
-const LINKS_MAX: u32 = 40;
 /// The ID that Linux shows for an owner that it cannot represent.
 const OVERFLOW_ID: u32 = 65_534;
 
@@ -58,7 +57,7 @@ impl Builder {
     /// `store` is an empty real directory.
     pub fn new(store: &Path) -> io::Result<Self> {
         create(&store.join(EMPTY))?;
-        let tree = Tree { store: store.to_owned(), nodes: vec![implicit_directory()] };
+        let tree = Tree::new(store.to_owned(), vec![implicit_directory()]);
         Ok(Self { tree, fresh: BTreeSet::new(), usage: Usage::default() })
     }
 
@@ -84,39 +83,23 @@ impl Builder {
 
     /// Resolves the parent of an entry inside the tree, and creates directories where there are none if `creates` is set.
     fn directory(&mut self, names: &[&[u8]], creates: bool) -> io::Result<Option<usize>> {
-        let mut pending: Vec<_> = names.iter().rev().map(|name| name.to_vec()).collect();
-        let (mut above, mut current, mut links) = (Vec::new(), Tree::ROOT, 0);
-        while let Some(name) = pending.pop() {
-            if name == b".." {
-                current = above.pop().unwrap_or(Tree::ROOT);
-                continue;
-            }
+        let mut walk = Walk::new(&names.join(&b'/'));
+        while let Some(name) = walk.next_name(&self.tree) {
+            let current = walk.current();
             let next = match self.child(current, &name).map(|node| (node, &self.tree.nodes[node].content)) {
-                Some((_, Content::Link(_))) if links == LINKS_MAX => {
-                    return Err(invalid("its path has too many symbolic links"));
-                }
-                Some((_, Content::Link(target))) => {
-                    let names = target.rsplit(|byte| *byte == b'/').filter(|it| !matches!(*it, b"" | b"."));
-                    pending.extend(names.map(<[u8]>::to_vec));
-                    if target.starts_with(b"/") {
-                        (above, current) = (Vec::new(), Tree::ROOT);
-                    }
-                    links += 1;
-                    continue;
-                }
-                Some((node, Content::Directory(_))) => node,
+                Some((node, Content::Directory(_) | Content::Link(_))) => node,
                 _ if creates && name.starts_with(WHITEOUT) => {
                     return Err(invalid("its path leads into a whiteout"));
                 }
                 _ if creates => self.usage.add_file(0).map(|()| self.add(implicit_directory()))?,
                 _ => return Ok(None),
             };
-            if creates {
+            if creates && self.tree.entries(next).is_some() {
                 self.set((current, name), Some(next));
             }
-            above.push(std::mem::replace(&mut current, next));
+            walk.enter(&self.tree, next).map_err(|_| invalid("its path has too many symbolic links"))?;
         }
-        Ok(Some(current))
+        Ok(Some(walk.current()))
     }
 
     fn places(&self, directory: usize) -> Vec<Place> {
@@ -237,7 +220,7 @@ impl Builder {
 
     /// Drops the files that no longer have a name, and numbers the others by depth and name.
     pub fn finish(self) -> io::Result<Tree> {
-        let Tree { store, nodes } = self.tree;
+        let Tree { store, nodes, .. } = self.tree;
         let mut old: Vec<_> = nodes.into_iter().map(Some).collect();
         let (mut order, mut numbers, mut nodes) = (vec![Tree::ROOT], BTreeMap::new(), Vec::new());
         while let Some(mut node) = order.get(nodes.len()).and_then(|position| old[*position].take()) {
@@ -256,7 +239,7 @@ impl Builder {
                 fs::remove_file(store.join(name))?;
             }
         }
-        Ok(Tree { store, nodes })
+        Ok(Tree::new(store, nodes))
     }
 }
 

@@ -4,9 +4,7 @@
 
 use std::path::PathBuf;
 
-use super::crash_watch::{
-    END, ERROR, FULL, FULL_ERRORS, HOST, OUTPUT_FILE, Point, STATUS_FILE, Shortage, Watch,
-};
+use super::crash_watch::{Cause, FULL, FULL_ERRORS, HOST, OUTPUT_FILE, Point, STATUS_FILE, Shortage, Watch};
 use super::inbox::FIRST_LABEL;
 use super::supervisor::Programs;
 use super::survey::Surveyor;
@@ -17,7 +15,7 @@ use crate::plan::crash::Crash;
 use crate::plan::{Fault, FaultKind, MS};
 use crate::recording::observer::Observer;
 use crate::recording::outcome::Remark;
-use eraft_testbed_os::kernel::{self, DiskEffect, DiskFault, STORE};
+use eraft_testbed_os::kernel::{self, DiskChange, DiskEffect, DiskFault};
 
 /// The files from which the check learns what the command had printed, and its exit status if it had exited.
 const DIRECTORY: &str = "/run/crash";
@@ -70,11 +68,14 @@ impl Driver<'_, Programs<'_>> {
             }
             // This also turns the stores into writes.
             if std::mem::replace(&mut stores, self.kernel.hash_stores(HOST)) != stores {
-                point.causes.extend((!point.has(STORE)).then_some(STORE));
+                let store = Cause::Changed(DiskChange::Store);
+                if !point.has(store) {
+                    point.causes.push(store);
+                }
             }
-            ended_at = ended_at.or(point.has(END).then(kernel::now));
+            ended_at = ended_at.or(point.has(Cause::End).then(kernel::now));
             changed_at = if point.changes_files() { kernel::now() } else { changed_at };
-            if point.has(ERROR) {
+            if point.has(Cause::DiskError) {
                 self.note_error(&point, crash, &mut shortage);
             }
             let progress = self.watch(|watch| watch.progress());

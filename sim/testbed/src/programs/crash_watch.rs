@@ -4,21 +4,37 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use crate::plan::MS;
-use eraft_testbed_os::kernel::{self, Event, Host, Origin, STORE, SYNC_BEGINS};
+use eraft_testbed_os::kernel::{self, DiskChange, Event, Host, Origin};
 
 /// A crash test has one host.
 pub(super) const HOST: Host = 0;
 
-/// The causes of a crash point, besides the operations of [`Event::Changed`].
-pub(super) const OUTPUT: &str = "output";
+/// An event that makes a crash point.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Cause {
+    Changed(DiskChange),
+    Synced,
+    DiskError,
+    Output,
+    /// The command has exited.
+    End,
+    BackgroundEnd,
+}
 
-pub(super) const SYNC: &str = "sync";
+impl Cause {
+    /// Whether it is a system call that a disk error can fail.
+    pub fn is_operation(self) -> bool {
+        match self {
+            Self::Changed(change) => !matches!(change, DiskChange::Store | DiskChange::SyncBegins),
+            other => other == Self::Synced,
+        }
+    }
 
-pub(super) const END: &str = "end";
-
-pub(super) const BACKGROUND_END: &str = "end in the background";
-
-pub(super) const ERROR: &str = "error";
+    /// Whether it is a system call that a full disk can fail.
+    pub fn needs_space(self) -> bool {
+        self.is_operation() && !matches!(self, Self::Changed(DiskChange::Remove | DiskChange::Attributes))
+    }
+}
 
 /// A full disk has space again this long after its first error, or after this many errors.
 pub(super) const FULL: u64 = 300_000 * MS;
@@ -28,7 +44,7 @@ pub(super) const FULL_ERRORS: u32 = 256;
 /// What has happened since the last crash point.
 #[derive(Default)]
 pub(super) struct Point {
-    pub causes: Vec<&'static str>,
+    pub causes: Vec<Cause>,
     /// The length of the last write.
     pub written: usize,
     /// The system call that has just ended.
@@ -36,25 +52,27 @@ pub(super) struct Point {
 }
 
 impl Point {
-    pub fn has(&self, cause: &str) -> bool {
+    pub fn has(&self, cause: Cause) -> bool {
         self.causes.contains(&cause)
     }
 
     /// Whether no later crash can lose more of the changes so far, or the command promises that none can.
     pub fn is_peak(&self) -> bool {
-        [SYNC_BEGINS, END, BACKGROUND_END].into_iter().any(|cause| self.has(cause))
+        [Cause::Changed(DiskChange::SyncBegins), Cause::End, Cause::BackgroundEnd]
+            .into_iter()
+            .any(|cause| self.has(cause))
     }
 
     pub fn changes_files(&self) -> bool {
-        self.causes.iter().any(|cause| ![OUTPUT, END, BACKGROUND_END].contains(cause))
+        self.causes.iter().any(|cause| ![Cause::Output, Cause::End, Cause::BackgroundEnd].contains(cause))
     }
 
     pub fn describe(&self) -> &str {
         match &self.call {
-            _ if self.has(END) => "the command has exited",
-            _ if self.has(BACKGROUND_END) => "a background process has exited",
-            _ if self.has(SYNC_BEGINS) => "a sync has begun",
-            Some(call) if self.causes != [STORE] => call,
+            _ if self.has(Cause::End) => "the command has exited",
+            _ if self.has(Cause::BackgroundEnd) => "a background process has exited",
+            _ if self.has(Cause::Changed(DiskChange::SyncBegins)) => "a sync has begun",
+            Some(call) if self.causes != [Cause::Changed(DiskChange::Store)] => call,
             _ => "a program has changed a mapped file",
         }
     }
@@ -84,17 +102,17 @@ impl Watch {
     /// Returns whether the event is a crash point.
     pub fn trace(&mut self, event: &Event<'_>) -> bool {
         let cause = match *event {
-            Event::Changed(HOST, operation) => operation,
-            Event::Synced(HOST, _) => SYNC,
-            Event::DiskError(HOST, _) => ERROR,
+            Event::Changed(HOST, change) => Cause::Changed(change),
+            Event::Synced(HOST, _) => Cause::Synced,
+            Event::DiskError(HOST, _) => Cause::DiskError,
             Event::Output(HOST, stream, bytes) if stream as u32 == self.label => {
                 self.output.extend(bytes.iter().take(OUTPUT_BYTES_MAX - self.output.len()));
-                OUTPUT
+                Cause::Output
             }
-            Event::Ended(HOST, _) if self.status.is_some() => BACKGROUND_END,
+            Event::Ended(HOST, _) if self.status.is_some() => Cause::BackgroundEnd,
             Event::Ended(HOST, ref exit) if exit.origin == Origin::Started => {
                 self.status = Some(exit.status);
-                END
+                Cause::End
             }
             Event::Written(HOST, bytes) => {
                 self.next.written = bytes.len();

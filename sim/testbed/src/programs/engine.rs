@@ -90,14 +90,15 @@ fn boot<'a>(
     let mut driver = Driver::boot(job, run.shared.clone(), supervisor, trace, Some(&launch::child_main))?;
     driver.kernel.limit_memory(installation.test.memory_limit());
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
+    let uses = run.volume_uses();
     for host in 0..run.shared.hosts() {
-        driver.add_host(run.complete(host, driver.setup(host, installation.mounts.clone())));
+        driver.add_host(run.complete(host, driver.setup(host, installation.mounts.clone()), &uses));
         if driver.plan.tests_applications {
             driver.kernel.add_report_file(host, statements::FILE.as_ref());
         }
     }
     driver.kernel.share_volumes();
-    // A shared volume may have covered the report file.
+    // A shared volume may have covered the report file. The first copy stays, because stored plans depend on the inode numbers.
     for host in (0..run.shared.hosts()).filter(|host| run.container(*host).is_some()) {
         if driver.plan.tests_applications {
             driver.kernel.add_report_file(host, statements::FILE.as_ref());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::contents::Contents;
-use super::launch::Launch;
+use super::launch::{HealthCheck, Launch};
 use super::lines::LAST_OUTPUT;
 use super::{lookup, templates};
 use crate::description::commands::{Command, Stage};
@@ -103,9 +103,9 @@ impl Installation {
             .container
             .iter()
             .filter(|_| hosts.name.is_some())
-            .map(|it| (&it.healthcheck, Some(it.health_timeout)));
+            .map(|it| (&it.healthcheck, Some(HealthCheck { timeout: it.health_timeout })));
         let hooks = hosts.post_start.iter().map(|it| (&it.0, None));
-        for (words, timeout) in hooks.chain(healthcheck).filter(|(words, _)| !words.is_empty()) {
+        for (words, health_check) in hooks.chain(healthcheck).filter(|(words, _)| !words.is_empty()) {
             let line = if let [_, flag, line] = &words[..]
                 && flag == "-c"
             {
@@ -114,7 +114,7 @@ impl Installation {
                 words.join(" ")
             };
             let mut launch = Launch::in_image(words, Restart::Never, contents.clone());
-            launch.timeout = timeout;
+            launch.health_check = health_check;
             commands.push((describe(Stage::Ready, &line), launch));
         }
         for (stage, line) in

@@ -1,7 +1,7 @@
 //! Finds and starts one program of a table.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ use crate::description::programs::containers::Restart;
 use crate::description::values::Words;
 use crate::hosts::processes;
 use eraft_testbed_core::files::shell_word;
-use eraft_testbed_os::kernel::Child;
+use eraft_testbed_os::kernel::{Child, interpreter_of};
 
 const SHELL: &str = "/bin/sh";
 
@@ -28,8 +28,14 @@ pub(super) struct Launch {
     pub needs: Needs,
     pub contents: Arc<Contents>,
     pub restart: Restart,
-    /// The time after which one attempt of a health check is killed.
-    pub timeout: Option<Duration>,
+    pub health_check: Option<HealthCheck>,
+}
+
+/// The settings of a command that is a container's health check.
+#[derive(Clone, Copy)]
+pub(super) struct HealthCheck {
+    /// The time after which one attempt is killed.
+    pub timeout: Duration,
 }
 
 /// What the hosts must have of the real machine to run a program.
@@ -71,14 +77,8 @@ pub(super) fn child_main() {
 fn missing_interpreter(path: &Path, search: &str) -> Option<String> {
     let directories = if path.to_string_lossy().contains('/') { "" } else { search };
     let file = directories.split(':').map(|it| Path::new(it).join(path)).find(|it| it.is_file())?;
-    let mut head = Vec::new();
-    std::fs::File::open(file).ok()?.take(4_096).read_to_end(&mut head).ok()?;
-    let text = String::from_utf8_lossy(&head).into_owned();
-    let name = match text.strip_prefix("#!") {
-        Some(line) => line.split([' ', '\t', '\n']).find(|it| !it.is_empty())?,
-        // The path of an ELF interpreter follows the program headers.
-        None => text.split('\0').find(|it| it.starts_with('/') && it.contains("/ld"))?,
-    };
+    let name = interpreter_of(&std::fs::read(file).ok()?)?;
+    let name = &*String::from_utf8_lossy(&name);
     let fix = if name.ends_with('\r') {
         "convert the script's CRLF line ends"
     } else {
@@ -120,7 +120,7 @@ impl Launch {
             needs,
             contents,
             restart: hosts.restart,
-            timeout: None,
+            health_check: None,
         })
     }
 
@@ -179,6 +179,14 @@ impl Launch {
         let directories: Vec<_> =
             lookup::directories().filter(is_needed).map(|it| it.display().to_string()).collect();
         let needs = Needs { mounts, directories: directories.iter().cloned().collect() };
-        Self { executable, arguments, directories, needs, contents, restart: Restart::Never, timeout: None }
+        Self {
+            executable,
+            arguments,
+            directories,
+            needs,
+            contents,
+            restart: Restart::Never,
+            health_check: None,
+        }
     }
 }

@@ -19,19 +19,20 @@ use crate::recording::output::is_sdk_banner;
 use eraft_testbed_os::kernel::{self, Child, Host};
 
 impl Launch {
-    /// The variables that the table's own `env` may replace.
-    fn environment(&self, run: &Run, host: Host) -> Vec<(String, String)> {
+    /// Returns the program's variables, given its table's `env`. Later ones replace earlier ones.
+    fn environment(&self, run: &Run, host: Host, env: Vec<(String, String)>) -> Vec<(String, String)> {
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let count =
             Some(run.shared.workers.load(Ordering::Relaxed)).filter(|it| *it > 0).map(|it| it.to_string());
         let workers = count.iter().flat_map(|count| WORKERS_VARIABLES.map(|name| (name, count.as_str())));
-        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| run.shared.plan.tests_applications).map(owned);
+        let sdk = SDK_ENVIRONMENT.into_iter().map(owned);
         let common = workers.chain([UNBUFFERED]).map(owned);
         if let Some(container) = &self.contents.container {
             let name =
                 run.hosts(host).and_then(|it| it.hostname.clone()).unwrap_or_else(|| run.shared.lane(host));
             let own = container.environment.iter().cloned().chain([("HOSTNAME".to_owned(), name)]);
-            return common.chain(own).collect();
+            // A service may name its own file for the SDKs, whose assertions would then be lost.
+            return common.chain(own).chain(env).chain(sdk).collect();
         }
         // The programs of all hosts are at the end of the `PATH`.
         let mut path = [self.directories.as_slice(), &[lookup::SYSTEM_PATH.to_owned()]].concat().join(":");
@@ -40,7 +41,9 @@ impl Launch {
                 path += &format!(":{directory}");
             }
         }
-        common.chain(ENVIRONMENT.into_iter().chain([("PATH", &*path)]).map(owned)).chain(sdk).collect()
+        let own = ENVIRONMENT.into_iter().chain([("PATH", &*path)]).map(owned);
+        let sdk = sdk.filter(|_| run.shared.plan.tests_applications);
+        common.chain(own).chain(sdk).chain(env).collect()
     }
 
     /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
@@ -50,11 +53,8 @@ impl Launch {
         if lock(&run.installed).insert(host) {
             self.contents.install(&run.shared, host);
         }
-        let mut environment = self.environment(run, host);
-        environment.extend(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b))));
-        // A service may name its own file for the SDKs, whose assertions would then be lost.
-        let sdk = SDK_ENVIRONMENT.iter().filter(|_| self.contents.container.is_some());
-        environment.extend(sdk.map(|(name, value)| (name.to_string(), value.to_string())));
+        let env = self.contents.environment.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
+        let environment = self.environment(run, host, env);
         let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
         // Programs such as Python find their installation through this path, and the working directory is another one.
         if arguments[0].contains('/') {

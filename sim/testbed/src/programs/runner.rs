@@ -55,6 +55,8 @@ struct Running {
     /// The position of its queue, unless it is an invocation of the plan.
     queue: Option<usize>,
     since: u64,
+    /// When a health check is killed, unless that has happened.
+    kill_at: Option<u64>,
 }
 
 pub(super) struct Runner<'a> {
@@ -67,8 +69,6 @@ pub(super) struct Runner<'a> {
     queues: Vec<Queue>,
     is_up: Vec<bool>,
     running: BTreeMap<u32, Running>,
-    /// When each running health check is killed.
-    timeouts: BTreeMap<u32, u64>,
     /// The invocations that have not started, each with its time, label, host and command.
     pending: Vec<(u64, u32, Host, usize)>,
     last_label: u32,
@@ -96,7 +96,6 @@ impl<'a> Runner<'a> {
             pending: Vec::new(),
             last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
             faults_end: 0,
-            timeouts: BTreeMap::new(),
             is_interrupted: false,
             is_eventual: false,
         }
@@ -192,7 +191,7 @@ impl<'a> Runner<'a> {
         let mut trees: Vec<_> = self.is_up.iter().map(|_| None).collect();
         for (host, command) in self.steps(Stage::Prepare).into_iter().collect::<BTreeMap<_, _>>() {
             let Some(files) = kernel.save_tree(host, "/data".as_ref(), PREPARED_BYTES_MAX) else {
-                let running = Running { host, command, queue: None, since: 0 };
+                let running = Running { host, command, queue: None, since: 0, kill_at: None };
                 self.fail(&running, "", "has left more than 1 GiB in /data; move it to `setup`");
                 break;
             };
@@ -271,7 +270,7 @@ impl<'a> Runner<'a> {
             self.running.values().map(|it| it.since).chain(self.queues.iter().filter_map(|it| it.since));
         starts
             .chain(begun.map(|since| self.deadline(since)))
-            .chain(self.timeouts.values().copied())
+            .chain(self.running.values().filter_map(|it| it.kill_at))
             .filter(|at| *at > kernel::now())
             .min()
             .unwrap_or(u64::MAX)
@@ -281,13 +280,11 @@ impl<'a> Runner<'a> {
     pub fn advance(&mut self, kernel: &mut Kernel) -> std::io::Result<()> {
         let (now, ended) = (kernel::now(), std::mem::take(&mut lock(&self.run.inbox).ended));
         ended.into_iter().for_each(|(label, result)| self.finish(label, result));
-        self.timeouts.retain(|label, at| {
-            let Some(running) = self.running.get(label) else { return false };
-            if now >= *at {
+        for (label, running) in &mut self.running {
+            if running.kill_at.take_if(|at| now >= *at).is_some() {
                 kernel.kill_labelled(running.host, *label);
             }
-            now < *at
-        });
+        }
         if self.is_eventual {
             self.end_late_workloads(kernel);
         }
@@ -310,7 +307,7 @@ impl<'a> Runner<'a> {
         let left = |it: &Self| it.queues.iter().map(|queue| queue.steps.len()).sum::<usize>();
         let mut before = usize::MAX;
         while left(self) < before {
-            before = if self.run.installation.test.has_dependencies() { left(self) } else { 0 };
+            before = left(self);
             (0..self.queues.len()).try_for_each(|queue| self.advance_queue(kernel, queue))?;
         }
         let mut place = 0;
@@ -323,7 +320,7 @@ impl<'a> Runner<'a> {
             };
             if self.is_ready(host) && !self.running.values().any(excludes) {
                 self.pending.remove(place);
-                self.start(kernel, label, Running { host, command, queue: None, since: now })?;
+                self.start(kernel, label, Running { host, command, queue: None, since: now, kill_at: None })?;
             } else {
                 place += 1;
             }
@@ -363,7 +360,7 @@ impl<'a> Runner<'a> {
     }
 
     fn is_health_check(&self, command: usize) -> bool {
-        self.run.installation.commands[command].timeout.is_some()
+        self.run.installation.commands[command].health_check.is_some()
     }
 
     /// A job that has completed needs no health check. It often inherits one from the image of a server.
@@ -418,7 +415,7 @@ impl<'a> Runner<'a> {
                     self.start(
                         kernel,
                         self.last_label,
-                        Running { host, command, queue: Some(queue), since },
+                        Running { host, command, queue: Some(queue), since, kill_at: None },
                     )?;
                 }
                 Some(_) => {
@@ -455,9 +452,9 @@ impl<'a> Runner<'a> {
                 observer.drawing.iter_mut().for_each(|it| it.begin_command(observer.now, node, label, &text));
             }
         });
-        self.running.insert(label, running);
-        let timeout = run.installation.commands[command].timeout;
-        self.timeouts.extend(timeout.map(|it| (label, kernel::now() + it.as_nanos() as u64)));
+        let health_check = run.installation.commands[command].health_check;
+        let kill_at = health_check.map(|check| kernel::now() + check.timeout.as_nanos() as u64);
+        self.running.insert(label, Running { kill_at, ..running });
         self.record(&self.settings.commands[command], |property| property.begun_in = 1);
         kernel.spawn(host, move || {
             let result = run.installation.commands[command]

@@ -9,19 +9,8 @@ use super::run::Run;
 use super::volumes::{self, Use};
 
 impl Run {
-    /// Adds the names, the address and the files of a host's table to its usual setup.
-    pub fn complete(&self, host: Host, mut setup: HostSetup) -> HostSetup {
-        let Some((hosts, table)) = self.hosts(host).zip(self.table(host)) else { return setup };
-        if hosts.service.is_some() {
-            setup.names = vec![self.shared.lane(host), hosts.name().to_owned()];
-        }
-        setup.names.splice(..0, hosts.hostname.clone());
-        setup.names.extend_from_slice(&hosts.aliases);
-        let mut seen = BTreeSet::new();
-        setup.names.retain(|name| seen.insert(name.clone()));
-        setup.address = hosts.address;
-        setup.mounts.extend_from_slice(&table.mounts);
-        let Some(container) = self.container(host) else { return setup };
+    /// Lists the volumes of all hosts. The number of hosts depends on the plan.
+    pub fn volume_uses(&self) -> Vec<Use<'_>> {
         let test = &self.installation.test;
         let uses = (0..self.shared.hosts()).flat_map(|host| {
             let is_exempt =
@@ -37,7 +26,23 @@ impl Run {
                 })
             })
         });
-        let mut volumes = volumes::of_host(&uses.collect::<Vec<_>>(), host);
+        uses.collect()
+    }
+
+    /// Adds the names, the address and the files of a host's table to its usual setup.
+    pub fn complete(&self, host: Host, mut setup: HostSetup, uses: &[Use<'_>]) -> HostSetup {
+        let Some((hosts, table)) = self.hosts(host).zip(self.table(host)) else { return setup };
+        if hosts.service.is_some() {
+            setup.names = vec![self.shared.lane(host), hosts.name().to_owned()];
+        }
+        setup.names.splice(..0, hosts.hostname.clone());
+        setup.names.extend_from_slice(&hosts.aliases);
+        let mut seen = BTreeSet::new();
+        setup.names.retain(|name| seen.insert(name.clone()));
+        setup.address = hosts.address;
+        setup.mounts.extend_from_slice(&table.mounts);
+        let Some(container) = self.container(host) else { return setup };
+        let mut volumes = volumes::of_host(uses, host);
         let in_memory =
             |path: &PathBuf| Volume { path: path.clone(), source: VolumeSource::Memory, is_read_only: false };
         volumes.extend(hosts.tmpfs.iter().map(in_memory));

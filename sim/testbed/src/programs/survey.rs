@@ -1,15 +1,13 @@
 //! Lists the crashes that a test should try at the crash points of one execution.
 
-use std::collections::BTreeSet;
-
-use eraft_testbed_os::kernel::{self, ATTRIBUTES, DiskNotes, Kernel, Loss, STORE, States, Wanted};
+use eraft_testbed_os::kernel::{self, DiskChange, DiskNotes, Kernel, Loss, States, Wanted};
 use eraft_testbed_os::process::renew_time_limit;
 
-use super::crash_watch::{HOST, OUTPUT, Point, SYNC};
+use super::crash_watch::{Cause, HOST, Point};
 use crate::execution::test::seconds_max;
 use crate::plan::crash::{Crash, Survey};
 use crate::plan::{FaultKind, MS};
-use crate::recording::crash::{Candidate, CrashReport, Listed};
+use crate::recording::crash::{Candidate, CrashReport, Listed, SeenStates};
 use crate::recording::observer::Observer;
 use crate::recording::outcome::Remark;
 use crate::rng::Rng;
@@ -29,7 +27,8 @@ pub(super) struct Surveyor {
     survey: Survey,
     origin: u64,
     listed: Vec<Listed>,
-    seen: BTreeSet<(u64, u64)>,
+    /// Repeated states must not use up this list. The sweep, which is another process, drops those of earlier lists.
+    seen: SeenStates,
     size: usize,
     has_stores: bool,
     report: CrashReport,
@@ -47,13 +46,16 @@ impl Surveyor {
     pub fn visit(&mut self, kernel: &mut Kernel, number: u64, point: &Point, progress: u64) {
         let now_ms = (kernel::now() - self.origin) / MS;
         self.report.last_ms = now_ms;
-        self.has_stores |= point.has(STORE);
-        self.report.operations +=
-            point.causes.iter().filter(|it| **it == STORE || is_operation(it)).count() as u64;
+        self.has_stores |= point.has(Cause::Changed(DiskChange::Store));
+        self.report.operations += point
+            .causes
+            .iter()
+            .filter(|it| **it == Cause::Changed(DiskChange::Store) || it.is_operation())
+            .count() as u64;
         if matches!(self.survey.kind, FaultKind::DiskFull | FaultKind::DiskError) {
             return self.add_errors(kernel, number, point);
         }
-        let is_output = point.causes == [OUTPUT];
+        let is_output = point.causes == [Cause::Output];
         match self.pending.take() {
             Some((at_ms, _, _, states)) if is_output && at_ms == now_ms => {
                 self.pending = Some((now_ms, number, progress, states));
@@ -82,7 +84,7 @@ impl Surveyor {
         let (few, width) = (FEW.max(samples as usize), if point.is_peak() { PEAK_WIDTH } else { WIDTH });
         let wanted = match (kind == FaultKind::Kill, is_thorough) {
             (true, false) => Wanted::Kill,
-            (true, true) if point.has("write") => Wanted::Tears { few },
+            (true, true) if point.has(Cause::Changed(DiskChange::Write)) => Wanted::Tears { few },
             (true, true) => return States { is_complete: true, ..States::default() },
             (false, false) => Wanted::Corners,
             (false, true) => Wanted::Power { few, width, samples, seed: Rng::new(number, "states").bits() },
@@ -102,11 +104,8 @@ impl Surveyor {
     /// The fault of an operation begins at the point before it.
     fn add_errors(&mut self, kernel: &Kernel, number: u64, point: &Point) {
         let is_full = self.survey.kind == FaultKind::DiskFull;
-        let can_fail = |cause: &&str| match *cause {
-            "write" | "create" | "resize" | "fallocate" | "rename" | "link" | SYNC => true,
-            cause => !is_full && is_operation(cause),
-        };
-        if !point.causes.iter().any(can_fail) {
+        let can_fail = if is_full { Cause::needs_space } else { Cause::is_operation };
+        if !point.causes.iter().copied().any(can_fail) {
             return;
         }
         self.report.points += 1;
@@ -117,7 +116,8 @@ impl Surveyor {
                 false => vec![(0, false)],
             };
             // The names that a failed sync was to commit can reach the disk or not.
-            let names = if point.has(SYNC) { kernel.disk_notes(HOST).synced_names } else { Vec::new() };
+            let names =
+                if point.has(Cause::Synced) { kernel.disk_notes(HOST).synced_names } else { Vec::new() };
             let variants = variants.into_iter().flat_map(|it| [(it, Vec::new()), (it, names.clone())]);
             let crash = |((space, is_brief), losses): ((u64, bool), Vec<Loss>)| {
                 let flags = [space > 0, is_brief, losses.is_empty()];
@@ -133,7 +133,7 @@ impl Surveyor {
     }
 
     fn add(&mut self, mut crashes: Vec<Candidate>, is_complete: bool) {
-        crashes.retain(|it| self.seen.insert((it.disk, it.progress)));
+        self.seen.keep_new(&mut crashes);
         self.size += crashes.iter().map(|it| 1 + it.crash.losses.len()).sum::<usize>();
         self.listed.push(Listed { crashes, is_complete });
     }
@@ -172,8 +172,4 @@ impl Surveyor {
         outcome.crash = self.report;
         Ok(())
     }
-}
-
-fn is_operation(cause: &str) -> bool {
-    ["write", "create", "resize", "fallocate", "rename", "link", "remove", ATTRIBUTES, SYNC].contains(&cause)
 }

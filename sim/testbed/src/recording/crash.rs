@@ -50,3 +50,16 @@ pub(crate) struct Candidate {
     pub progress: u64,
     pub crash: Crash,
 }
+
+/// The disk and the progress of each crash so far.
+#[cfg(feature = "programs")]
+#[derive(Default)]
+pub(crate) struct SeenStates(std::collections::BTreeSet<(u64, u64)>);
+
+#[cfg(feature = "programs")]
+impl SeenStates {
+    /// Drops the crashes whose check would see the same as an earlier one.
+    pub fn keep_new(&mut self, crashes: &mut Vec<Candidate>) {
+        crashes.retain(|crash| self.0.insert((crash.disk, crash.progress)));
+    }
+}

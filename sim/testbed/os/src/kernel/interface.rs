@@ -17,12 +17,48 @@ pub const SECTOR_BYTES: usize = 512;
 /// The default size of a disk.
 pub const DISK_BYTES: usize = 2 << 30;
 
-/// The operations of the further [`Event::Changed`] under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
-pub const STORE: &str = "store";
-/// See [`STORE`]. It is a change of permissions, owners or timestamps.
-pub const ATTRIBUTES: &str = "change of attributes";
-/// See [`STORE`].
-pub const SYNC_BEGINS: &str = "start of a sync";
+/// The operation of an [`Event::Changed`]. Some are reported only under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskChange {
+    /// A write to a file.
+    Write,
+    /// A new file or directory.
+    Create,
+    /// A change of a file's length.
+    Resize,
+    /// A `fallocate` that writes zeros.
+    Allocate,
+    /// A rename.
+    Rename,
+    /// A new hard link.
+    Link,
+    /// The removal of a name.
+    Remove,
+    /// A store to a mapped file.
+    Store,
+    /// A change of permissions, owners or timestamps.
+    Attributes,
+    /// The start of a sync.
+    SyncBegins,
+}
+
+impl DiskChange {
+    /// Its name in traces, which enters their digests.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Write => "write",
+            Self::Create => "create",
+            Self::Resize => "resize",
+            Self::Allocate => "fallocate",
+            Self::Rename => "rename",
+            Self::Link => "link",
+            Self::Remove => "remove",
+            Self::Store => "store",
+            Self::Attributes => "change of attributes",
+            Self::SyncBegins => "start of a sync",
+        }
+    }
+}
 
 /// Selects some of the states in which a crash can leave a disk.
 #[derive(Clone, Copy, Debug)]
@@ -286,7 +322,7 @@ pub enum Event<'a> {
     /// A sync has completed after this many nanoseconds.
     Synced(Host, u64),
     /// A host's disk has changed, by a `write`, `resize`, `create`, `rename`, `link` or `remove`.
-    Changed(Host, &'static str),
+    Changed(Host, DiskChange),
     /// A host has written to standard output (1), to standard error (2), or to another [stream](super::open_output).
     Output(Host, i32, &'a [u8]),
     /// A host has written to its [report file](super::Kernel::add_report_file) through the open file description with a number.

@@ -65,6 +65,7 @@ pub(crate) use entry::{abandon, forked_call, is_booted, system_call};
 pub use interface::*;
 pub(crate) use native::usage::total_cpu_time;
 pub use network::Hold;
+pub use processes::interpreter_of;
 pub(crate) use processes::is_forked;
 use signals::Reaction;
 
@@ -246,7 +247,7 @@ impl Kernel {
         entry::with(|state| state.choose_extreme_losses(host));
     }
 
-    /// Sets whether [`STORE`], [`ATTRIBUTES`], [`SYNC_BEGINS`] and a `fallocate` that writes zeros count as changes of a host's disk.
+    /// Sets whether stores, changes of attributes, the start of a sync and a `fallocate` that writes zeros count as changes of a host's disk.
     pub fn watch_crash_points(&mut self, host: Host, is_watched: bool) {
         entry::with(|state| state.watch_crash_points(host, is_watched));
     }

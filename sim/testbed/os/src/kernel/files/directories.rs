@@ -7,7 +7,7 @@ use super::paths::{Place, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Text, errno};
 use crate::kernel::descriptors::EXECUTABLE_LINK;
-use crate::kernel::interface::Host;
+use crate::kernel::interface::{DiskChange, Host};
 
 /// The directories that are often file systems of their own.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -50,7 +50,7 @@ impl Files {
         }
         let mask = if let Kind::Link(_) = kind { 0 } else { self.context().umask };
         let now = self.wall_time(place.disk);
-        self.note_change(directory, "create");
+        self.note_change(directory, DiskChange::Create);
         let inode = self.disks[host].create(place.name.clone(), kind, mode & 0o7777 & !mask, now);
         self.assign_owner((host, inode), directory);
         self.report_name((host, inode), None, Some(&place.name));
@@ -60,13 +60,13 @@ impl Files {
 
     fn change_names(&mut self, host: Host, changes: Vec<(Place, Option<Inode>)>) -> Result {
         let operation = match changes[..] {
-            [(_, None)] => "remove",
-            [_] => "link",
-            _ => "rename",
+            [(_, None)] => DiskChange::Remove,
+            [_] => DiskChange::Link,
+            _ => DiskChange::Rename,
         };
         let directory = (host, changes[0].0.name.0);
         self.check_operation(directory)?;
-        if operation != "remove" {
+        if operation != DiskChange::Remove {
             self.check_full(directory)?;
         }
         self.note_change(directory, operation);

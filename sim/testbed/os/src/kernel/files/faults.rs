@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::disk::Storage;
 use super::{Files, Found};
 use crate::kernel::abi::{PAGE, Result, errno};
-use crate::kernel::interface::{DiskEffect, DiskFault, Event, Host, TornWrite};
+use crate::kernel::interface::{DiskChange, DiskEffect, DiskFault, Event, Host, TornWrite};
 
 /// The page boundary inside a range that has this position, counted in a cycle.
 fn page_boundary(range: &Range<usize>, position: usize) -> Option<usize> {
@@ -44,7 +44,7 @@ impl Files {
     }
 
     /// Reports the change of a file, if it is on the disk.
-    pub(super) fn note_change(&mut self, found: Found, operation: &'static str) {
+    pub(super) fn note_change(&mut self, found: Found, operation: DiskChange) {
         if self.inode(found).storage == Storage::Disk {
             self.count_operation(found.0);
             self.trace_change(found.0, operation);

@@ -18,18 +18,14 @@ use crate::tree::{Content, Tree};
 pub(super) struct Image {
     tree: Arc<Tree>,
     /// The number of names of each node.
-    links: Vec<u32>,
+    links: Arc<[u32]>,
     /// The inodes that the nodes have got.
     inodes: BTreeMap<usize, Inode>,
 }
 
 impl Image {
     pub fn new(tree: Arc<Tree>, top: usize) -> Self {
-        let (mut links, mut pending) = (vec![0; tree.nodes.len()], vec![top]);
-        while let Some(node) = pending.pop() {
-            links[node] += 1;
-            pending.extend(tree.entries(node).into_iter().flat_map(BTreeMap::values));
-        }
+        let links = tree.link_counts(top);
         Self { tree, links, inodes: BTreeMap::new() }
     }
 

@@ -11,7 +11,7 @@ use super::paths::{SEARCH, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, Text, absent, capacity, errno, when};
 use crate::kernel::descriptors::{Id, RealFile};
-use crate::kernel::interface::{Event, Halt};
+use crate::kernel::interface::{DiskChange, Event, Halt};
 
 /// The limit of ext4.
 const FILE_BYTES_MAX: usize = (1 << 44) - 4_096;
@@ -127,7 +127,7 @@ impl Files {
                 self.trace(Event::Written(found.0, &bytes));
             }
             self.report_use(found, libc::IN_MODIFY);
-            self.note_change(found, "write");
+            self.note_change(found, DiskChange::Write);
             if torn.is_some() {
                 return Err(Stop::Halt(Box::new(Halt::Interrupted)));
             }
@@ -153,7 +153,7 @@ impl Files {
         file.contents.resize(length);
         file.mark_modified(now);
         self.report_use(found, libc::IN_MODIFY);
-        self.note_change(found, "resize");
+        self.note_change(found, DiskChange::Resize);
         Ok(0)
     }
 
@@ -201,7 +201,7 @@ impl Files {
         if !keeps_size && range.end > contents.len() {
             return self.resize(found, range.end);
         } else if mode != 0 && self.disks[found.0].has_crash_points {
-            self.note_change(found, "fallocate");
+            self.note_change(found, DiskChange::Allocate);
         }
         Ok(0)
     }

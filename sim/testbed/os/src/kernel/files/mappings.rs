@@ -9,7 +9,7 @@ use super::memory::WRITE_SEALS;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, when};
 use crate::kernel::descriptors::{Device, RealFile};
-use crate::kernel::interface::{Event, Host, STORE};
+use crate::kernel::interface::{DiskChange, Event, Host};
 use crate::kernel::native::mirror::{self, Mirror};
 use crate::kernel::native::{sdk_library, vdso};
 
@@ -105,7 +105,7 @@ impl Files {
             disk.notes.large_mapping = Some(String::from_utf8_lossy(&path).into_owned());
         }
         if has_stores {
-            self.trace(Event::Changed(host, STORE));
+            self.trace(Event::Changed(host, DiskChange::Store));
         }
     }
 

@@ -9,7 +9,7 @@ use super::volumes::System;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Plain, Result, SECOND, Text, USER, errno};
 use crate::kernel::descriptors::{Device, Id, RealFile};
-use crate::kernel::interface::ATTRIBUTES;
+use crate::kernel::interface::DiskChange;
 
 const INODES: u64 = 1 << 24;
 
@@ -189,7 +189,7 @@ impl Files {
     fn touch(&mut self, found: Found) -> Result<()> {
         if self.disks[found.0].has_crash_points {
             self.check_operation(found)?;
-            self.note_change(found, ATTRIBUTES);
+            self.note_change(found, DiskChange::Attributes);
         }
         self.inode(found).times.changed = self.wall_time(found.0);
         self.report_use(found, libc::IN_ATTRIB);

@@ -10,7 +10,7 @@ use super::paths::{READ, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Buffer, Call, Fd, Result, Text, absent, errno};
 use crate::kernel::descriptors::{Id, Object, Output, RealFile};
-use crate::kernel::interface::{Event, Host};
+use crate::kernel::interface::{DiskChange, Event, Host};
 
 /// The alignment that `O_DIRECT` requires.
 const DIRECT_ALIGNMENT: usize = 512;
@@ -214,7 +214,7 @@ impl Files {
         }
         self.permit(parent, WRITE)?;
         self.check_disk(parent, true)?;
-        self.note_change(parent, "create");
+        self.note_change(parent, DiskChange::Create);
         let (host, permissions) = (parent.0, mode & 0o7777 & !self.context().umask);
         let file = File::new(Kind::Regular, permissions, self.inode(parent).storage, self.wall_time(host));
         let volume = self.inode(parent).volume;

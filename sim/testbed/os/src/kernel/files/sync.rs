@@ -7,7 +7,7 @@ use super::contents::EVERYTHING;
 use super::disk::{Disk, Inode, ROOT, Storage};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Halt, Host, Loss, LossKind, SYNC_BEGINS};
+use crate::kernel::interface::{DiskChange, Event, Halt, Host, Loss, LossKind};
 
 /// The shortest duration of a sync, and the largest addition to it, in nanoseconds.
 const SYNC_DURATION: (u64, u64) = (100_000, 2_000_000);
@@ -69,7 +69,7 @@ impl Files {
             return Err(Stop::Halt(Box::new(Halt::AtSync(host))));
         }
         if call.kept.is_none() && self.disks[host].has_crash_points {
-            self.trace(Event::Changed(host, SYNC_BEGINS));
+            self.trace(Event::Changed(host, DiskChange::SyncBegins));
         }
         let (began, disk) = (self.now(), &mut self.disks[host]);
         let covered = call.kept.take().and_then(|kept| kept.downcast().ok()).unwrap_or_else(|| {

@@ -8,6 +8,7 @@ use crate::ambient;
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, Text, USER, errno, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::files::Found;
+use crate::kernel::native::executable::{Executable, PROGRAM_BASE};
 use crate::kernel::native::{mirror, vdso};
 
 pub(super) const WORD: usize = size_of::<u64>();
@@ -32,6 +33,14 @@ fn interpreter(head: &[u8]) -> Option<Vec<Vec<u8>>> {
     };
     let line = trim(head.strip_prefix(b"#!")?.split(|byte| matches!(byte, b'\n' | 0)).next()?)?;
     Some(line.splitn(2, is_blank).filter_map(trim).collect())
+}
+
+/// The path of the interpreter that `execve` needs for a script or an ELF executable with the contents `file`.
+pub fn interpreter_of(file: &[u8]) -> Option<Vec<u8>> {
+    match interpreter(&file[..file.len().min(HEAD_BYTES)]) {
+        Some(words) => words.into_iter().next(),
+        None => Executable::parse(file, PROGRAM_BASE)?.interpreter,
+    }
 }
 
 impl Processes {

@@ -36,6 +36,7 @@ use std::path::PathBuf;
 
 pub(super) use credentials::Ids;
 pub(super) use delivery::Interruption;
+pub use execution::interpreter_of;
 pub(super) use lifecycle::Cloning;
 pub(super) use running::{Ending, Next};
 pub(crate) use template::is_forked;

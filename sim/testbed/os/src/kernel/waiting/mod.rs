@@ -18,7 +18,7 @@ use threads::Thread;
 pub(super) use timers::Due;
 
 use super::abi::{Result, Stop};
-use super::interface::{Conditions, Event, Halt, Host, Options, Tracer};
+use super::interface::{Conditions, DiskChange, Event, Halt, Host, Options, Tracer};
 use crate::clock::Clock;
 
 /// The number of the driver's thread, and that of its process.
@@ -173,7 +173,7 @@ impl Scheduler {
     }
 
     /// Reports a change of a host's disk.
-    pub fn trace_change(&mut self, host: Host, operation: &'static str) {
+    pub fn trace_change(&mut self, host: Host, operation: DiskChange) {
         self.trace(Event::Changed(host, operation));
         self.preempts = self.halt.is_some() && self.hosts[self.host].conditions.halts_at_change;
     }
