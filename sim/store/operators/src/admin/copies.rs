@@ -15,6 +15,8 @@ use eraft_client::store::{Op, Transaction};
 use eraft_env::random::Draw;
 use eraft_ops::Reporter;
 use eraft_ops::backup::{Restore, RestoreOptions};
+use eraft_proto::kv::Put;
+use eraft_proto::kv::mutation::Operation;
 use madsim::time::sleep;
 
 use super::journal::Pairs;
@@ -78,11 +80,15 @@ impl Admin {
                 checked.map_err(|(_, why)| why)?;
             }
         }
-        // A restore repeats the puts of API clients, which api.write would count as second executions. The cluster may refuse it for
-        // the same reasons as a write.
-        if !self.world.plans(FaultKind::ClientApi)
-            && let Ok(violation) = self.restore_into_existing(&store, &path, &saved, draw).await
-        {
+        // A restore repeats the puts of API clients, so api.write must expect one more execution of each.
+        if self.world.plans(FaultKind::ClientApi) {
+            for (key, item) in &saved {
+                let put = Operation::Put(Put { key: key.clone(), value: item.value.clone() });
+                self.world.watcher.calls(|calls| calls.begin_write(&put));
+            }
+        }
+        // The cluster may refuse it for the same reasons as a write.
+        if let Ok(violation) = self.restore_into_existing(&store, &path, &saved, draw).await {
             self.world.check(ADMIN_COPIES, violation);
         }
         Ok(())
