@@ -43,6 +43,11 @@ impl Context {
         Arc::new(Self { options, surroundings, trace: OnceLock::new(), cluster, forwards, jitter, ids })
     }
 
+    /// Returns a context of the same cluster with other `options`.
+    pub(super) fn with_options(&self, options: ClientOptions) -> Arc<Self> {
+        Self::of_cluster(options, self.surroundings.clone(), self.cluster.clone(), self.forwards)
+    }
+
     pub(super) fn clock(&self) -> &Clock {
         &self.surroundings.clock
     }

@@ -101,12 +101,7 @@ impl Client {
 fn group_of(client: &Client) -> Group {
     let own = client.one_group().0.context();
     let options = ClientOptions { backoff_ms: BACKOFF_MS, ..own.options.clone() };
-    Group::configured(Context::of_cluster(
-        options,
-        own.surroundings.clone(),
-        own.cluster.clone(),
-        own.forwards,
-    ))
+    Group::configured(own.with_options(options))
 }
 
 async fn follow(group: Group, seeds: Option<Endpoints>, controllers: impl Fn() -> GroupIdentity) {

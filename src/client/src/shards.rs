@@ -226,7 +226,7 @@ impl Shards {
 
     /// Returns the config of the nodes through which the client has found the cluster, unless the controllers answer.
     async fn config_of_endpoints(&self, deadline: Moment) -> Option<Config> {
-        let Context { cluster, options, surroundings, forwards, .. } = &*self.context;
+        let Context { cluster, options, surroundings, .. } = &*self.context;
         let shard_nodes = cluster
             .endpoints
             .get()?
@@ -244,8 +244,7 @@ impl Shards {
             return None;
         }
         let options = ClientOptions { nodes, ..options.clone() };
-        let endpoints =
-            Group::configured(Context::of_cluster(options, surroundings.clone(), cluster.clone(), *forwards));
+        let endpoints = Group::configured(self.context.with_options(options));
         self.adopted_by(&endpoints, deadline).await
     }
 

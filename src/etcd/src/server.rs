@@ -240,7 +240,8 @@ impl Server {
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
         let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
-        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter);
+        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter)
+            .with_unread_limit(config.unread_bytes_max);
         let (member, mut background) =
             Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
         let _ = for_handler.set(Arc::downgrade(&member));

@@ -186,3 +186,46 @@ async fn invalid_authority_of_old_go_clients_is_accepted() {
         assert_ne!(soon(stream.read_buf(&mut received)).await.unwrap(), 0);
     }
 }
+
+#[tokio::test]
+async fn unread_limit_refuses_only_reads_and_closes_a_stalled_reader() {
+    const MIB: usize = 1 << 20;
+    let mut cluster = Cluster::new(1, "");
+    let mut config = cluster.config(0, "");
+    config.unread_bytes_max = 16 * MIB;
+    cluster.start(0, config).await.unwrap();
+    cluster.put(0, "k", MIB, 0).await.unwrap();
+    let txn = async |ranges: usize, writes: bool| {
+        use pb::request_op::Request::{RequestPut, RequestRange};
+        let mut requests =
+            vec![RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() }); ranges];
+        requests.extend(writes.then(|| RequestPut(pb::PutRequest { key: "w".into(), ..Default::default() })));
+        let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
+        let mut client = KvClient::new(cluster.channel(0)).max_decoding_message_size(usize::MAX);
+        client
+            .txn(pb::TxnRequest { success, ..Default::default() })
+            .await
+            .map(drop)
+            .map_err(|status| status.code())
+    };
+    assert_eq!(txn(17, false).await, Err(Code::ResourceExhausted));
+    assert_eq!(txn(17, true).await, Ok(()));
+
+    // The response has 12 MiB as JSON, which is more than the sockets hold.
+    let body = format!(r#"{{"success":[{}]}}"#, [r#"{"request_range":{"key":"aw=="}}"#; 9].join(","));
+    let request = format!("POST /v3/kv/txn HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut stalled = TcpStream::connect(("127.0.0.1", cluster.ports[0].0)).await.unwrap();
+    stalled.write_all(request.as_bytes()).await.unwrap();
+    let mut status_line = [0; 12];
+    soon(stalled.read_exact(&mut status_line)).await.unwrap();
+    assert!(status_line.ends_with(b"200"));
+    soon(async {
+        while txn(5, false).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    })
+    .await;
+    let mut received = Vec::new();
+    let _closed_or_reset = soon(stalled.read_to_end(&mut received)).await;
+    assert!(received.len() < 12 * MIB);
+}

@@ -23,9 +23,6 @@ use eraft_env::caller::Role;
 use eraft_env::timers::Clock;
 use eraft_env::wire::BoxWire;
 
-/// The limit of the unread responses on [`ClientPorts`]. The largest response of eraft-etcd fits, also as JSON.
-const UNREAD_BYTES_MAX: usize = 1 << 30;
-
 /// Answers HTTP/1 and HTTP/2 requests. Its futures run in their connection's task, so they must not compute for long.
 pub type Handler = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<Response> + Send + Sync>;
 
@@ -118,7 +115,12 @@ impl ClientPorts {
     pub fn new(name: String, http2_filter: Filter) -> Self {
         // The rest is for the pending connections of the node's own port.
         let limit = ConnectionLimit::new(&name, files_max() - files_max() / 16);
-        Self { name, limit, unsent: Unsent::with_limit(Clock::default(), UNREAD_BYTES_MAX), http2_filter }
+        Self { name, limit, unsent: Unsent::new(Clock::default()), http2_filter }
+    }
+
+    /// Replaces the node's usual limit on unread responses.
+    pub fn with_unread_limit(self, bytes_max: usize) -> Self {
+        Self { unsent: Unsent::with_limit(Clock::default(), bytes_max), ..self }
     }
 
     /// Passes all requests on `tcp` to `handler`. Once `stopped` completes, lets requests in flight finish and returns.

@@ -17,15 +17,30 @@ use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command;
 
 impl Worker {
-    /// Adopts the controllers' version floor if it is higher than the group's, and raises it if the group's versions are ahead of
-    /// it and of the clock.
-    pub(super) async fn exchange_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
-        let Some(floor) = registry.version_floor else { return Ok(()) };
-        let versions =
-            self.handle.inspect(Versions::of).await.ok_or_else(|| "the replica has stopped".to_owned())?;
-        if floor > versions.floor && self.handle.all_apply(LOG_VERSION_FLOOR) {
+    async fn versions(&self) -> Result<Versions, String> {
+        self.handle.inspect(Versions::of).await.ok_or_else(|| "the replica has stopped".to_owned())
+    }
+
+    /// Adopts the controllers' version floor, if it is higher than the group's. Returns the group's versions if it had to read them.
+    pub(super) async fn adopt_version_floor(&self, registry: &Registry) -> Result<Option<Versions>, Failed> {
+        let floor = registry.version_floor();
+        if floor == 0 || !self.handle.all_apply(LOG_VERSION_FLOOR) {
+            return Ok(None);
+        }
+        let versions = self.versions().await?;
+        if floor > versions.floor {
             self.propose(command::Operation::VersionFloor(floor)).await?;
         }
+        Ok(Some(versions))
+    }
+
+    /// Adopts the controllers' version floor, and raises it if the group's versions are ahead of it and of the clock.
+    pub(super) async fn exchange_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
+        let Some(floor) = registry.version_floor else { return Ok(()) };
+        let versions = match self.adopt_version_floor(registry).await? {
+            Some(versions) => versions,
+            None => self.versions().await?,
+        };
         if let Some(version) = version_to_report(versions.highest, floor, self.surroundings.clock.wall_ms()) {
             // A failure is repaired by the next comparison.
             let _ = self.report(self.handle.identities(), Claim::None, version).await;
@@ -34,6 +49,8 @@ impl Worker {
     }
 
     /// Deletes the copies whose next owners already have the shards. Never returns.
+    ///
+    /// It polls even if the group knows of no loss, because a group on old disks cannot know. A poll reads one small record per shard.
     pub(super) async fn delete_obsolete_copies(&self) {
         let data_lost = self.data_lost;
         loop {
