@@ -104,7 +104,7 @@ fuzz-scenarios: ### run each scenario with random faults alone, and check that n
 
 fuzz-production: setup ### fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
 	$(PRODUCTION) fuzz --seeds $(FUZZ_SEEDS)
-	@for file in sim/production/mutants/*.json; do mutant=$$(basename $$file .json); \
+	@for file in sim/store/production/mutants/*.json; do mutant=$$(basename $$file .json); \
 	  $(PRODUCTION) fuzz $$mutant --seeds 0..5000 --check-determinism 0 | grep ': fail: ' || \
 	  { echo "$$mutant is not detected" >&2; exit 1; }; done
 
@@ -148,7 +148,7 @@ lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 
 fmt:
 	cargo fmt --all --check
-	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs sim/testbed/compatibility/src/main.rs checker/comparison/src/main.rs
+	rustfmt --edition 2024 --check sim/testbed/adapters/*/sim.rs sim/testbed/benchmark/*/main.rs sim/testbed/compatibility/src/main.rs checker/comparison/src/main.rs
 
 clippy-real:
 	cargo clippy --workspace --all-targets -- -D warnings

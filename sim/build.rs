@@ -6,12 +6,12 @@
 use std::process::Command;
 
 fn main() {
-    for path in ["src", "store", "testbed/core/src", "../checker/src", "../Cargo.lock"] {
+    for path in ["src", "testbed/core/src", "../checker/src", "../Cargo.lock"] {
         println!("cargo:rerun-if-changed={path}");
     }
-    let store = std::fs::read_dir("../src").into_iter().flatten().flatten();
-    // eraft-etcd does not run on madsim.
-    for entry in store.filter(|entry| entry.file_name() != "etcd") {
+    let entries = ["../src", "store"].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let not_built = ["etcd", "production", "blind_spots"];
+    for entry in entries.filter(|entry| not_built.iter().all(|name| entry.file_name() != *name)) {
         println!("cargo:rerun-if-changed={}", entry.path().display());
     }
     let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);

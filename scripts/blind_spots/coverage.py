@@ -169,7 +169,7 @@ def report() -> None:
         for crate in crates
         for file in read_crate(source, crate, ALL_BUILDS if crate in built["crates"] else production)
     ]
-    reasons = coverage_report.read_reasons(ROOT / "sim/blind_spots/uncovered.toml")
+    reasons = coverage_report.read_reasons(ROOT / "sim/store/blind_spots/uncovered.toml")
     simulated = measure(SIMULATOR, built["root"])
     summary, details = coverage_report.render(files, simulated, reasons)
     product = [*files, *read_crate(source, ".", production)]

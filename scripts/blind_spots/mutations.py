@@ -110,6 +110,6 @@ def run(half: str, only: str, limit: int | None, seconds_max: float, scale: floa
 
 def report(half: str) -> None:
     description, sample = read_sample()
-    labels = mutation_report.read_labels(ROOT / "sim/blind_spots/survivors.toml")
+    labels = mutation_report.read_labels(ROOT / "sim/store/blind_spots/survivors.toml")
     results = {identity: Result(**entry) for name in HALVES for identity, entry in journal(name).entries.items()}
     print(description + "\n" + mutation_report.render(sample, results, labels, half))

@@ -184,5 +184,5 @@ class ReportTests(unittest.TestCase):
                 self.assertRaises(Failure, read_labels, path)
 
     def test_checked_in_lists_are_well_formed(self) -> None:
-        read_labels(ROOT / "sim/blind_spots/survivors.toml")
-        read_reasons(ROOT / "sim/blind_spots/uncovered.toml")
+        read_labels(ROOT / "sim/store/blind_spots/survivors.toml")
+        read_reasons(ROOT / "sim/store/blind_spots/uncovered.toml")

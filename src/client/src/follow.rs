@@ -12,7 +12,6 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Members;
-use crate::context::Context;
 use crate::discover::{Discovered, Expected, ask_all};
 use crate::group::Group;
 use crate::session::{Request, Router as _};
