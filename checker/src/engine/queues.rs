@@ -20,6 +20,7 @@ use crate::engine::budget::Budget;
 use crate::engine::part::Part;
 use crate::engine::window::NEVER;
 use crate::model::{Model, Passage};
+use crate::sorted;
 
 /// An operation: its place, and the events of its invocation and its return, which may be [`NEVER`].
 #[derive(Clone, Copy)]
@@ -123,7 +124,7 @@ impl Queue {
     fn is_impossible(&self) -> bool {
         let mut certain: Vec<&Element> =
             self.elements.iter().filter(|element| element.came.returned != NEVER).collect();
-        certain.sort_unstable_by_key(|element| element.came.returned);
+        sorted::by_rank(&mut certain, |element| [element.came.returned, 0]);
         let (mut last_left, mut unseen) = (0, 0);
         let mut so_far: Vec<(usize, usize)> = Vec::with_capacity(certain.len());
         for element in &certain {
@@ -218,7 +219,7 @@ impl Queue {
         if missing.len() > self.unseen.len() {
             return None;
         }
-        missing.sort_unstable_by_key(|element| element.came.returned);
+        sorted::by_rank(&mut missing, |element| [element.came.returned, 0]);
         for (element, taker) in missing.into_iter().zip(&self.unseen) {
             element.left = Some(*taker);
         }
@@ -234,7 +235,7 @@ impl Queue {
             self.elements.iter().copied().filter(|element| element.left.is_some()).collect();
         let sorted_by = |end: fn(&Element) -> usize| {
             let mut numbers: Vec<usize> = (0..leaving.len()).collect();
-            numbers.sort_unstable_by_key(|number| end(&leaving[*number]));
+            sorted::by_rank(&mut numbers, |number| [end(&leaving[*number]), 0]);
             numbers.into_iter().peekable()
         };
         let (mut coming, mut going) =

@@ -7,6 +7,7 @@ use super::graph::{Dependency, Edge};
 use super::history::{History, NIL, Workload};
 use super::infer::{Fact, Inference};
 use super::report::{Finding, Member, Step};
+use crate::sorted;
 
 /// The number of dependencies or constraints that a finding lists.
 const STEPS_MAX: usize = 50;
@@ -86,7 +87,7 @@ impl<'h> Cast<'h> {
         let related = writes.iter().copied().filter(is_related).take(STEPS_MAX);
         let (mut seen, missed): (Vec<u32>, Vec<u32>) = related.partition(|write| place(write).is_some());
         seen.extend(Some(source).filter(|source| writes.contains(source)));
-        seen.sort_by_key(place);
+        sorted::by_rank(&mut seen, |write| place(write).map_or([0, 0], |place| [1, place]));
         let (mut text, mut precedes) = (self.did_at_key(read), String::new());
         if is_list && !seen.is_empty() {
             let element = |write: &u32| {
@@ -149,7 +150,7 @@ impl Inference<'_> {
             reads.map(|read| cast.constraint(anomaly, *read, &writes)).collect();
         if matches!(anomaly.kind, AnomalyKind::GSingle | AnomalyKind::GNonadjacent) {
             let mut writes = writes;
-            writes.sort_by_key(|write| history.op(*write).key);
+            sorted::by_rank(&mut writes, |write| [history.op(*write).key as usize, 0]);
             writes.dedup_by_key(|write| (history.op(*write).key, history.op(*write).transaction));
             let keys = writes.chunk_by(|one, other| history.op(*one).key == history.op(*other).key);
             constraints.extend(keys.filter(|writes| writes.len() > 1).map(|writes| {

@@ -209,7 +209,7 @@ impl Inference<'_> {
         let transactions = || (0..).zip(&history.transactions);
         let mut commits: Vec<(usize, u32)> =
             transactions().map(|(number, one)| (one.committed_at(), number)).collect();
-        commits.sort();
+        commits.sort_unstable();
         let mut commits = commits.into_iter().peekable();
         let (mut previous, mut hub) = (FxHashMap::default(), NIL);
         for (number, transaction) in transactions().filter(|(number, _)| self.committed[*number as usize]) {

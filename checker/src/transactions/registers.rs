@@ -10,6 +10,7 @@
 use super::consistency::{AnomalyKind, Order};
 use super::history::NIL;
 use super::infer::{Inference, Successor};
+use crate::sorted;
 
 /// The number of concurrent transactions that a later one is ordered after. The bound keeps the graph linear in size.
 const PREDECESSORS_MAX: usize = 8;
@@ -101,7 +102,7 @@ impl Inference<'_> {
         let owner = |visit: &Visit| history.owner(visit[0]);
         if history.has_invocations {
             let mut by_commit = visits.clone();
-            by_commit.sort_by_key(|visit| owner(visit).committed_at());
+            sorted::by_rank(&mut by_commit, |visit| [owner(visit).committed_at(), 0]);
             let mut by_commit = by_commit.into_iter().peekable();
             // The committed visits that no other committed visit follows.
             let mut latest: Vec<Visit> = Vec::new();
@@ -116,7 +117,7 @@ impl Inference<'_> {
             }
         }
         if history.has_processes {
-            visits.sort_by_key(|visit| owner(visit).process);
+            sorted::by_rank(&mut visits, |visit| [owner(visit).process as usize, 0]);
             for pair in visits.windows(2) {
                 let (before, after) = (owner(&pair[0]), owner(&pair[1]));
                 if before.process == after.process && before.committed_at() < after.invoked.event {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use serde_json::{Value as Json, json};
 
 use super::history::{History, NIL, Outcome, Transaction, Workload};
+use crate::sorted;
 
 impl History {
     /// Writes the history as JSON Lines, without its notes. An EDN keyword becomes a string with a leading colon.
@@ -19,7 +20,7 @@ impl History {
             events.extend(self.has_invocations.then_some((transaction.invoked, transaction, None)));
             events.extend(transaction.completed.map(|at| (at, transaction, Some(transaction.outcome))));
         }
-        events.sort_unstable_by_key(|(at, ..)| at.event);
+        sorted::by_rank(&mut events, |(at, ..)| [at.event, 0]);
         for (at, transaction, outcome) in events {
             let process = if self.has_processes {
                 format!(r#""process":{},"#, transaction.process)

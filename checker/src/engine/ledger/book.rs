@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 use crate::engine::part::Part;
 use crate::history::Outcome;
 use crate::model::{Entry, Model, Tally};
+use crate::sorted;
 
 /// The number of a kind of change.
 pub(super) type KindId = u32;
@@ -179,7 +180,7 @@ impl Book {
     }
 
     fn put_in_order(&mut self, mut events: Vec<(usize, Event)>) -> Option<()> {
-        events.sort_unstable_by_key(|(event, _)| *event);
+        sorted::by_rank(&mut events, |(event, _)| [*event, 0]);
         let mut offered = vec![0; self.kinds.len()];
         for (instant, (_, event)) in events.iter().enumerate() {
             let instant = u32::try_from(instant).ok()?;

@@ -6,6 +6,7 @@ use crate::models::list::ListOp;
 use crate::models::register::{RegisterOp, RegisterRet};
 use crate::read::AnyHistory;
 use crate::read::lines::Malformed;
+use crate::sorted;
 use crate::transactions::{self, HistoryBuilder, MicroOp};
 use crate::value::Value;
 
@@ -58,7 +59,7 @@ fn lift<O, R>(
         events.push((one.invoked, one.process, &one.op, Event::Invoke(false)));
         events.push((one.returned, one.process, &one.op, Event::Fail));
     }
-    events.sort_unstable_by_key(|(at, ..)| at.event);
+    sorted::by_rank(&mut events, |(at, ..)| [at.event, 0]);
     let mut builder = HistoryBuilder::new();
     for (Position { line, time_ns, .. }, process, op, event) in events {
         let ops = |ret| convert(op, ret).map(|op| [op]).ok_or_else(|| Malformed::new(line, 1, UNSUPPORTED));
