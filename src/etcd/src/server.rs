@@ -28,6 +28,8 @@ use eraft_proto::fencing::ETCD_CLUSTER_PREFIX as CLUSTER_PREFIX;
 /// Follows the token in the name of a restored cluster, with the snapshot's checksum. Only members with the same snapshot can
 /// therefore bootstrap together, and none serves before it is loaded.
 const RESTORED: &str = "+snapshot-";
+/// The limit of the responses that clients have not read. The largest response fits, also as JSON.
+const UNREAD_BYTES_MAX: usize = 1 << 30;
 /// The time for the requests in flight at a shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
@@ -187,6 +189,13 @@ pub struct Server {
 impl Server {
     /// Opens the data and the ports. Requests wait until the cluster has a leader.
     pub async fn start(config: Config) -> Result<Self, StartError> {
+        Self::start_with_limit(config, UNREAD_BYTES_MAX).await
+    }
+
+    pub(crate) async fn start_with_limit(
+        config: Config,
+        unread_bytes_max: usize,
+    ) -> Result<Self, StartError> {
         for warning in &config.warnings {
             tracing::warn!(target: "eraft::etcd", "{warning}");
         }
@@ -240,8 +249,8 @@ impl Server {
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
         let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
-        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter)
-            .with_unread_limit(config.unread_bytes_max);
+        let shared_limit =
+            ClientPorts::new(config.name.clone(), api::authority::filter).with_unread_limit(unread_bytes_max);
         let (member, mut background) =
             Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
         let _ = for_handler.set(Arc::downgrade(&member));

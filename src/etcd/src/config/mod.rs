@@ -16,8 +16,6 @@ use eraft_node::process::tls::{Files, Own};
 
 /// The highest value of `--max-request-bytes`.
 pub(crate) const REQUEST_BYTES_CEILING: usize = 32 << 20;
-/// The limit of the responses that clients have not read. The largest response fits, also as JSON.
-const UNREAD_BYTES_MAX: usize = 1 << 30;
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// An invalid or unsupported setting.
@@ -131,7 +129,6 @@ pub struct Config {
     pub election_timeout: Duration,
     /// 0 if there is no quota.
     pub quota_bytes: u64,
-    pub(crate) unread_bytes_max: usize,
     pub retention: Retention,
     pub request_bytes_max: usize,
     pub txn_operations_max: usize,
@@ -202,7 +199,6 @@ impl Config {
             has_gateway: flags.text("enable-grpc-gateway") == "true",
             heartbeat: Duration::from_millis(heartbeat),
             election_timeout: Duration::from_millis(election_timeout),
-            unread_bytes_max: UNREAD_BYTES_MAX,
             quota_bytes: match flags.get(
                 "quota-backend-bytes",
                 "a number of bytes",

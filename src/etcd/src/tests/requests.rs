@@ -11,6 +11,7 @@ use super::cluster::{Cluster, soon};
 use crate::proto::pb::watch_request::RequestUnion;
 use crate::proto::pb::{self, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
 use crate::proto::{EventType, KeyValue};
+use crate::server::Server;
 
 pub const QUICK: &str = "--heartbeat-interval 50 --election-timeout 300";
 
@@ -190,10 +191,8 @@ async fn invalid_authority_of_old_go_clients_is_accepted() {
 #[tokio::test]
 async fn unread_limit_refuses_only_reads_and_closes_a_stalled_reader() {
     const MIB: usize = 1 << 20;
-    let mut cluster = Cluster::new(1, "");
-    let mut config = cluster.config(0, "");
-    config.unread_bytes_max = 16 * MIB;
-    cluster.start(0, config).await.unwrap();
+    let cluster = Cluster::new(1, "");
+    let _server = Server::start_with_limit(cluster.config(0, ""), 16 * MIB).await.unwrap();
     cluster.put(0, "k", MIB, 0).await.unwrap();
     let txn = async |ranges: usize, writes: bool| {
         use pb::request_op::Request::{RequestPut, RequestRange};
