@@ -1,13 +1,18 @@
 //! `inspect`: arguments and output. [`crate::ops::inspect`] runs the checks.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::client::Reach;
 use super::failure::{Code, Failure};
-use super::output::Output;
+use super::output::{Output, note};
 use super::target::{Fallback, TargetArgs};
 use super::values::duration;
+use crate::env::Surroundings;
+use crate::env::names::written;
 use crate::ops::inspect::{Finding, Inspection, inspect};
+use crate::ops::rpc::{ANSWER_MAX, ask};
+use crate::ops::status::ClusterStatus;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Inspect {
@@ -24,7 +29,11 @@ pub(super) struct Inspect {
 impl Inspect {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let target = self.target.resolve(&self.reach, Fallback::Silent).await?;
-        let Inspection { status, verdict, .. } = inspect(&self.reach.connect(&target)?, self.patience).await;
+        let connection = self.reach.connect(&target)?;
+        let Inspection { status, verdict, .. } = inspect(&connection, self.patience).await;
+        for endpoint in self.target.endpoints().into_iter().flat_map(|endpoints| endpoints.dialable()) {
+            warn_if_outside(endpoint, &status, &connection.surroundings).await;
+        }
         if output.is_json() {
             output.json(&verdict)?;
         } else {
@@ -38,6 +47,23 @@ impl Inspect {
             None if verdict.is_healthy() => Ok(()),
             None => Err(Failure::new(Code::Refused, "")),
         }
+    }
+}
+
+/// Warns if a node that was not `inspected` answers at `endpoint`. Only the first endpoint to answer has named the members.
+async fn warn_if_outside(endpoint: SocketAddr, inspected: &ClusterStatus, around: &Surroundings) {
+    let address = written(endpoint);
+    if inspected.nodes.iter().any(|node| node.address == address) {
+        return;
+    }
+    let Ok(found) = ask(endpoint, ANSWER_MAX, around).await else { return };
+    let is_alias =
+        inspected.nodes.iter().filter_map(|node| node.status()).any(|status| status.run == found.run);
+    if !is_alias {
+        let role = line(&found.role);
+        note(&format!(
+            "warning: the node at {address} (role: {role}) is not a member of this cluster; inspect that endpoint alone"
+        ));
     }
 }
 

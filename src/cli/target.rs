@@ -143,6 +143,14 @@ impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> TargetArgs<HAS_CTRLERS, H
         self.given.is_some()
     }
 
+    /// The endpoints, if a flag or a variable gives them.
+    pub(super) fn endpoints(&self) -> Option<&Endpoints> {
+        match &self.given {
+            Some(Given::Endpoints(endpoints)) => Some(endpoints),
+            _ => None,
+        }
+    }
+
     /// Whether `--ctrlers` or `--cluster` lists the nodes, so that nothing has to be discovered.
     pub(super) fn lists_nodes(&self) -> bool {
         matches!(self.given, Some(Given::Target(_)))

@@ -174,6 +174,24 @@ fn command_does_not_follow_a_member_address_to_another_cluster() {
 }
 
 #[test]
+fn inspect_warns_of_an_endpoint_outside_the_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
+    let _clusters = [port, port + 1].map(|port| {
+        Server::start(&mut crate::support::serve(
+            1,
+            &addresses(port, 1),
+            &directory.path().join(port.to_string()),
+        ))
+    });
+    through(&addresses(port, 1), "put a 1").printed("OK\n");
+    through(&addresses(port + 1, 1), "put a 1").printed("OK\n");
+    let warnings = |endpoints: &str| through(endpoints, "inspect").err.matches("is not a member").count();
+    assert_eq!(warnings(&addresses(port, 2)), 1);
+    assert_eq!(warnings(&format!("127.0.0.1:{port},localhost:{port}")), 0);
+}
+
+#[test]
 fn new_client_reads_through_a_shard_node_while_the_controllers_are_down() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = addresses(free_ports(1), 1);

@@ -52,7 +52,8 @@ impl Endpoints {
         self.requires_tls
     }
 
-    pub(crate) fn dialable(&self) -> Vec<SocketAddr> {
+    #[doc(hidden)]
+    pub fn dialable(&self) -> Vec<SocketAddr> {
         self.addresses.iter().filter_map(|address| one_dialable(address)).collect()
     }
 }
