@@ -149,6 +149,8 @@ pub(super) async fn replaced_controller(sandbox: &Sandbox) -> Checked {
     cluster.prepare(102, 1, 0).start(1);
     sleep_ms(SETTLES_MS).await;
     replace_first_node(&cluster.ctrlers).await?;
+    // The operator learns the new controller from the old one.
+    cluster.config().await?;
     sleep_ms(SETTLES_MS).await;
     cluster.ctrlers.stop(1).await;
     for joined_or_standby in [100, 102] {
