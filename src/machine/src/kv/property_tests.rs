@@ -81,8 +81,17 @@ fn opened(limits: KvLimits) -> Group {
     group
 }
 
+#[test]
+fn a_table_whose_expiry_queue_ends_before_its_start_is_an_error() {
+    let mut group = opened(limits());
+    let table = eraft_messages::kv::SessionTable { expiry_first: 1, ..Default::default() };
+    group.map.insert(b"t".to_vec(), prost::Message::encode_to_vec(&table));
+    let at = Position { index: Index(10), term: Term(1) };
+    assert!(group.machine.apply(&group.map, at, &open(9, 7)).is_err());
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig { cases: 512, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn every_number_runs_at_most_once_and_a_retry_gets_the_first_reply(arrivals in arrivals()) {

@@ -289,12 +289,12 @@ pub(super) fn remember(session: &mut Session, sequence: u64, result: &MutationRe
 /// Reads the table from the store; it is empty before the first session.
 #[doc(hidden)]
 pub fn load_table(view: &dyn View) -> Result<SessionTable, ViewError> {
-    match view.peek(TABLE_KEY)? {
-        None => Ok(SessionTable::default()),
-        Some(record) => {
-            SessionTable::decode(&*record).map_err(|error| damaged(TABLE_KEY, &error.to_string()))
-        }
+    let Some(record) = view.peek(TABLE_KEY)? else { return Ok(SessionTable::default()) };
+    let table = SessionTable::decode(&*record).map_err(|error| damaged(TABLE_KEY, &error.to_string()))?;
+    if table.expiry_first > table.expiry_next {
+        return Err(damaged(TABLE_KEY, "more idempotency records have expired than were created"));
     }
+    Ok(table)
 }
 
 /// Counts the open sessions by scanning their records instead of reading the session table.
