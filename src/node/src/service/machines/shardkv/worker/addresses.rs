@@ -48,12 +48,16 @@ impl Worker {
         let addresses: Vec<String> = voters.iter().map(|member| member.address.clone()).collect();
         let updates = self.needs_update(record, latest, &voters, &addresses).await?;
         let node_address = self.handle.own_address();
-        if self.may_be_old_copy(record) {
-            let concerns = updates.then(|| (Topic::Copy, self.ask_for_confirmation(record)));
-            self.tell(|topic| *topic == Topic::Copy, concerns.into_iter().collect());
+        let may_be_old_copy = self.may_be_old_copy(record);
+        if may_be_old_copy && updates {
+            let concerns = Concerns::from([(Topic::Copy, self.ask_for_confirmation(record))]);
+            self.tell(|topic| *topic == Topic::Copy, concerns);
+        } else {
+            self.check_for_copy(record, &status).await;
+        }
+        if may_be_old_copy {
             return Ok(());
         }
-        self.check_for_copy(record, &status).await;
         let is_advertised = addresses.iter().all(|address| record.advertised.contains(address));
         let is_reporter = record.reporter == self.node.0 && record.reporter_address == node_address;
         if !updates && is_advertised && (is_reporter || voters.len() > 1) {
