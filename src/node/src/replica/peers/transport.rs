@@ -251,11 +251,14 @@ impl Outbound {
         let (backoff_min, backoff_max) = self.options.reconnect_backoff_ms;
         let mut backoff_ms = backoff_min;
         let mut redials_until = Moment::default();
+        // When the attempt at the configured address began, if the current one is its sequel at the recorded address.
+        let mut round_started = None;
         loop {
             // A stream is opened only when there is a message to send, so an unused peer costs nothing. A node without a leader sends
             // one per election timeout, which is too rare for the grace period of `claims.rs`, so it also connects in between.
             let mut first = None;
-            if self.surroundings.clock.now() >= redials_until || self.queue.is_closed() {
+            let redials = round_started.is_some() || self.surroundings.clock.now() < redials_until;
+            if !redials || self.queue.is_closed() {
                 let Some(message) = self.queue.recv().await else { return };
                 first = Some(message);
             }
@@ -304,6 +307,14 @@ impl Outbound {
             if !has_held && !self.hung_up {
                 self.membership_state.missed(self.to);
             }
+            // Both addresses share one pause. Otherwise a wrong list would halve the rate of attempts at the right one, and the peer's
+            // grace period could pass between two of them.
+            let has_other_address = self.membership_state.way_to(self.to, self.address) != self.address;
+            if !has_held && has_other_address && self.dialed == self.address && round_started.is_none() {
+                round_started = Some(started);
+                continue;
+            }
+            let started = round_started.take().unwrap_or(started);
             // A stream that the peer accepted was broken by the network. Longer pauses would only cause elections.
             let is_good = is_good || (has_held && !is_rejected);
             backoff_ms = if is_good { backoff_min } else { backoff_max.min(backoff_ms * 2) };
