@@ -63,10 +63,13 @@ impl SlowAttempt<'_> {
         let extended_until =
             started.after(self.limit.saturating_mul(growth).min(self.deadline.since(started)));
         if self.is_large {
-            // The node may be receiving the request or storing it, for as long as it responds on another connection.
-            let beside = Connection::new(self.connection.node(), self.connection.address(), self.context);
-            while ping(&beside, PING_ATTEMPTS * self.limit).await {
-                clock.sleep(self.limit).await;
+            if self.await_arrival().await {
+                // The node's own deadline runs from the arrival, and its reply needs time too. After that, one of the two is lost.
+                clock
+                    .sleep(
+                        self.limit.saturating_mul(growth.saturating_add(1)).min(self.deadline.since(started)),
+                    )
+                    .await;
             }
             clock.sleep_until(extended_until).await;
         } else {
@@ -76,6 +79,21 @@ impl SlowAttempt<'_> {
             }
             clock.sleep_until(started.after(self.limit)).await;
         }
+    }
+
+    /// Waits until a large request is no longer in flight, which a ping behind it on the same stream shows. Returns false if the node
+    /// stops responding on another connection first.
+    async fn await_arrival(&self) -> bool {
+        let clock = self.context.clock();
+        let beside = Connection::new(self.connection.node(), self.connection.address(), self.context);
+        while ping(&beside, PING_ATTEMPTS * self.limit).await {
+            let next_round = clock.now().after(self.limit);
+            if ping(self.connection, self.limit).await {
+                return true;
+            }
+            clock.sleep_until(next_round).await;
+        }
+        false
     }
 }
 
