@@ -17,6 +17,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use futures_util::future::BoxFuture;
+
 use super::Outcome;
 use super::connection::Connection;
 use crate::context::Context;
@@ -382,6 +384,22 @@ impl Group {
 
 impl Router for Group {
     async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
+        self.start_sending(request, deadline).await
+    }
+}
+
+impl Group {
+    /// Boxed, so that the retry loop is compiled once and not in every crate that awaits it.
+    #[inline(never)]
+    fn start_sending<'a>(
+        &'a self,
+        request: &'a Request<'_>,
+        deadline: Moment,
+    ) -> BoxFuture<'a, Outcome<pb::Done>> {
+        Box::pin(self.send_with_retries(request, deadline))
+    }
+
+    async fn send_with_retries(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let mut attempts = Attempts::new(&self.context, request, deadline);
         let mut node = self.first_for(request);
         if self.context.surroundings.buggify.forces(Point::ForgetfulClient) {

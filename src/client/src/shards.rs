@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::ctrler::{ConfigCache, found};
 use super::group::{Attempt, Attempts, Group};
 use super::members::named_members;
@@ -376,6 +378,22 @@ impl Shards {
 
 impl Router for Shards {
     async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
+        self.start_sending(request, deadline).await
+    }
+}
+
+impl Shards {
+    /// Boxed, so that the retry loop is compiled once and not in every crate that awaits it.
+    #[inline(never)]
+    fn start_sending<'a>(
+        &'a self,
+        request: &'a Request<'_>,
+        deadline: Moment,
+    ) -> BoxFuture<'a, Outcome<pb::Done>> {
+        Box::pin(self.send_with_retries(request, deadline))
+    }
+
+    async fn send_with_retries(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let Some(shard) = request.shard else {
             let detail = "the operation does not specify a shard".to_owned();
             return Outcome::Refused(Refused { unavailable: false, detail });
