@@ -23,3 +23,17 @@ impl Surroundings {
 pub fn surroundings(purpose: &str) -> io::Result<Surroundings> {
     Surroundings::system(purpose)
 }
+
+/// Starts `work` on another thread. It continues if the future is dropped.
+#[doc(hidden)]
+pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> crate::BoxFuture<T> {
+    let task = tokio::task::spawn_blocking(work);
+    Box::pin(async move {
+        match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and is about to drop this future.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    })
+}

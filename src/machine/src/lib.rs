@@ -58,6 +58,18 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     fn apply(&self, view: &dyn View, at: Position, command: &[u8])
     -> Result<(Batch, Self::Reply), ViewError>;
 
+    /// Like [`Self::apply`], but returns `None` without any effect if the entry needs too much work for the replica's event loop. The
+    /// driver then calls [`Self::apply`] on another thread, with a copy of the state.
+    #[doc(hidden)]
+    fn apply_if_small(
+        &self,
+        view: &dyn View,
+        at: Position,
+        command: &[u8],
+    ) -> Result<Option<(Batch, Self::Reply)>, ViewError> {
+        self.apply(view, at, command).map(Some)
+    }
+
     /// Answers a query from `view`. The driver makes sure that the view is recent enough.
     fn read(&self, view: &dyn View, query: &Self::Query) -> Result<Self::Answer, ViewError>;
 

@@ -37,6 +37,12 @@ impl Erased {
 /// The methods of [`StateMachine`] on erased values.
 pub(crate) trait DynMachine: Send + Sync {
     fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, AnyReply), ViewError>;
+    fn apply_if_small(
+        &self,
+        view: &dyn View,
+        at: Position,
+        command: &[u8],
+    ) -> Result<Option<(Batch, AnyReply)>, ViewError>;
     fn read(&self, view: &dyn View, query: &AnyQuery) -> Result<AnyAnswer, ViewError>;
     fn is_own(&self) -> fn(&[u8]) -> bool;
     fn own_prefixes_in(&self, view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError>;
@@ -59,6 +65,16 @@ impl<M: StateMachine> DynMachine for Typed<M> {
     fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, AnyReply), ViewError> {
         let (batch, reply) = self.0.apply(view, at, command)?;
         Ok((batch, Erased::new(reply)))
+    }
+
+    fn apply_if_small(
+        &self,
+        view: &dyn View,
+        at: Position,
+        command: &[u8],
+    ) -> Result<Option<(Batch, AnyReply)>, ViewError> {
+        let applied = self.0.apply_if_small(view, at, command)?;
+        Ok(applied.map(|(batch, reply)| (batch, Erased::new(reply))))
     }
 
     fn read(&self, view: &dyn View, query: &AnyQuery) -> Result<AnyAnswer, ViewError> {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 
 use super::context::Context;
@@ -11,19 +12,41 @@ use super::timers::{Alarm, Timers};
 use crate::replica::machine::{AnyAnswer, AnyQuery, AnyReply, DynMachine};
 use crate::replica::options::{Options, ms};
 use crate::replica::outcome::ReplicaError;
+use crate::replica::stores::large_batch::{LargeBatch, in_background};
 use crate::replica::stores::state::{State, Summary};
 use eraft_base::types::Index;
 use eraft_env::buggify::Point;
 use eraft_env::observe::{Event as Observed, Measured};
 use eraft_env::timers::Moment;
-use eraft_machine::view::ViewError;
+use eraft_machine::view::{Batch, ViewError};
 use eraft_raft::{Entry, Log, Membership, Payload, Position, Raft};
-use eraft_storage::{StorageError, Store};
+use eraft_storage::{BoxFuture, StorageError, Store};
 
 /// One write of the overlay to the state store.
 pub(super) struct Flush {
     summary: Summary,
     started: Option<Moment>,
+}
+
+/// The result of an entry that was applied to a copy of the state.
+pub(super) struct LargeEntry {
+    batch: Batch,
+    prepared: LargeBatch,
+    reply: AnyReply,
+}
+
+/// Background work that has ended.
+pub(super) enum Completion {
+    Flush(Flush, Result<(), StorageError>),
+    Entry(Result<LargeEntry, ViewError>),
+}
+
+/// The result of [`Applier::apply`].
+pub(super) enum Progress {
+    /// Holds the state machine's reply if the entry is a command.
+    Applied(Option<AnyReply>),
+    /// The entry ends with a [`Completion::Entry`].
+    InBackground,
 }
 
 /// The state machine, its state, and the committed entries that have yet to be applied.
@@ -33,6 +56,8 @@ pub(super) struct Applier {
     flush: InFlight<Flush>,
     /// The committed entries that wait because the overlay is full or the time slice has ended.
     backlog: VecDeque<Entry>,
+    /// Applies the first entry of the backlog on another thread. The state does not change meanwhile.
+    large_entry: Option<BoxFuture<Result<LargeEntry, ViewError>>>,
     /// The end of this loop iteration's time slice, or `None` if the iteration has not applied an entry yet.
     slice_end: Option<Moment>,
     ran_out_of_time: bool,
@@ -48,6 +73,7 @@ impl Applier {
             state,
             flush: InFlight::default(),
             backlog: VecDeque::new(),
+            large_entry: None,
             slice_end: None,
             ran_out_of_time: false,
             waiters,
@@ -120,10 +146,11 @@ impl Applier {
         self.backlog.extend(committed);
     }
 
-    /// Whether applying cannot keep up with commits. Entries that only wait for the next time slice are ignored, unless
-    /// there are at least as many as the inbox holds.
+    /// Whether applying cannot keep up with commits. Entries that only wait for the next time slice or for a large entry are
+    /// ignored, unless there are at least as many as the inbox holds.
     pub fn is_overloaded(&self, options: &Options) -> bool {
-        !self.backlog.is_empty() && (!self.ran_out_of_time || self.backlog.len() >= options.inbox_capacity)
+        let is_working = self.ran_out_of_time || self.large_entry.is_some();
+        !self.backlog.is_empty() && (!is_working || self.backlog.len() >= options.inbox_capacity)
     }
 
     /// Whether the last round stopped at the end of its time slice, so that the loop must continue without sleeping.
@@ -146,6 +173,7 @@ impl Applier {
     /// the first entry of a loop iteration.
     pub fn next_entry(&mut self, context: &Context) -> Option<Entry> {
         if self.backlog.is_empty()
+            || self.large_entry.is_some()
             || self.state.unflushed_bytes() >= 2 * context.options.apply_overlay_bytes_max
         {
             return None;
@@ -163,18 +191,19 @@ impl Applier {
         entry.index == self.applied().index.next()
     }
 
-    /// Applies the [next](Self::is_next) entry. Returns the state machine's reply if the entry is a command.
-    pub fn apply(
-        &mut self,
-        entry: &Entry,
-        log: &Log,
-        context: &Context,
-    ) -> Result<Option<AnyReply>, ViewError> {
+    /// Applies the [next](Self::is_next) entry, or starts to.
+    pub fn apply(&mut self, entry: &Entry, log: &Log, context: &Context) -> Result<Progress, ReplicaError> {
         let position = entry.position();
         self.state.begin_entry();
         let (batch, reply) = match &entry.payload {
             Payload::Command(command) => {
-                let (batch, reply) = self.machine.apply(&self.state, position, command)?;
+                let Some((batch, reply)) = self.machine.apply_if_small(&self.state, position, command)?
+                else {
+                    self.state.abandon_entry();
+                    self.start_large_entry(position, command.clone())?;
+                    self.backlog.push_front(entry.clone());
+                    return Ok(Progress::InBackground);
+                };
                 (batch, Some(reply))
             }
             Payload::Noop | Payload::Membership(_) => Default::default(),
@@ -182,7 +211,45 @@ impl Applier {
         self.state.advance(position, log.named_at(position.index), &batch)?;
         context.observe(&Observed::Applied { entry, batch: &batch, replica_hash: self.replica_hash() });
         self.state.write(batch);
-        Ok(reply)
+        Ok(Progress::Applied(reply))
+    }
+
+    fn start_large_entry(&mut self, position: Position, command: Bytes) -> Result<(), StorageError> {
+        let machine = self.machine.clone();
+        let copy = self.state.copy()?;
+        self.large_entry = Some(in_background(move || {
+            let (batch, reply) = machine.apply(&copy, position, &command)?;
+            let prepared = LargeBatch::new(&copy, &batch, machine.is_own())?;
+            Ok(LargeEntry { batch, prepared, reply })
+        }));
+        Ok(())
+    }
+
+    /// Adds the writes of `large` to the state. Returns the entry's position and reply.
+    pub fn finish_large_entry(
+        &mut self,
+        large: LargeEntry,
+        log: &Log,
+        context: &Context,
+    ) -> (Position, AnyReply) {
+        let LargeEntry { batch, prepared, reply } = large;
+        let entry = self.backlog.pop_front().expect("the entry has stayed in the backlog");
+        self.state.write_large(entry.position(), log.named_at(entry.index), prepared);
+        context.observe(&Observed::Applied {
+            entry: &entry,
+            batch: &batch,
+            replica_hash: self.replica_hash(),
+        });
+        drop(in_background(move || drop(batch)));
+        self.notify_waiters();
+        (entry.position(), reply)
+    }
+
+    /// Waits until the other thread has released its copy of the state, and discards its result.
+    async fn abandon_large_entry(&mut self) {
+        if let Some(applying) = self.large_entry.take() {
+            drop(applying.await);
+        }
     }
 
     /// Wakes the tasks that wait for the applied index to advance.
@@ -216,9 +283,19 @@ impl Applier {
         }
     }
 
-    /// Waits for the flush in flight. Never resolves if there is none. Cancel safe.
-    pub async fn flush_completed(&mut self) -> (Flush, Result<(), StorageError>) {
-        self.flush.completed().await
+    /// Waits for the flush or the large entry in flight. Never resolves if there is neither. Cancel safe.
+    pub async fn completed(&mut self) -> Completion {
+        let large_entry = async {
+            let Some(applying) = &mut self.large_entry else { return std::future::pending().await };
+            let result = applying.await;
+            self.large_entry = None;
+            result
+        };
+        tokio::select! {
+            biased;
+            (flush, result) = self.flush.completed() => Completion::Flush(flush, result),
+            result = large_entry => Completion::Entry(result),
+        }
     }
 
     /// Records that `flush` has succeeded.
@@ -233,6 +310,7 @@ impl Applier {
 
     /// Makes all applied entries durable, for a graceful shutdown.
     pub async fn flush_all(&mut self) -> Result<(), StorageError> {
+        self.abandon_large_entry().await;
         if let Some(flush) = self.flush.finish().await? {
             self.state.flushed(flush.summary);
         }
@@ -244,8 +322,9 @@ impl Applier {
         Ok(())
     }
 
-    /// Waits until no flush is writing to the current store. Must precede [`Self::replace_state`].
+    /// Waits until no background work uses the current store. Must precede [`Self::replace_state`].
     pub async fn quiesce(&mut self) -> Result<(), StorageError> {
+        self.abandon_large_entry().await;
         self.flush.finish().await.map(drop)
     }
 

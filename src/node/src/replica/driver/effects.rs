@@ -1,5 +1,6 @@
 //! Routes the Raft core's effects to the components, in the order in which the core returned them.
 
+use super::applier::Progress;
 use super::timers::Alarm;
 use super::{Driver, fence, state_stores};
 use crate::replica::membership::fencing::adopt::identities_in;
@@ -153,7 +154,9 @@ impl Driver {
         }
         let is_own = || self.proposals.is_waiting_for(entry.position());
         let span = self.apply_spans.start(entry, &self.context.surroundings.clock, is_own);
-        let result = self.applier.apply(entry, self.raft.log(), &self.context)?;
+        let Progress::Applied(result) = self.applier.apply(entry, self.raft.log(), &self.context)? else {
+            return Ok(());
+        };
         drop(span);
         if matches!(&entry.payload, Payload::Command(command) if command == MARK) {
             self.consistency.marker_applied(entry.index, self.applier.state(), &self.inbox, &self.context)?;

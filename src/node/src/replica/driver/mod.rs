@@ -57,7 +57,7 @@ use super::outcome::ReplicaError;
 use super::setup::Setup;
 use super::standby;
 use crate::replica::machine::AnyReply;
-use applier::Applier;
+use applier::{Applier, Completion};
 use capacity::Capacity;
 use catch_up::CatchUp;
 use commit_notices::CommitNotices;
@@ -248,10 +248,8 @@ impl Driver {
                     self.continue_compaction();
                     None
                 }
-                (flush, result) = self.applier.flush_completed() => {
-                    self.check_write(result).map_err(state_error)?;
-                    self.applier.mark_flushed(flush, &self.context);
-                    self.start_compaction();
+                completion = self.applier.completed() => {
+                    self.finish_background_work(completion)?;
                     None
                 }
                 event = self.inbox.recv() => match event {
@@ -287,6 +285,22 @@ impl Driver {
                 self.rebuild().await?;
             }
         }
+    }
+
+    fn finish_background_work(&mut self, completion: Completion) -> Result<(), ReplicaError> {
+        match completion {
+            Completion::Flush(flush, result) => {
+                self.check_write(result).map_err(state_error)?;
+                self.applier.mark_flushed(flush, &self.context);
+                self.start_compaction();
+            }
+            Completion::Entry(large) => {
+                let (position, reply) =
+                    self.applier.finish_large_entry(large?, self.raft.log(), &self.context);
+                self.proposals.complete(position, Some(reply), self.raft.leader(), || self.context.now());
+            }
+        }
+        Ok(())
     }
 
     /// Passes on the result of a log write or a state flush. Every error is fatal.

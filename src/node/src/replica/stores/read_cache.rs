@@ -64,6 +64,9 @@ impl ReadCache {
 /// lookup.
 pub(crate) type LayerKey = SmallVec<[u8; 32]>;
 
+/// Writes that hide the pairs below them. `None` is a deletion.
+pub(crate) type Layer = BTreeMap<LayerKey, Option<Vec<u8>>>;
+
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;

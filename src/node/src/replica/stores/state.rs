@@ -10,19 +10,19 @@
 //! be read again soon.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message as _;
 
-use super::read_cache::{LayerKey, ReadCache};
+use super::large_batch::{LARGE_LAYER_KEYS, LargeBatch, in_background};
+use super::read_cache::{Layer, LayerKey, ReadCache};
 use crate::replica::machine::DynMachine;
 use crate::replica::wire::{Malformed, position};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft_machine::{Content, DRIVER_PREFIX, split_deltas};
+use eraft_machine::{Content, ContentDelta, DRIVER_PREFIX, split_deltas};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};
 use eraft_storage::{BoxFuture, StorageError, Store};
@@ -32,8 +32,6 @@ pub const APPLIED_KEY: &[u8] = b"\0applied";
 
 /// The page size for reading through the whole state.
 const WALK_PAGE: PageLimit = PageLimit { pairs_max: 4096, bytes_max: 4 << 20 };
-
-type Layer = BTreeMap<LayerKey, Option<Vec<u8>>>;
 
 /// The applied position and checksum of a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +211,11 @@ impl State {
         self.cache.set_applying(true);
     }
 
+    /// Ends [`State::begin_entry`] without a write.
+    pub(crate) fn abandon_entry(&mut self) {
+        self.cache.set_applying(false);
+    }
+
     /// Advances to `position`, whose entry writes `batch`. `named` is the membership in effect at that position, with
     /// the index of the entry that set it. The caller must then pass the batch to [`State::write`].
     pub fn advance(
@@ -222,13 +225,34 @@ impl State {
         batch: &Batch,
     ) -> Result<(), ViewError> {
         let (delta, own_delta) = split_deltas(self, batch, self.is_own)?;
+        self.advance_by(position, named, delta, own_delta);
+        Ok(())
+    }
+
+    fn advance_by(
+        &mut self,
+        position: Position,
+        named: &(Index, Membership),
+        delta: ContentDelta,
+        own_delta: ContentDelta,
+    ) {
         self.own = self.own.after(own_delta);
         self.now.base.position = position;
         if self.named_at != Some(named.0) {
-            (self.named_at, self.now.base.membership) = (Some(named.0), named.1.clone());
+            self.named_at = Some(named.0);
+            self.now.base.membership = named.1.clone();
         }
         self.now.content = self.now.content.after(delta);
-        Ok(())
+    }
+
+    /// Like [`State::advance`] and [`State::write`], for a batch that was prepared on a copy of this state.
+    pub(crate) fn write_large(&mut self, position: Position, named: &(Index, Membership), batch: LargeBatch) {
+        self.advance_by(position, named, batch.delta, batch.own_delta);
+        self.recent_bytes += batch.bytes;
+        // The overlay is bounded and the batch is not, so the older writes are the ones that move.
+        for (key, value) in std::mem::replace(&mut self.recent, batch.layer) {
+            self.recent.entry(key).or_insert(value);
+        }
     }
 
     /// Adds `batch` to the overlay.
@@ -247,12 +271,18 @@ impl State {
         let summary = self.now.clone();
         let layer = Arc::new(std::mem::take(&mut self.recent));
         self.recent_bytes = 0;
-        let mut batch = Batch { writes: Vec::with_capacity(layer.len() + 1) };
-        for (key, value) in layer.iter() {
-            batch.writes.push((key.to_vec(), value.clone()));
-        }
         let record = summary.record().encode_to_vec();
-        self.flushing = layer;
+        self.flushing = layer.clone();
+        if layer.len() >= LARGE_LAYER_KEYS {
+            let store = self.store.clone();
+            let write = async move {
+                let mut batch = in_background(move || batch_of(&layer)).await;
+                batch.put(APPLIED_KEY, record);
+                store.write(batch).await
+            };
+            return (summary, Box::pin(write));
+        }
+        let mut batch = batch_of(&layer);
         mutate!(self.mutants, (),
             DiskStateAndIndexInTwoBatches => return (summary, mutated::split_write(self, record, batch)));
         batch.put(APPLIED_KEY, record);
@@ -267,7 +297,11 @@ impl State {
         );
         let flushed = std::mem::take(&mut self.flushing);
         if is_caching() {
-            (self.flushed, self.cache) = (flushed, ReadCache::default());
+            self.cache = ReadCache::default();
+            let previous = std::mem::replace(&mut self.flushed, flushed);
+            if previous.len() >= LARGE_LAYER_KEYS {
+                drop(in_background(move || drop(previous)));
+            }
         }
         self.durable = summary;
     }
@@ -304,6 +338,13 @@ impl State {
         let (flushing, recent) = (self.flushing.clone(), self.recent.clone());
         Ok(StateCopy { at: self.now.base.position, recorded: self.now.content, store, flushing, recent })
     }
+}
+
+/// Copies the writes of `layer`, and leaves room for the applied position.
+fn batch_of(layer: &Layer) -> Batch {
+    let mut writes = Vec::with_capacity(layer.len() + 1);
+    writes.extend(layer.iter().map(|(key, value)| (key.to_vec(), value.clone())));
+    Batch { writes }
 }
 
 /// Whether flushed pairs are read from memory. Most simulated runs read from their disks instead, so that they meet the faults there.
@@ -439,6 +480,8 @@ pub(crate) struct Snapshot {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use futures_util::FutureExt as _;
     use proptest::collection::vec;
     use proptest::prelude::*;
