@@ -1,9 +1,11 @@
 //! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::round_trips::RoundTrips;
+use eraft_base::types::NodeId;
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
 
@@ -14,6 +16,17 @@ pub struct Full {
     pub why: String,
     /// True if disks are low on space. Otherwise the state has reached its quota, which applies only to client writes.
     pub is_disk: bool,
+}
+
+/// The Raft messages that a replica has exchanged with one peer, without snapshots.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct PeerTraffic {
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
+    /// The streams that could not be opened or have broken.
+    pub failures: u64,
 }
 
 /// What the node knows about the group's use of versions, transactions, leases and events.
@@ -39,6 +52,7 @@ pub(super) struct Condition {
     pub is_registered: Mutex<Option<bool>>,
     /// Whether a leader tells its followers of each commit immediately.
     pub announces_commits: AtomicBool,
+    traffic: Mutex<BTreeMap<NodeId, PeerTraffic>>,
     /// The free space that the node keeps on its disk, if its process monitors that.
     disk_reserve: Mutex<Option<u64>>,
     pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
@@ -47,6 +61,10 @@ pub(super) struct Condition {
 }
 
 impl Condition {
+    pub fn traffic(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerTraffic>> {
+        self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn new(round_trips: RoundTrips) -> Self {
         Self { round_trips, ..Self::default() }
     }

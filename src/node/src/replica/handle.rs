@@ -1,5 +1,6 @@
 //! The handle through which other tasks use a running replica.
 
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -10,7 +11,7 @@ use prost::Message as _;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::condition::{Full, TxnMonitor};
+use super::condition::{Full, PeerTraffic, TxnMonitor};
 use super::context::Context;
 use super::event::{Answer, Event, Recipient};
 use super::identity::LOG_VERSION;
@@ -178,6 +179,19 @@ impl<M> Handle<M> {
     #[doc(hidden)]
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         self.context.membership_state.address_of(node)
+    }
+
+    /// Replaces the addresses that override those which members advertise. The service must replicate them, because each leader records
+    /// the ones that it knows.
+    #[doc(hidden)]
+    pub fn assign_addresses(&self, addresses: BTreeMap<NodeId, std::net::SocketAddr>) {
+        *self.context.membership_state.assigned() = addresses;
+    }
+
+    /// The Raft traffic with each peer since this replica has started.
+    #[doc(hidden)]
+    pub fn peer_traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
+        self.context.condition.traffic().clone()
     }
 
     /// The addresses of the members, as far as this replica knows them.

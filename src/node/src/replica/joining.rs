@@ -256,9 +256,26 @@ impl JoiningNode {
                 written(claimant.address)
             );
         }
-        let (own, found) = (self.membership_state.own_address(), self.membership_state.found().clone());
+        let own = self.membership_state.own_address();
+        let found = self.membership_state.found().clone();
+        if self.membership_state.joins() && found.records.is_empty() {
+            return self.unreachable_group();
+        }
         let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &found, &own);
         self.membership_state.founding(in_words).unwrap_or_default()
+    }
+
+    /// The group of an added node has data, so advice about a bootstrap would be wrong.
+    fn unreachable_group(&self) -> String {
+        let others = self.setup.identity.nodes.iter().filter(|(node, _)| **node != self.id());
+        let described = others.map(|(node, address)| {
+            let why = self.silence.get(node).map_or("no answer yet", String::as_str);
+            format!("{node} at {} ({why})", written(*address))
+        });
+        format!(
+            "waiting to join: no member answers at its recorded address: {}; start them, or update the address of one that has moved",
+            described.collect::<Vec<_>>().join(", ")
+        )
     }
 
     /// Asks `node` after a pause. The pause ends early if a question comes from a node that this one has not met yet.

@@ -54,8 +54,8 @@ use peers::probe;
 use round_trips::RoundTrips;
 
 // Re-exports under older paths, for users of the crate.
-pub use condition::Full;
 pub(crate) use condition::TxnMonitor;
+pub use condition::{Full, PeerTraffic};
 pub use eraft_env::{Surroundings, frames, link, names, timers};
 pub use eraft_proto::FORMAT_VERSION;
 pub use eraft_raft::wire;

@@ -112,6 +112,10 @@ impl<M: 'static> Founding for RaftService<M> {
             own if !cluster_id.is_empty() && *own != cluster_id => {
                 Err(format!("cluster mismatch: this node belongs to cluster {own:?}"))
             }
+            _ if context.membership_state.joins() => Err(format!(
+                "{} was added to an existing group, and never bootstraps one",
+                context.identity.id
+            )),
             _ => context
                 .membership_state
                 .founding(|founding| founding.leave_out(&nodes))
@@ -193,6 +197,7 @@ impl Handle {
             if !is_heard {
                 continue;
             }
+            self.context.condition.traffic().entry(from).or_default().received_bytes += batch.len() as u64;
             let batch = pb::Batch::decode(batch).map_err(|error| error.to_string())?;
             let Some(pb::batch::Content::Messages(batch)) = batch.content else {
                 return Err("protocol error: expected Raft messages".to_owned());

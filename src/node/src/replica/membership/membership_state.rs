@@ -47,6 +47,8 @@ pub(crate) struct MembershipState {
     log_versions: Mutex<BTreeMap<NodeId, u32>>,
     /// The members that others reach at another address than the recorded one, as they say themselves.
     moved: Mutex<BTreeMap<NodeId, String>>,
+    /// The addresses that an operator has given to members. They override what the members advertise.
+    assigned: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The advertised addresses of members that were added after the end of this node's log.
     unlisted: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The members that this node reaches where the group has recorded them, and not where it was told.
@@ -121,6 +123,7 @@ impl MembershipState {
             strangers: Strangers::default(),
             log_versions: Mutex::default(),
             moved: Mutex::default(),
+            assigned: Mutex::default(),
             unlisted: Mutex::default(),
             elsewhere: Mutex::default(),
             run: 0,
@@ -154,7 +157,12 @@ impl MembershipState {
 
     /// This node's advertised address.
     pub fn own_address(&self) -> String {
-        self.identity.nodes.get(&self.identity.id).copied().map(written).unwrap_or_default()
+        let assigned = self.assigned().get(&self.id()).copied();
+        assigned.or(self.identity.nodes.get(&self.id()).copied()).map(written).unwrap_or_default()
+    }
+
+    pub fn assigned(&self) -> MutexGuard<'_, BTreeMap<NodeId, SocketAddr>> {
+        self.assigned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether this node has joined or bootstrapped a group.
@@ -226,8 +234,12 @@ impl MembershipState {
 
     /// The address of `node`, from this node's configuration or from the group's record.
     pub fn address_of(&self, node: NodeId) -> Option<String> {
-        if let Some(address) = self.identity.nodes.get(&node) {
-            return Some(written(self.way_to(node, *address)));
+        // A node that has joined got its list from the group, and the records may have changed since.
+        let is_listed = self.was_told_of(node) || node == self.id();
+        let recorded = || self.recorded_address_of(node).and_then(|address| one_dialable(&address));
+        if let Some(&listed) = self.identity.nodes.get(&node) {
+            let first = if is_listed { listed } else { recorded().unwrap_or(listed) };
+            return Some(written(self.way_to(node, first)));
         }
         self.recorded_address_of(node)
     }
@@ -238,14 +250,20 @@ impl MembershipState {
         known.members.records.get(&node).map(|record| record.address.clone())
     }
 
-    /// The address at which to try `node`: the configured address (`told`), or the recorded address if the configured
+    /// The address at which to try `node`: the configured address (`told`), or the latest known one if the configured
     /// one has failed.
     pub fn way_to(&self, node: NodeId, told: SocketAddr) -> SocketAddr {
         mutate!(self.mutants, (), FoundingOwnListOnly => return told);
         if !self.elsewhere().contains(&node) {
             return told;
         }
-        self.recorded_address_of(node).and_then(|address| one_dialable(&address)).unwrap_or(told)
+        if let Some(assigned) = self.assigned().get(&node) {
+            return *assigned;
+        }
+        // A leader that has moved while this node was down sends the new record only after this node has responded.
+        let advertised = self.moved.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
+        let latest = [advertised, self.recorded_address_of(node)].into_iter().flatten();
+        latest.filter_map(|address| one_dialable(&address)).find(|address| *address != told).unwrap_or(told)
     }
 
     /// Records that `node` was unreachable at the address from [`Self::way_to`]. The next attempt uses its other
@@ -517,8 +535,9 @@ impl MembershipState {
         let strangers = self.strangers(now);
         let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner).clone();
         moved.insert(self.id(), self.own_address());
-        let new_address = |node: &NodeId, record: &MemberRecord| {
-            moved.get(node).filter(|address| has_moved(record, record.store, address)).cloned()
+        let new_address = |node: &NodeId, record: &MemberRecord| match self.assigned().get(node) {
+            Some(assigned) => Some(written(*assigned)).filter(|address| *address != record.address),
+            None => moved.get(node).filter(|address| has_moved(record, record.store, address)).cloned(),
         };
         let is_elsewhere = |(node, record)| new_address(node, record).is_some();
         let is_any_elsewhere = membership.records.iter().any(is_elsewhere);

@@ -270,6 +270,7 @@ impl Outbound {
             let is_rejected = match self.stream(first).await {
                 Ok(()) => return,
                 Err(error) => {
+                    self.condition.traffic().entry(self.to).or_default().failures += 1;
                     let code = ErrorCode::from_message(&error);
                     if code == Some(ErrorCode::MemberRemoved) {
                         self.signs.removed.store(true, Ordering::Relaxed);
@@ -423,6 +424,7 @@ impl Outbound {
                     (self.condition.told(), self.condition.round_trips.sending(self.to, &clock));
                 let content = pb::batch::Content::Messages(pb::Messages { messages, condition, timing });
                 for frame in splitter.split_at(&pb::Batch { content: Some(content) }, PART_BYTES_MAX) {
+                    self.condition.traffic().entry(self.to).or_default().sent_bytes += frame.len() as u64;
                     tokio::select! {
                         biased;
                         sent = outlet.send(frame) => if let Err(broken) = sent {
