@@ -237,7 +237,10 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
     })?;
     let listener = listen(asked.listen.unwrap_or(address)).await?;
     #[cfg(not(madsim))]
-    let listener = listener.with_authenticator(asked.authenticator);
+    let listener = {
+        let further = node.custom.as_ref().map_or(&[][..], |custom| &custom.further_addresses);
+        listener.also_on(further).await?.with_authenticator(asked.authenticator)
+    };
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
     if let Some(ctrlers) = &ctrlers {
         super::machines::epochs::restore(ctrlers.client.epochs(), &*volume).await?;

@@ -1,18 +1,19 @@
 //! Serves the protocol of another crate with the node's connection limits, handshake deadline and TLS.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Notify;
 
 use super::authenticator::Authenticator;
 use super::guard::Admission;
-use super::limit::{ConnectionLimit, ConnectionState, admit_client, admit_peer};
+use super::limit::{ConnectionLimit, ConnectionState, admit_client, admit_operator, admit_peer};
 use super::routes::is_grpc;
 use super::tcp::{Listener, files_max, serve_router};
 use crate::service::admission::unsent::Unsent;
@@ -48,6 +49,9 @@ impl ResponseLimit {
 /// Wraps the stream of an HTTP/2 connection, from its preface on.
 type Filter = fn(BoxWire) -> BoxWire;
 
+/// Selects requests.
+type Selector = fn(&Request<Incoming>) -> bool;
+
 /// A handler, with the paths that it answers and the callers that it admits.
 #[derive(Clone)]
 pub struct CustomService {
@@ -56,12 +60,27 @@ pub struct CustomService {
     admission: Admission,
     handler: Handler,
     pub(super) http2_filter: Option<Filter>,
+    is_probe: Selector,
+    pub(crate) further_addresses: Vec<SocketAddr>,
 }
 
 impl CustomService {
     /// A service on the node's own port, for the paths that start with `prefix`. Only peers may call it.
     pub fn for_peers(prefix: &'static str, handler: Handler) -> Self {
-        Self { prefix, role: Role::Peer, admission: admit_peer, handler, http2_filter: None }
+        Self {
+            prefix,
+            role: Role::Peer,
+            admission: admit_peer,
+            handler,
+            http2_filter: None,
+            is_probe: |_| false,
+            further_addresses: Vec::new(),
+        }
+    }
+
+    /// Makes the node listen on `addresses` too.
+    pub fn also_on(self, addresses: Vec<SocketAddr>) -> Self {
+        Self { further_addresses: addresses, ..self }
     }
 
     pub(super) fn answers(&self, request: &Request<Incoming>) -> bool {
@@ -75,6 +94,7 @@ impl CustomService {
         unsent: &Arc<Unsent>,
     ) -> BoxFuture<Response> {
         let caller = connection.caller();
+        let admission = if (self.is_probe)(&request) { admit_operator } else { self.admission };
         let admitted = check_origin(&request, caller.has_tls())
             .and_then(|()| {
                 // The usual advice names flags of the `eraft` command, which these callers do not use.
@@ -82,7 +102,7 @@ impl CustomService {
                     |reason| if caller.has_tls() { reason } else { "this port requires TLS".to_owned() };
                 caller.check("this call", &[self.role]).map_err(|usual| Problem::forbidden(reason(usual)))
             })
-            .and_then(|()| (self.admission)(connection).map_err(Problem::too_many_connections));
+            .and_then(|()| admission(connection).map_err(Problem::too_many_connections));
         let rejection = match admitted {
             Ok(()) => {
                 let limit = ResponseLimit { unsent: unsent.clone(), close: connection.close.clone() };
@@ -108,6 +128,7 @@ pub struct ClientPorts {
     limit: Arc<ConnectionLimit>,
     unsent: Arc<Unsent>,
     http2_filter: Filter,
+    is_probe: Selector,
 }
 
 impl ClientPorts {
@@ -115,7 +136,12 @@ impl ClientPorts {
     pub fn new(name: String, http2_filter: Filter) -> Self {
         // The rest is for the pending connections of the node's own port.
         let limit = ConnectionLimit::new(&name, files_max() - files_max() / 16);
-        Self { name, limit, unsent: Unsent::new(Clock::default()), http2_filter }
+        Self { name, limit, unsent: Unsent::new(Clock::default()), http2_filter, is_probe: |_| false }
+    }
+
+    /// Serves the short requests that `is_probe` selects even at the connection limit, so that nobody restarts a working server.
+    pub fn with_probes(self, is_probe: Selector) -> Self {
+        Self { is_probe, ..self }
     }
 
     /// Replaces the node's usual limit on unread responses.
@@ -131,15 +157,39 @@ impl ClientPorts {
         handler: Handler,
         stopped: S,
     ) -> impl Future<Output = ()> + Send + use<A, S> {
+        let listener = Listener::new(tcp, Some(self.limit.clone()));
+        self.serve_on(
+            listener.with_authenticator(authenticator.map(|it| Arc::new(it) as _)),
+            handler,
+            stopped,
+        )
+    }
+
+    /// Like [`Self::serve`], on a Unix socket.
+    pub fn serve_unix<S: Future<Output = ()> + Send>(
+        &self,
+        unix: UnixListener,
+        handler: Handler,
+        stopped: S,
+    ) -> impl Future<Output = ()> + Send + use<S> {
+        self.serve_on(Listener::unix(unix, Some(self.limit.clone())), handler, stopped)
+    }
+
+    fn serve_on<S: Future<Output = ()> + Send>(
+        &self,
+        listener: Listener,
+        handler: Handler,
+        stopped: S,
+    ) -> impl Future<Output = ()> + Send + use<S> {
         let service = CustomService {
             prefix: "",
             role: Role::Client,
             admission: admit_client,
             handler,
             http2_filter: Some(self.http2_filter),
+            is_probe: self.is_probe,
+            further_addresses: Vec::new(),
         };
-        let listener = Listener::new(tcp, Some(self.limit.clone()))
-            .with_authenticator(authenticator.map(|it| Arc::new(it) as _));
         let routes = super::server().with_custom(Some(service)).with_unsent(self.unsent.clone());
         let name = self.name.clone();
         async move { serve_router(routes, listener, name.as_str(), Clock::default(), None, stopped).await }

@@ -7,9 +7,10 @@
 //!
 //! A connection is *pending* until its first request is admitted. The number of pending connections is also limited.
 //! At that limit, a new connection evicts a rejected client that is still connected, or otherwise the oldest
-//! connection that has not sent a request.
+//! connection that has not sent a request. gRPC clients connect to endpoints that they may never use, so pending connections
+//! that have completed the HTTP/2 handshake may also use the places that clients leave free.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,6 +72,8 @@ pub(super) struct ConnectionLimit {
 struct Pending {
     last: u64,
     connections: BTreeMap<(Kind, u64), oneshot::Sender<()>>,
+    /// The new connections that have completed the HTTP/2 handshake.
+    established: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +107,7 @@ impl ConnectionLimit {
     /// Registers a new pending connection. `known` must be set before its first request is handled.
     pub(super) fn accept<S>(self: &Arc<Self>, stream: S, known: Known) -> Connection<S> {
         let mut pending = self.pending();
-        if pending.connections.len() >= self.shares.pending_max {
+        if self.is_full(&pending) {
             pending.close_one();
         }
         pending.last += 1;
@@ -128,7 +131,12 @@ impl ConnectionLimit {
 
     /// Whether the next connection would evict another one.
     pub(super) fn is_crowded(&self) -> bool {
-        self.pending().connections.len() >= self.shares.pending_max
+        self.is_full(&self.pending())
+    }
+
+    fn is_full(&self, pending: &Pending) -> bool {
+        let borrowed = pending.established.len().min(self.clients.available_permits());
+        pending.connections.len() >= self.shares.pending_max + borrowed
     }
 
     /// Closes one pending connection, if there is any, to free its file descriptor.
@@ -139,12 +147,14 @@ impl ConnectionLimit {
 
 impl Pending {
     fn close_one(&mut self) {
-        if let Some((_, close)) = self.connections.pop_first() {
+        if let Some(((_, number), close)) = self.connections.pop_first() {
+            self.established.remove(&number);
             let _ = close.send(());
         }
     }
 
     fn take(&mut self, number: u64) -> Option<oneshot::Sender<()>> {
+        self.established.remove(&number);
         [Kind::New, Kind::Refused].into_iter().find_map(|kind| self.connections.remove(&(kind, number)))
     }
 }
@@ -164,6 +174,13 @@ impl ConnectionState {
     /// The identity of the caller.
     pub(super) fn caller(&self) -> Caller {
         self.known.get().cloned().unwrap_or_else(Caller::nobody)
+    }
+
+    fn note_handshake(&self) {
+        let mut pending = self.limit.pending();
+        if pending.connections.contains_key(&(Kind::New, self.number)) {
+            pending.established.insert(self.number);
+        }
     }
 
     /// Exempts the connection from eviction.
@@ -321,7 +338,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         self.check(context)?;
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.handshake.take_if(|handshake| handshake.advance(&buffer.filled()[before..]));
+        if self.handshake.take_if(|handshake| handshake.advance(&buffer.filled()[before..])).is_some() {
+            self.state.note_handshake();
+        }
         self.count(buffer.filled().len() - before, &Poll::Pending);
         self.unless_closed(context, read)
     }
@@ -418,6 +437,20 @@ mod tests {
         }
         drop((pending, newcomers));
         assert!(limit.pending().connections.is_empty(), "closed connections are removed");
+    }
+
+    #[tokio::test]
+    async fn idle_http2_connections_may_use_the_free_places_of_clients() {
+        let limit = ConnectionLimit::new(NodeId(1), 100);
+        let mut idle = Vec::new();
+        while !limit.is_crowded() {
+            let (own, mut caller) = duplex(64);
+            let mut connection = limit.accept(own, Known::default()).with_deadline(std::future::pending());
+            caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+            connection.read_exact(&mut [0; 33]).await.unwrap();
+            idle.push(connection);
+        }
+        assert_eq!(idle.len(), limit.shares.pending_max + limit.shares.clients_max);
     }
 
     #[tokio::test]

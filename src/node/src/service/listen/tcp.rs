@@ -1,4 +1,4 @@
-//! Accepts a node's TCP connections in production builds.
+//! Accepts a node's connections in production builds.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt as _, Stream, StreamExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::{Notify, mpsc};
 use tonic::transport::server::TcpIncoming;
 
@@ -26,6 +26,7 @@ use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::hello::HANDSHAKE_MAX;
 use eraft_env::timers::{Clock, Moment};
+use eraft_env::wire::Wire;
 
 /// The interval between TCP keepalive probes, which start after [`KEEPALIVE_INTERVAL`] without data.
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -39,7 +40,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const ACCEPT_SILENCE: Duration = Duration::from_secs(60);
 
 pub struct Listener {
-    tcp: TcpListener,
+    tcp: Vec<TcpListener>,
+    /// Its callers are trusted, because the file's permissions decide who may connect.
+    unix: Option<UnixListener>,
     authenticator: Option<Arc<dyn Authenticator>>,
     handshake_max: Duration,
     /// The limit that this port shares with others, if any.
@@ -53,7 +56,19 @@ pub(super) fn files_max() -> u64 {
 
 impl Listener {
     pub(super) fn new(tcp: TcpListener, limit: Option<Arc<ConnectionLimit>>) -> Self {
-        Self { tcp, authenticator: None, handshake_max: HANDSHAKE_MAX, limit }
+        Self { tcp: vec![tcp], unix: None, authenticator: None, handshake_max: HANDSHAKE_MAX, limit }
+    }
+
+    pub(super) fn unix(unix: UnixListener, limit: Option<Arc<ConnectionLimit>>) -> Self {
+        Self { tcp: Vec::new(), unix: Some(unix), authenticator: None, handshake_max: HANDSHAKE_MAX, limit }
+    }
+
+    /// Also listens on `addresses`.
+    pub async fn also_on(mut self, addresses: &[SocketAddr]) -> Result<Self, NodeError> {
+        for address in addresses {
+            self.tcp.extend(listen(*address).await?.tcp);
+        }
+        Ok(self)
     }
 
     /// Sets the authenticator for incoming connections. Without one, every caller is trusted.
@@ -96,18 +111,20 @@ pub async fn serve_router(
     streams: Option<Arc<dyn Streams>>,
     stopped: impl Future<Output = ()> + Send,
 ) {
-    let Listener { tcp, authenticator, handshake_max, limit } = listener;
-    let accepted = TcpIncoming::from(tcp)
-        .with_nodelay(Some(true))
-        .with_keepalive(Some(KEEPALIVE_INTERVAL))
-        .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
-        .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
+    let Listener { tcp, unix, authenticator, handshake_max, limit } = listener;
+    let accepted = stream::select_all(tcp.into_iter().map(|tcp| {
+        TcpIncoming::from(tcp)
+            .with_nodelay(Some(true))
+            .with_keepalive(Some(KEEPALIVE_INTERVAL))
+            .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
+            .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES))
+    }));
     let limit = limit.unwrap_or_else(|| ConnectionLimit::new(node, files_max()));
     let unsent = routes.unsent.clone().unwrap_or_else(|| Unsent::new(clock.clone()));
     let server = Arc::new(Server { routes, unsent, clock: clock.clone(), shutdown: Arc::default() });
     let trigger = Trigger(server.shutdown.clone());
-    let detections = match authenticator {
-        None => {
+    let detections = match (unix, authenticator) {
+        (None, None) => {
             let accepted = accepted.map(|stream| stream.and_then(trusted));
             let detect = move |accepted: Connection| {
                 (
@@ -115,15 +132,21 @@ pub async fn serve_router(
                     connection::plain(accepted, streams.clone(), server.clone()).boxed(),
                 )
             };
-            connections(accepted, limit, handshake_max, node, clock).map(detect).left_stream()
+            connections(accepted, limit, handshake_max, node, clock).map(detect).boxed()
         }
-        Some(authenticator) => {
-            let accepted =
-                accepted.map(move |stream| stream.and_then(|stream| authenticated(&*authenticator, stream)));
-            let detect = move |accepted: Connection<_>| {
-                (accepted.state().close.clone(), connection::http(accepted, server.clone()).boxed())
-            };
-            connections(accepted, limit, handshake_max, node, clock).map(detect).right_stream()
+        (None, Some(authenticator)) => {
+            let accepted = accepted.map(move |stream| authenticated(&*authenticator, stream?));
+            connections(accepted, limit, handshake_max, node, clock)
+                .map(move |accepted| detect_http(accepted, &server))
+                .boxed()
+        }
+        (Some(unix), _) => {
+            let accepted = stream::poll_fn(move |context| unix.poll_accept(context).map(Some));
+            let caller = Known::new(Caller::trusted(([127, 0, 0, 1], 0).into()).into());
+            let accepted = accepted.map(move |accepted| Ok((accepted?.0, caller.clone())));
+            connections(accepted, limit, handshake_max, node, clock)
+                .map(move |accepted| detect_http(accepted, &server))
+                .boxed()
         }
     };
     let (open, mut all_closed) = mpsc::channel::<()>(1);
@@ -132,12 +155,16 @@ pub async fn serve_router(
     all_closed.recv().await;
 }
 
+/// The signal that closes a connection, and the detection of its protocol.
+type Detection = (Arc<Notify>, BoxFuture<Option<BoxFuture<()>>>);
+
+fn detect_http(accepted: Connection<impl Wire>, server: &Arc<Server>) -> Detection {
+    (accepted.state().close.clone(), connection::http(accepted, server.clone()).boxed())
+}
+
 /// Runs each connection in its own task, which holds a clone of `open`. A connection first detects its protocol, which
 /// yields the future that serves it until it ends or is closed.
-async fn spawn_each(
-    detections: impl Stream<Item = (Arc<Notify>, BoxFuture<Option<BoxFuture<()>>>)>,
-    open: mpsc::Sender<()>,
-) {
+async fn spawn_each(detections: impl Stream<Item = Detection>, open: mpsc::Sender<()>) {
     let mut detections = pin!(detections);
     while let Some((close, detection)) = detections.next().await {
         let open = open.clone();
@@ -153,7 +180,9 @@ async fn spawn_each(
 
 /// Returns the caller's address. Fails if the caller has already disconnected.
 fn from(stream: &TcpStream) -> io::Result<SocketAddr> {
-    stream.peer_addr().map_err(|_| ErrorKind::ConnectionAborted.into())
+    let address = stream.peer_addr().map_err(|_| ErrorKind::ConnectionAborted)?;
+    // A dual-stack socket maps IPv4 addresses into IPv6.
+    Ok(SocketAddr::new(address.ip().to_canonical(), address.port()))
 }
 
 fn trusted(stream: TcpStream) -> io::Result<(TcpStream, Known)> {
@@ -236,7 +265,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_does_not_answer_is_given_up() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
-        let address = listener.tcp.local_addr().expect("its address");
+        let address = listener.tcp[0].local_addr().expect("its address");
         let wait = Duration::from_millis(50);
         let router = Routes::new((wait, wait));
         let never = std::future::pending();
@@ -282,7 +311,7 @@ mod tests {
                 if authenticator.is_none() { &[HTTP1, HTTP2, &session] } else { &[HTTP1, HTTP2] };
             let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
             let listener = Listener { authenticator, handshake_max: Duration::from_millis(200), ..listener };
-            let address = listener.tcp.local_addr().expect("its address");
+            let address = listener.tcp[0].local_addr().expect("its address");
             let send = async |bytes: &[u8]| {
                 let mut caller = TcpStream::connect(address).await.expect("the port is open");
                 caller.write_all(bytes).await.expect("the bytes are sent");
@@ -346,7 +375,7 @@ mod tests {
     async fn listener_sends_first_to_a_caller_that_has_selected_http2() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let listener = listener.with_authenticator(Some(Arc::new(SelectsHttp2)));
-        let address = listener.tcp.local_addr().expect("its address");
+        let address = listener.tcp[0].local_addr().expect("its address");
         let never = std::future::pending();
         tokio::spawn(serve_router(server(), listener, NodeId(1), Clock::default(), None, never));
         let mut caller = TcpStream::connect(address).await.expect("the port is open");
@@ -358,7 +387,7 @@ mod tests {
     #[tokio::test]
     async fn session_streams_and_http2_come_to_one_port() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
-        let address = listener.tcp.local_addr().expect("its address");
+        let address = listener.tcp[0].local_addr().expect("its address");
         let router = server();
         let never = std::future::pending();
         tokio::spawn(serve_router(
