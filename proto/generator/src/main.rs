@@ -24,7 +24,8 @@ const STORE_FILES: [&str; 8] = [
     "api.proto",
 ];
 const ETCD_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/etcd/proto");
-const ETCD_FILES: [&str; 3] = ["internal.proto", "kv.proto", "rpc.proto"];
+const ETCD_FILES: [&str; 6] =
+    ["election.proto", "health.proto", "internal.proto", "kv.proto", "lock.proto", "rpc.proto"];
 
 const OUTPUTS: [(&str, Generator); 3] = [
     ("src/messages/src/generated", store_messages),
@@ -87,9 +88,8 @@ fn etcd(out: &Path) -> Result {
         .register_descriptors(&descriptors)?
         .preserve_proto_field_names()
         .ignore_unknown_fields()
-        .ignore_unknown_enum_variants()
         .out_dir(out)
-        .build(&[".etcdserverpb", ".mvccpb"])?;
+        .build(&[".etcdserverpb", ".mvccpb", ".v3lockpb", ".v3electionpb", ".grpc.health.v1"])?;
     Ok(())
 }
 

@@ -86,7 +86,14 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 impl Directory {
     /// Checks that `path` holds nobody else's data. It need not exist.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
-        if ["member/wal", "member/snap", "proxy", "wal", "snap"].iter().any(|name| path.join(name).exists()) {
+        // Installers create these folders ahead of the first start, some on a file system of their own.
+        let has_files = |name| match fs::read_dir(path.join(name)) {
+            Ok(mut entries) => {
+                entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
+            }
+            Err(_) => path.join(name).exists(),
+        };
+        if ["member/wal", "member/snap", "proxy", "wal", "snap"].into_iter().any(has_files) {
             return Err(DirectoryError::OfEtcd);
         }
         let has_identity = |path: &Path| path.join(IDENTITY_FILE).exists();
@@ -147,6 +154,9 @@ impl Directory {
                 (offset, keys) = (next, keys + chunk.kvs.len());
                 chunk.leases.iter().try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
                 chunk.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+                // Below a raised revision, no watch reads these, and no compaction deletes them.
+                let mut deletions = chunk.deletions.into_iter().filter(|_| bump.unwrap_or(0) == 0);
+                deletions.try_for_each(|kv| writer.add_deletion(kv))?;
                 if chunk.revision != 0 {
                     writer.finish(
                         chunk.revision + i64::from(bump.unwrap_or(0)),

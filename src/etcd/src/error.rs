@@ -48,6 +48,12 @@ errors! {
     Unhealthy = Unavailable "etcdserver: unhealthy cluster",
     Stopped = Unavailable "etcdserver: server stopped",
     Timeout = Unavailable "etcdserver: request timed out",
+    SessionExpired = Unknown "mutex: session is expired",
+    NotElected = Unknown "election: not leader",
+    NobodyElected = Unknown "election: no leader",
+    MissingLeaderKey = Unknown "\"leader\" field must be provided",
+    WithoutCode(Box<Error>) = Unknown "{0}",
+    UnknownService = NotFound "unknown service",
     MessageTooLarge(usize, usize) = ResourceExhausted "grpc: received message larger than max ({0} vs. {1})",
     ResponseTooLarge = ResourceExhausted
         "eraft-etcd: the response would exceed 512 MiB, but any writes of the request took effect; read in pages with a limit",

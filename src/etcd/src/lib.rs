@@ -8,7 +8,7 @@
 //! | `snapshot` | The format of snapshot files |
 //! | `member` | One member's proposals, reads, watches, lease timers and background work |
 //! | `api` | The gRPC, JSON and HTTP endpoints |
-//! | `config`, `directory`, `server` | etcd's flags, the data directory, and the start and shutdown of a member |
+//! | `config`, `directory`, `ports`, `server` | etcd's flags, the data directory, the listeners, and the start and shutdown of a member |
 //! | `cli` | The commands |
 #![allow(missing_docs, reason = "the modules are public only for tests")]
 
@@ -21,6 +21,7 @@ mod directory;
 mod error;
 mod member;
 mod mvcc;
+mod ports;
 #[doc(hidden)]
 pub mod proto;
 #[doc(hidden)]

@@ -15,6 +15,21 @@ pub mod etcdserverpb {
     include!("generated/etcdserverpb.serde.rs");
 }
 
+pub mod v3lockpb {
+    include!("generated/v3lockpb.rs");
+    include!("generated/v3lockpb.serde.rs");
+}
+
+pub mod v3electionpb {
+    include!("generated/v3electionpb.rs");
+    include!("generated/v3electionpb.serde.rs");
+}
+
+pub mod health {
+    include!("generated/grpc.health.v1.rs");
+    include!("generated/grpc.health.v1.serde.rs");
+}
+
 pub mod eraft {
     pub mod etcd {
         pub mod v1 {

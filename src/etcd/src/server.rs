@@ -1,18 +1,19 @@
 //! Starts and stops a member.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::api::{self, Api};
 use crate::config::{Config, ConfigError, Initial, Url};
 use crate::directory::{Directory, DirectoryError, Identity};
 use crate::member::{Local, Machine, Member, PEER_PREFIX};
+use crate::ports;
 use crate::snapshot::Reader;
 use eraft_env::link::Link;
 use eraft_env::names::one_dialable;
@@ -82,18 +83,47 @@ fn in_directory(path: &Path) -> impl Fn(DirectoryError) -> StartError + Copy {
     |error| StartError::Directory { path: path.to_owned(), error }
 }
 
-async fn bind(url: &Url) -> Result<(TcpListener, SocketAddr), StartError> {
-    let failed = |reason| StartError::Listen { url: url.clone(), reason };
-    let address = match url.address.strip_prefix("localhost:") {
-        Some(port) => format!("127.0.0.1:{port}"),
-        None => url.address.clone(),
-    };
-    let address = eraft_client::look_up(&address)
-        .await
-        .or_else(|reason| address.parse().map_err(|_| failed(reason)))?;
-    let listener = TcpListener::bind(address).await.map_err(|error| failed(error.to_string()))?;
-    let address = listener.local_addr().map_err(|error| failed(error.to_string()))?;
-    Ok((listener, address))
+/// A TCP listener, and the address that it has got.
+struct Port {
+    listener: TcpListener,
+    address: SocketAddr,
+    has_tls: bool,
+}
+
+async fn bind(urls: &[Url]) -> Result<Vec<Port>, StartError> {
+    let mut bound = Vec::new();
+    for url in urls {
+        let failed =
+            |error: std::io::Error| StartError::Listen { url: url.clone(), reason: error.to_string() };
+        for listener in ports::bind(&url.address).await.map_err(failed)? {
+            bound.push(Port {
+                address: listener.local_addr().map_err(failed)?,
+                listener,
+                has_tls: url.has_tls,
+            });
+        }
+    }
+    Ok(bound)
+}
+
+/// The listeners for clients, or those that serve only health and metrics.
+struct Endpoints {
+    has_api: bool,
+    ports: Vec<Port>,
+    sockets: Vec<(UnixListener, PathBuf)>,
+}
+
+impl Endpoints {
+    async fn bind(urls: &[Url], paths: &[PathBuf], has_api: bool) -> Result<Self, StartError> {
+        let mut sockets = Vec::new();
+        for path in paths {
+            let failed = |error| {
+                ConfigError::new(format!("unix://{}", path.display()), format!("cannot listen: {error}"))
+            };
+            sockets.push((ports::bind_unix(path).await.map_err(failed)?, path.clone()));
+        }
+        Ok(Self { has_api, ports: bind(urls).await?, sockets })
+    }
 }
 
 fn credentials(
@@ -102,7 +132,10 @@ fn credentials(
     is_for_peers: bool,
 ) -> Result<NodeCredentials, StartError> {
     let loaded = NodeCredentials::load(files.clone(), files.clone().filter(|_| is_for_peers), false);
-    Ok(loaded.map_err(process::StartError::Tls)?.without_roles(config.accepts_tls12))
+    Ok(loaded
+        .map_err(process::StartError::Tls)?
+        .without_roles(config.accepts_tls12)
+        .with_tls12_suites(config.tls12_suites.clone()))
 }
 
 /// The identity of a member of a new cluster.
@@ -146,28 +179,49 @@ async fn status_at(address: &str, link: &Link) -> Result<Status, String> {
     process::status_at(address, link, &Clock::default()).await
 }
 
-/// Asks the other members until one of them lists this member's address.
+/// Returns the status of the leader that the member at `address` follows, with the address at which it has answered. A follower may
+/// still list a removed member, whose ID its replacement must not take.
+async fn leaders_status(address: &str, link: &Link) -> Result<(Status, String), String> {
+    let status = status_at(address, link).await;
+    let status = status
+        .map_err(|reason| format!("{reason}; it must be a running member of eraft-etcd, not of etcd"))?;
+    if status.leader == status.node_id || !status.cluster_id.starts_with(CLUSTER_PREFIX) {
+        return Ok((status, address.to_owned()));
+    }
+    let leader =
+        status.members.into_iter().find(|member| member.id == status.leader).ok_or("it has no leader")?;
+    match status_at(&leader.address, link).await {
+        Ok(status) if status.leader == status.node_id => Ok((status, leader.address)),
+        Ok(_) => Err("its leader has changed".to_owned()),
+        Err(reason) => Err(format!("its leader does not answer at {}: {reason}", leader.address)),
+    }
+}
+
+/// Asks the other members until their leader lists this member's address.
 async fn join(own: &String, initial: &Initial, link: &Link) -> Result<Identity, StartError> {
     if initial.members.len() == 1 {
         return Err(StartError::CannotJoin("--initial-cluster lists no other member"));
     }
     for round in 0_u64.. {
         for address in initial.members.values().filter(|address| *address != own) {
-            let problem = match status_at(address, link).await {
-                Ok(status) if !status.cluster_id.starts_with(CLUSTER_PREFIX) => {
+            let problem = match leaders_status(address, link).await {
+                Ok((status, _)) if !status.cluster_id.starts_with(CLUSTER_PREFIX) => {
                     return Err(StartError::ForeignCluster(address.clone()));
                 }
-                Ok(status) => match status.members.iter().find(|member| member.address == *own) {
-                    Some(member) => {
-                        let (id, members) = (
-                            member.id,
-                            status.members.iter().map(|it| (it.id, it.address.clone())).collect(),
-                        );
-                        return Ok(Identity { cluster: status.cluster_id, id, members, joins: true });
+                Ok((status, leader_address)) => {
+                    match status.members.iter().find(|member| member.address == *own) {
+                        Some(member) => {
+                            let id = member.id;
+                            let mut members: BTreeMap<_, _> =
+                                status.members.iter().map(|it| (it.id, it.address.clone())).collect();
+                            // The list is saved, and the record of a member that has moved may not be updated yet.
+                            members.insert(status.node_id, leader_address);
+                            return Ok(Identity { cluster: status.cluster_id, id, members, joins: true });
+                        }
+                        None => format!("it has no member at {own}; run `etcdctl member add` first"),
                     }
-                    None => format!("it has no member at {own}; run `etcdctl member add` first"),
-                },
-                Err(reason) => format!("{reason}; it must be a running member of eraft-etcd, not of etcd"),
+                }
+                Err(reason) => reason,
             };
             if round % 10 == 0 {
                 tracing::warn!(target: "eraft::etcd", "waiting to join the cluster at {address}: {problem}");
@@ -206,17 +260,15 @@ impl Server {
             .then(|| credentials(&config, &config.client_tls, false))
             .transpose()?;
         let for_peers = credentials(&config, &config.peer_tls, true)?;
-        let mut ports = Vec::new();
-        for (url, has_api) in config
-            .client_urls
-            .iter()
-            .map(|url| (url, true))
-            .chain(config.metrics_urls.iter().map(|url| (url, false)))
-        {
-            ports.push((bind(url).await?, url.has_tls, has_api));
-        }
-        // The node binds its port itself, but cannot choose a free one.
-        let (_, peer_address) = bind(&config.peer_url).await?;
+        let endpoints = [
+            Endpoints::bind(&config.client_urls, &config.client_sockets, true).await?,
+            Endpoints::bind(&config.metrics_urls, &config.metrics_sockets, false).await?,
+        ];
+        // The node binds its ports itself, but cannot choose a free one or an address family.
+        let peer_urls = [std::slice::from_ref(&config.peer_url), &config.further_peer_urls].concat();
+        let mut peer_addresses: Vec<_> =
+            bind(&peer_urls).await?.into_iter().map(|port| port.address).collect();
+        let peer_address = peer_addresses.remove(0);
         let identity = identity(&config, &directory, &for_peers.link()).await?;
 
         let random = process::surroundings("etcd").map_err(process::StartError::Random)?.draws;
@@ -232,7 +284,10 @@ impl Server {
 
             parts.observer = Arc::new(Both(parts.observer, machine.0.clone()));
             let _ = env_slot.set(parts.surroundings.clone());
-            parts.serve_with_custom(machine, Some(CustomService::for_peers(PEER_PREFIX, handler)))
+            parts.serve_with_custom(
+                machine,
+                Some(CustomService::for_peers(PEER_PREFIX, handler).also_on(peer_addresses)),
+            )
         };
         let starting =
             NodeBuilder::for_service(identity.cluster.clone(), Service::Kv, config.data_dir.clone(), serve)
@@ -249,8 +304,9 @@ impl Server {
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
         let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
-        let shared_limit =
-            ClientPorts::new(config.name.clone(), api::authority::filter).with_unread_limit(unread_bytes_max);
+        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter)
+            .with_unread_limit(unread_bytes_max)
+            .with_probes(api::is_probe);
         let (member, mut background) =
             Member::start(node.id(), config, (node.handle().clone(), local, env), seed);
         let _ = for_handler.set(Arc::downgrade(&member));
@@ -270,18 +326,21 @@ impl Server {
             tls::Server::with_credentials(credentials, Refused::new(node_metrics.metrics.clone()))
         });
         let (api, mut listeners) = (Api::new(member.clone(), node_metrics), JoinSet::new());
-        for ((listener, address), has_tls, has_api) in ports {
-            let what = if has_api { "clients" } else { "metrics" };
-            tracing::info!(target: "eraft::etcd", "listening for {what} on {}", Url { has_tls, address: address.to_string() });
-
+        let stopping = || {
             let member = member.clone();
-            let stopping = async move { member.stopping.wait().await };
-            listeners.spawn(shared_limit.serve(
-                listener,
-                tls.clone().filter(|_| has_tls),
-                api.handler(has_api),
-                stopping,
-            ));
+            async move { member.stopping.wait().await }
+        };
+        for Endpoints { has_api, ports, sockets } in endpoints {
+            let what = if has_api { "clients" } else { "metrics" };
+            for Port { listener, address, has_tls } in ports {
+                tracing::info!(target: "eraft::etcd", "listening for {what} on {}", Url { has_tls, address: address.to_string() });
+                let tls = tls.clone().filter(|_| has_tls);
+                listeners.spawn(shared_limit.serve(listener, tls, api.handler(has_api), stopping()));
+            }
+            for (listener, path) in sockets {
+                tracing::info!(target: "eraft::etcd", "listening for {what} on unix://{}", path.display());
+                listeners.spawn(shared_limit.serve_unix(listener, api.handler(has_api), stopping()));
+            }
         }
         Ok(Self { node, member, listeners, _background: background })
     }

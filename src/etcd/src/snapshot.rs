@@ -37,7 +37,7 @@ pub enum SnapshotError {
 }
 
 pub struct Writer<W> {
-    output: W,
+    pub output: W,
     hasher: Sha256,
     written: u64,
     chunk: Chunk,
@@ -63,6 +63,13 @@ impl<W: Write> Writer<W> {
         self.end_chunk_if_full()
     }
 
+    /// Adds a deletion of the last revision.
+    pub fn add_deletion(&mut self, kv: KeyValue) -> io::Result<()> {
+        self.chunk_bytes += kv.key.len();
+        self.chunk.deletions.push(kv);
+        self.end_chunk_if_full()
+    }
+
     /// Completes the file. `is_final` says that no client has seen a revision after `revision`.
     pub fn finish(mut self, revision: i64, is_final: bool) -> io::Result<W> {
         (self.chunk.revision, self.chunk.is_final) = (revision, is_final);
@@ -74,7 +81,7 @@ impl<W: Write> Writer<W> {
     }
 
     fn end_chunk_if_full(&mut self) -> io::Result<()> {
-        let records = self.chunk.kvs.len() + self.chunk.leases.len();
+        let records = self.chunk.kvs.len() + self.chunk.leases.len() + self.chunk.deletions.len();
         if records >= CHUNK_RECORDS_MAX || self.chunk_bytes >= CHUNK_BYTES {
             self.end_chunk()
         } else {
@@ -143,6 +150,35 @@ impl Reader {
     }
 }
 
+/// A summary of a snapshot file, with the JSON names of etcdutl.
+#[derive(Debug, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Summary {
+    /// The start of the file's checksum.
+    pub hash: u32,
+    pub revision: i64,
+    pub total_key: usize,
+    pub total_size: u64,
+}
+
+impl Summary {
+    /// Verifies the checksum, and decodes every chunk.
+    pub fn of(path: &Path) -> Result<Self, SnapshotError> {
+        let mut reader = Reader::open(path)?;
+        let hash = bytes::Buf::get_u32(&mut &reader.checksum[..]);
+        let mut summary =
+            Self { hash, revision: 0, total_key: 0, total_size: reader.length + CHECKSUM_BYTES };
+        let mut offset = 0;
+        while summary.revision == 0 {
+            let (chunk, next) = reader.chunk(offset)?;
+            offset = next;
+            summary.total_key += chunk.kvs.len();
+            summary.revision = chunk.revision;
+        }
+        Ok(summary)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,6 +195,8 @@ mod tests {
         assert_eq!(bytes.len(), 512 + 32);
         let open = |bytes: &[u8]| std::fs::write(&file, bytes).map(|()| Reader::open(file.path())).unwrap();
         assert_eq!(open(&bytes).unwrap().chunk(0).unwrap().0.revision, 9);
+        let summary = Summary::of(file.path()).unwrap();
+        assert_eq!((summary.revision, summary.total_key, summary.total_size), (9, 1, 512 + 32));
         for at in (0..bytes.len()).step_by(7) {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;

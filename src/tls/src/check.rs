@@ -57,6 +57,33 @@ pub(super) enum Defect {
     MissingUri(String),
 }
 
+/// Explains the errors of certificates that OpenSSL's defaults produce, for which rustls has only a name.
+pub fn cause_and_fix(error: &CertificateError) -> String {
+    let explanation = match error {
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "it is not an X.509 version 3 certificate; issue it with extensions, for example with `openssl x509 -req -extfile FILE`"
+            }
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "it is a CA certificate; use that CA to issue a separate one with basicConstraints=CA:FALSE"
+            }
+            Some(webpki::Error::EndEntityUsedAsCa) => {
+                "its issuer is not a CA; give the issuer basicConstraints=CA:TRUE"
+            }
+            _ => return error.to_string(),
+        },
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its signature algorithm is not supported; use SHA-256 or SHA-384, with RSA, P-256 or P-384"
+        }
+        CertificateError::InvalidPurposeContext { .. } => {
+            return format!("{error}; issue it with that usage");
+        }
+        _ => return error.to_string(),
+    };
+    explanation.to_owned()
+}
+
 impl Loaded {
     /// The path from this side's certificate to its root. Empty if there is no certificate.
     pub(super) fn path(&self, now: SystemTime) -> Vec<Step> {
@@ -126,6 +153,7 @@ pub(super) fn verify(
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => Defect::UnknownIssuer(issuers.path.clone()),
+        rustls::Error::InvalidCertificate(other) => Defect::Invalid(cause_and_fix(&other)),
         other => Defect::Invalid(other.to_string()),
     };
     if purpose != Purpose::Client {
@@ -142,4 +170,25 @@ pub(super) fn verify(
         verifier.verify_client_cert(leaf, intermediates, now).map_err(defect)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ca_certificate_in_place_of_a_leaf_gets_its_cause_and_fix() {
+        use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+        let authority = crate::issue::authority(std::time::Duration::from_secs(30 * 86_400)).unwrap();
+        let certificate = CertificateDer::from_pem_slice(authority.certificate.as_bytes()).unwrap();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(certificate.clone()).unwrap();
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build().unwrap();
+        let Err(rustls::Error::InvalidCertificate(error)) =
+            verifier.verify_client_cert(&certificate, &[], UnixTime::now())
+        else {
+            panic!("the certificate was not refused")
+        };
+        assert!(cause_and_fix(&error).contains("CA:FALSE"), "{error}");
+    }
 }

@@ -163,7 +163,7 @@ fn explain(error: io::Error, host: &str, files: &Files) -> io::Error {
                     "the node's certificate is not valid for {host}; connect by a name that it contains, or issue one for {host}"
                 )
             }
-            other => format!("the node's certificate is invalid: {other}"),
+            other => format!("the node's certificate is invalid: {}", crate::check::cause_and_fix(other)),
         },
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             let reason =

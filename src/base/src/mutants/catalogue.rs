@@ -701,4 +701,19 @@ catalogue! {
     EtcdWriteRepeatedBlindly = "etcd"."write_repeated_blindly", found by "revisions",
         "A member repeats a write after a leader change, before it knows that the first attempt is void.",
         seen in "Raft dissertation, section 6.3";
+    EtcdBarrierRestarts = "etcd"."barrier_restarts", found by "recovery",
+        "A read gives up on its read index after an election timeout, so a lagging follower answers none.",
+        seen in "this project: release 0.1.5";
+    EtcdLostProposalAwaited = "etcd"."lost_proposal_awaited", found by "recovery",
+        "A member does not repeat a renewal or a proposal of its own that the network has lost.",
+        seen in "this project: release 0.1.5";
+    EtcdLockOutlivesLease = "etcd"."lock_outlives_lease", found by "lock",
+        "A waiter gets the lock although its lease has ended.",
+        seen in "Jepsen, etcd 3.4.3";
+    EtcdRestoreRepeatsRevisions = "etcd"."restore_repeats_revisions", found by "revisions",
+        "A restore adds a fixed gap to a recent revision, so two restores of a snapshot get the same one.",
+        seen in "this project: release 0.1.5";
+    EtcdUpdatedAddressIgnored = "etcd"."updated_address_ignored", found by "recovery",
+        "Members keep using the old peer address after MemberUpdate.",
+        seen in "this project: release 0.1.5 could not move a member";
 }

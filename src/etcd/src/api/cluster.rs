@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::kv::prepare_read;
 use crate::config::Url;
 use crate::error::{Error, Result};
-use crate::member::{Member, attributes_note, voter_note};
+use crate::member::{Member, address_note, attributes_note, voter_note};
 use crate::mvcc::read;
 use crate::proto::internal::Note;
 use crate::proto::internal::change::Kind;
@@ -29,7 +29,9 @@ pub async fn with_attributes(member: &Member, known: Vec<MemberStatus>) -> Resul
                     status.role == "learner" || status.role == "awaited" && attributes.name.is_empty();
                 let is_learner = lacks_vote && read::note(view, &voter_note(&status.address))?.is_none();
                 let url = Url { has_tls, address: status.address.clone() };
-                Ok(pb::Member { id: status.id, peer_ur_ls: vec![url.to_string()], is_learner, ..attributes })
+                let updated = read::note(view, &address_note(status.id))?;
+                let peer_ur_ls = updated.map_or_else(|| vec![url.to_string()], |note| note.peer_ur_ls);
+                Ok(pb::Member { id: status.id, peer_ur_ls, is_learner, ..attributes })
             };
             known.iter().map(describe).collect()
         })
@@ -51,16 +53,42 @@ async fn set_note(member: &Member, name: String, is_set: bool) -> Result<()> {
     member.execute(Operation::Note(Note { name, member: is_set.then(Default::default) })).await.map(drop)
 }
 
-pub async fn add(member: Arc<Member>, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse> {
-    let urls: Option<Vec<Url>> = request.peer_ur_ls.iter().map(|url| url.parse().ok()).collect();
-    let url = match urls.as_deref() {
+fn peer_url(member: &Member, urls: &[String]) -> Result<Url> {
+    let urls: Option<Vec<Url>> = urls.iter().map(|url| url.parse().ok()).collect();
+    match urls.as_deref() {
         Some([url]) if url.has_tls == member.config.peer_tls.is_some() && !url.address.ends_with(":0") => {
-            url.clone()
+            Ok(url.clone())
         }
-        Some([_, _, ..]) => return Err(Error::Unsupported("a member with several peer URLs".to_owned())),
-        _ => return Err(Error::MemberBadUrls),
-    };
+        Some([_, _, ..]) => Err(Error::Unsupported("a member with several peer URLs".to_owned())),
+        _ => Err(Error::MemberBadUrls),
+    }
+}
 
+pub async fn update(
+    member: Arc<Member>,
+    request: pb::MemberUpdateRequest,
+) -> Result<pb::MemberUpdateResponse> {
+    let id = request.id;
+    let url = peer_url(&member, &request.peer_ur_ls)?;
+    let note = pb::Member { id, peer_ur_ls: vec![url.to_string()], ..Default::default() };
+    let updating = async {
+        member.barrier().await?;
+        let known = members(&member).await?;
+        let updated = known.iter().find(|it| it.id == id).ok_or(Error::MemberNotFound)?;
+        if known.iter().any(|other| other.id != id && other.peer_ur_ls == note.peer_ur_ls) {
+            return Err(Error::PeerUrlExists);
+        }
+        // A member that has not started yet still has to get its vote.
+        set_note(&member, voter_note(&url.address), !updated.is_learner).await?;
+        member.execute(Operation::Note(Note { name: address_note(id), member: Some(note) })).await?;
+        members(&member).await
+    };
+    let members = member.in_time(updating).await?;
+    Ok(pb::MemberUpdateResponse { header: member.header(0), members })
+}
+
+pub async fn add(member: Arc<Member>, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse> {
+    let url = peer_url(&member, &request.peer_ur_ls)?;
     let adding = async {
         if current(&member).await?.iter().any(|it| it.address == url.address) {
             return Err(Error::PeerUrlExists);
@@ -87,6 +115,7 @@ pub async fn remove(
         if id != member.id.0 {
             set_note(&member, voter_note(&removed.address), false).await?;
             set_note(&member, attributes_note(id), false).await?;
+            set_note(&member, address_note(id), false).await?;
         }
         members(&member).await
     };

@@ -42,7 +42,11 @@ async fn write<Q: Message>(member: &Member, request: Q, operation: fn(Q) -> Oper
     if request.encoded_len() + ENVELOPE_BYTES > member.config.request_bytes_max {
         return Err(Error::RequestTooLarge);
     }
-    member.in_time(member.propose(operation(request))).await
+    let result = member.in_time(member.propose(operation(request))).await;
+    if result.as_ref().is_err_and(|error| error.code() == tonic::Code::Unavailable) {
+        member.failed_writes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
+    result
 }
 
 pub async fn put(member: Arc<Member>, request: pb::PutRequest) -> Result<pb::PutResponse> {

@@ -2,12 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::try_join;
-use tokio::sync::mpsc;
 
 use super::cluster::with_attributes;
 use super::kv::prepare_read;
@@ -20,9 +18,10 @@ use crate::proto::pb;
 use crate::proto::pb::alarm_request::AlarmAction;
 use crate::snapshot::Writer;
 use eraft_base::types::NodeId;
-use eraft_machine::view::View;
+use eraft_node::replica::StateCopy;
 
 const BLOB_BYTES_MAX: usize = 32 << 10;
+const PART_BYTES: usize = 512 << 10;
 
 pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
     if request.action() == AlarmAction::Activate {
@@ -33,7 +32,7 @@ pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb:
     let is_listed = request.action() == AlarmAction::Get && request.alarm() != pb::AlarmType::Corrupt;
     let leader = member.local.leadership().leader.unwrap_or(member.id);
     let alarm = pb::AlarmMember { member_id: leader.0, alarm: pb::AlarmType::Nospace.into() };
-    let alarms = (is_listed && member.is_full.load(Relaxed)).then_some(alarm).into_iter().collect();
+    let alarms = (is_listed && member.is_full().await).then_some(alarm).into_iter().collect();
     Ok(pb::AlarmResponse { header: member.header(member.meta().await?.revision), alarms })
 }
 
@@ -46,7 +45,7 @@ pub async fn status(member: Arc<Member>, _: pb::StatusRequest) -> Result<pb::Sta
     let mut errors = Vec::new();
     if status.leader == 0 {
         errors.push(Error::NoLeader.to_string());
-    } else if member.is_full.load(Relaxed) {
+    } else if member.is_full().await {
         errors.push(format!("memberID:{} alarm:NOSPACE", status.leader));
     }
     // Tools divide by the size, and compare it with the quota.
@@ -100,32 +99,38 @@ pub async fn move_leader(
     }
 }
 
-/// Passes the bytes of a snapshot to its stream, and blocks while the client is slow.
-struct Blobs(mpsc::Sender<Bytes>);
-
-impl io::Write for Blobs {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let blob = Bytes::copy_from_slice(&bytes[..bytes.len().min(BLOB_BYTES_MAX)]);
-        let length = blob.len();
-        self.0.blocking_send(blob).map(|()| length).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// A snapshot that is written in parts, so that a slow client holds no thread.
+struct Saving {
+    state: StateCopy,
+    writer: Writer<Vec<u8>>,
+    /// The first key that has not been written. It is empty before the first part.
+    next: Bytes,
 }
 
-fn write_snapshot(view: &dyn View, output: Blobs) -> Result<()> {
-    let (meta, client_left) = (layout::meta(view)?, |_| Error::Stopped);
-    let mut writer = Writer::new(output).map_err(client_left)?;
-    for lease in read::leases(view)? {
-        writer.add_lease(lease.id, lease.ttl).map_err(client_left)?;
+fn unwritable(error: io::Error) -> Error {
+    Error::Refused(format!("cannot write the snapshot: {error}"))
+}
+
+impl Saving {
+    /// Returns the next bytes, and the rest of the snapshot if there is any.
+    fn write_part(mut self) -> Result<(Vec<u8>, Option<Self>)> {
+        if self.next.is_empty() {
+            for lease in read::leases(&self.state)? {
+                self.writer.add_lease(lease.id, lease.ttl).map_err(unwritable)?;
+            }
+        }
+        let meta = layout::meta(&self.state)?;
+        let mut versions =
+            Versions::new(&self.state, &meta, Span { key: &self.next, ..Span::ALL }, meta.revision)?;
+        while let Some((key, stamp)) = versions.next()? {
+            if self.writer.output.len() >= PART_BYTES {
+                self.next = key;
+                return Ok((std::mem::take(&mut self.writer.output), Some(self)));
+            }
+            self.writer.add_key(stamp.load(&self.state)?).map_err(unwritable)?;
+        }
+        Ok((self.writer.finish(meta.revision, false).map_err(unwritable)?, None))
     }
-    let mut versions = Versions::new(view, &meta, Span::ALL, meta.revision)?;
-    while let Some((_, stamp)) = versions.next()? {
-        writer.add_key(stamp.load(view)?).map_err(client_left)?;
-    }
-    writer.finish(meta.revision, false).map(drop).map_err(client_left)
 }
 
 pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = Result<pb::SnapshotResponse>> {
@@ -133,18 +138,23 @@ pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = R
         let pb::SnapshotRequest {} = requests.only().await?;
         // A member without a leader must be able to save what it has, because it may be the only one left.
         let _ = tokio::time::timeout(member.config.election_timeout, member.barrier()).await;
-        let (state, (sender, mut blobs)) = (member.copy_state().await?, mpsc::channel(16));
+        let state = member.copy_state().await?;
         if member.seed.is_some() && !layout::meta(&state)?.is_loaded {
             Err(Error::Refused("this member has not loaded its restored snapshot yet".to_owned()))?;
         }
         let mut estimate = state.recorded.bytes;
-        let writing = tokio::task::spawn_blocking(move || write_snapshot(&state, Blobs(sender)));
-        let mut last = blobs.recv().await.unwrap_or_default();
-        while let Some(next) = blobs.recv().await {
-            estimate = estimate.saturating_sub(last.len() as u64).max(1);
-            yield pb::SnapshotResponse { header: None, remaining_bytes: estimate, blob: std::mem::replace(&mut last, next) };
+        let mut rest = Some(Saving { state, writer: Writer::new(Vec::new()).map_err(unwritable)?, next: Bytes::new() });
+        while let Some(saving) = rest {
+            let written = tokio::task::spawn_blocking(move || saving.write_part()).await.map_err(|_| Error::Stopped)?;
+            let (part, unwritten) = member.checked(written).await?;
+            rest = unwritten;
+            let mut part = Bytes::from(part);
+            while !part.is_empty() {
+                let blob = part.split_to(part.len().min(BLOB_BYTES_MAX));
+                estimate = estimate.saturating_sub(blob.len() as u64).max(1);
+                let remaining_bytes = if rest.is_some() { estimate } else { part.len() as u64 };
+                yield pb::SnapshotResponse { header: None, remaining_bytes, blob };
+            }
         }
-        member.checked(writing.await.map_err(|_| Error::Stopped)?).await?;
-        yield pb::SnapshotResponse { header: None, remaining_bytes: 0, blob: last };
     }
 }

@@ -1,41 +1,43 @@
 //! Routes the requests on a member's ports to their handlers.
 
 pub mod authority;
+mod call;
 mod cluster;
+mod election;
+mod health;
 mod kv;
 mod lease;
+mod locks;
 mod maintenance;
+mod metrics;
 mod pages;
 mod watch;
 pub mod wire;
 
-use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use futures_util::{Stream, StreamExt as _};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request};
-use prost::Message;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
 use tonic::Code;
 
+use self::call::Call;
+use self::metrics::CallCounts;
 use self::wire::{Format, Requests};
 use crate::error::{Error, Result};
-use crate::member::{Member, lock};
+use crate::member::Member;
 use crate::proto::pb;
 use eraft_env::BoxFuture;
 use eraft_node::process::admin::Watch;
-use eraft_node::service::{Handler, ResponseLimit, grpc_frame};
+use eraft_node::service::{Handler, grpc_frame};
 
 /// etcd accepts gRPC messages that exceed its request limit by this much, and refuses them with another error.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
-/// A larger response is encoded outside the connection's task.
-const LARGE_RESPONSE_BYTES: usize = 1 << 20;
+/// The number of large messages of streams that are built at the same time.
+const LARGE_MESSAGES_MAX: usize = 2;
 /// A request that requires a leader waits this long for one, which is enough for a fast failover.
 const LEADER_PATIENCE: Duration = Duration::from_millis(100);
 
@@ -48,35 +50,45 @@ struct Route {
 }
 
 macro_rules! routes {
-    ($($name:literal $($path:literal)+ => $kind:ident($($argument:path),+),)+) => {
-        &[$(Route { name: $name, paths: &[$($path),+], call: |call| Box::pin(call.$kind($($argument),+)) },)+]
+    ($($name:literal $($path:literal)* => $kind:ident($($argument:path),+),)+) => {
+        &[$(Route { name: $name, paths: &[$($path),*], call: |call| Box::pin(call.$kind($($argument),+)) },)+]
     };
 }
 
 const ROUTES: &[Route] = routes! {
-    "KV/Range" "kv/range" => unary(kv::range, reads),
-    "KV/Put" "kv/put" => unary(kv::put, writes),
-    "KV/Txn" "kv/txn" => unary(kv::txn, kv::is_read_only),
-    "KV/DeleteRange" "kv/deleterange" => unary(kv::delete_range, writes),
-    "KV/Compact" "kv/compaction" => unary(kv::compact, writes),
-    "Watch/Watch" "watch" => streaming(watch::watch),
-    "Lease/LeaseGrant" "lease/grant" => unary(lease::grant, writes),
-    "Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke, writes),
-    "Lease/LeaseKeepAlive" "lease/keepalive" => streaming(lease::keep_alive),
-    "Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live, reads),
-    "Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases, reads),
-    "Cluster/MemberAdd" "cluster/member/add" => unary(cluster::add, writes),
-    "Cluster/MemberRemove" "cluster/member/remove" => unary(cluster::remove, writes),
-    "Cluster/MemberList" "cluster/member/list" => unary(cluster::list, reads),
-    "Cluster/MemberPromote" "cluster/member/promote" => unary(cluster::promote, writes),
-    "Maintenance/Alarm" "maintenance/alarm" => unary(maintenance::alarm, reads),
-    "Maintenance/Status" "maintenance/status" => unary(maintenance::status, reads),
-    "Maintenance/Defragment" "maintenance/defragment" => unary(maintenance::defragment, writes),
-    "Maintenance/HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv, reads),
-    "Maintenance/Snapshot" "maintenance/snapshot" => streaming(maintenance::snapshot),
-    "Maintenance/MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader, writes),
-    "Auth/AuthStatus" "auth/status" => unary(auth_status, reads),
-    "Auth/Authenticate" "auth/authenticate" => unary(authenticate, reads),
+    "etcdserverpb.KV/Range" "kv/range" => unary(kv::range, reads),
+    "etcdserverpb.KV/Put" "kv/put" => unary(kv::put, writes),
+    "etcdserverpb.KV/Txn" "kv/txn" => unary(kv::txn, kv::is_read_only),
+    "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary(kv::delete_range, writes),
+    "etcdserverpb.KV/Compact" "kv/compaction" => unary(kv::compact, writes),
+    "etcdserverpb.Watch/Watch" "watch" => streaming(watch::watch),
+    "etcdserverpb.Lease/LeaseGrant" "lease/grant" => unary(lease::grant, writes),
+    "etcdserverpb.Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary(lease::revoke, writes),
+    "etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" => streaming(lease::keep_alive),
+    "etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive" => unary(lease::time_to_live, reads),
+    "etcdserverpb.Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary(lease::leases, reads),
+    "etcdserverpb.Cluster/MemberAdd" "cluster/member/add" => unary(cluster::add, writes),
+    "etcdserverpb.Cluster/MemberRemove" "cluster/member/remove" => unary(cluster::remove, writes),
+    "etcdserverpb.Cluster/MemberUpdate" "cluster/member/update" => unary(cluster::update, writes),
+    "etcdserverpb.Cluster/MemberList" "cluster/member/list" => unary(cluster::list, reads),
+    "etcdserverpb.Cluster/MemberPromote" "cluster/member/promote" => unary(cluster::promote, writes),
+    "etcdserverpb.Maintenance/Alarm" "maintenance/alarm" => unary(maintenance::alarm, reads),
+    "etcdserverpb.Maintenance/Status" "maintenance/status" => unary(maintenance::status, reads),
+    "etcdserverpb.Maintenance/Defragment" "maintenance/defragment" => unary(maintenance::defragment, writes),
+    "etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" => unary(maintenance::hash_kv, reads),
+    "etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot" => streaming(maintenance::snapshot),
+    "etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership" => unary(maintenance::move_leader, writes),
+    "etcdserverpb.Auth/AuthStatus" "auth/status" => unary(auth_status, reads),
+    "etcdserverpb.Auth/Authenticate" "auth/authenticate" => unary(authenticate, reads),
+    "v3lockpb.Lock/Lock" "lock/lock" => waiting(locks::lock),
+    "v3lockpb.Lock/Unlock" "lock/unlock" => unary(locks::unlock, writes),
+    "v3electionpb.Election/Campaign" "election/campaign" => waiting(election::campaign),
+    "v3electionpb.Election/Proclaim" "election/proclaim" => unary(election::proclaim, writes),
+    "v3electionpb.Election/Leader" "election/leader" => unary(election::leader, reads),
+    "v3electionpb.Election/Observe" "election/observe" => streaming(election::observe),
+    "v3electionpb.Election/Resign" "election/resign" => unary(election::resign, writes),
+    "grpc.health.v1.Health/Check" => unary(health::check, reads),
+    "grpc.health.v1.Health/Watch" => streaming(health::watch),
 };
 
 /// Classifies every request of a call as read-only.
@@ -90,8 +102,7 @@ fn writes<Q>(_: &Q) -> bool {
 }
 
 /// The starts of the gateway's paths that etcd has and this server lacks.
-const UNSUPPORTED_PATHS: [&str; 6] =
-    ["auth/", "lock/", "election/", "cluster/member/update", "maintenance/hash", "maintenance/downgrade"];
+const UNSUPPORTED_PATHS: [&str; 3] = ["auth/", "maintenance/hash", "maintenance/downgrade"];
 
 async fn auth_status(member: Arc<Member>, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
     let header = member.header(member.in_time(member.meta()).await?.revision);
@@ -106,13 +117,19 @@ async fn authenticate(_: Arc<Member>, _: pb::AuthenticateRequest) -> Result<pb::
 pub struct Api {
     member: Arc<Member>,
     node_metrics: Arc<Watch>,
-    /// The numbers of calls that have started, and of those that have ended with each code.
-    calls: Mutex<BTreeMap<(&'static str, Option<i32>), u64>>,
+    /// In the order of [`ROUTES`].
+    calls: Vec<Arc<CallCounts>>,
+    large_messages: Arc<Semaphore>,
 }
 
 impl Api {
     pub fn new(member: Arc<Member>, node_metrics: Arc<Watch>) -> Arc<Self> {
-        Arc::new(Self { member, node_metrics, calls: Mutex::default() })
+        Arc::new(Self {
+            member,
+            node_metrics,
+            calls: ROUTES.iter().map(|_| Arc::default()).collect(),
+            large_messages: Arc::new(Semaphore::new(LARGE_MESSAGES_MAX)),
+        })
     }
 
     /// The handler of a client URL, or of a metrics URL if `has_api` is false.
@@ -127,10 +144,12 @@ impl Api {
             headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         let gateway = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"));
         let (format, route) = match gateway.filter(|_| self.member.config.has_gateway) {
-            Some(path) if has_api => (Format::Json, ROUTES.iter().find(|route| route.paths.contains(&path))),
+            Some(path) if has_api => {
+                (Format::Json, ROUTES.iter().position(|route| route.paths.contains(&path)))
+            }
             _ if has_api && is_grpc => {
-                let name = path.strip_prefix("/etcdserverpb.");
-                (Format::Grpc, ROUTES.iter().find(|route| name == Some(route.name)))
+                let name = path.strip_prefix('/');
+                (Format::Grpc, ROUTES.iter().position(|route| name == Some(route.name)))
             }
             _ => return Box::pin(pages::serve(self, request.uri().clone())),
         };
@@ -140,12 +159,12 @@ impl Api {
                     .iter()
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
-                self.count(route.name, None);
+                let counted = self.calls[route].start();
                 let limit = request.extensions_mut().remove().expect("the listener adds it");
                 let requests = Requests::new(request.into_body(), format, bytes_max);
-                return (route.call)(Call {
+                return (ROUTES[route].call)(Call {
                     api: self,
-                    name: route.name,
+                    counted,
                     format,
                     needs_leader,
                     limit,
@@ -163,10 +182,11 @@ impl Api {
         };
         Box::pin(std::future::ready(refusal))
     }
+}
 
-    fn count(&self, name: &'static str, code: Option<Code>) {
-        *lock(&self.calls).entry((name, code.map(i32::from))).or_default() += 1;
-    }
+/// Whether `request` asks for health or metrics.
+pub fn is_probe<B>(request: &Request<B>) -> bool {
+    request.method() != Method::POST || request.uri().path() == "/grpc.health.v1.Health/Check"
 }
 
 /// The handler of the peer port. `member` is set once the node has started.
@@ -191,106 +211,4 @@ pub fn peer_handler(member: Arc<std::sync::OnceLock<Weak<Member>>>) -> Handler {
             }
         })
     })
-}
-
-struct Call {
-    api: Arc<Api>,
-    name: &'static str,
-    format: Format,
-    /// Whether the client would rather get an error than wait while this member has no leader.
-    needs_leader: bool,
-    limit: ResponseLimit,
-    requests: Option<Requests>,
-}
-
-impl Call {
-    async fn begin(&mut self) -> Result<Requests> {
-        if self.needs_leader {
-            self.api.member.require_leader(LEADER_PATIENCE).await?;
-        }
-        self.requests.take().ok_or(Error::Stopped)
-    }
-
-    fn fail(&self, error: &Error) -> Response {
-        self.api.count(self.name, Some(error.code()));
-        self.format.failure(error.code(), &error.to_string())
-    }
-
-    async fn unary<Q, A, F>(
-        mut self,
-        handler: fn(Arc<Member>, Q) -> F,
-        is_read_only: fn(&Q) -> bool,
-    ) -> Response
-    where
-        Q: Message + Default + DeserializeOwned,
-        A: Message + Serialize + 'static,
-        F: Future<Output = Result<A>>,
-    {
-        let encoded = async {
-            let request = self.begin().await?.only().await?;
-            // Refusing the result of a write would tell its client that nothing has changed.
-            let may_refuse = is_read_only(&request);
-            let limit = &self.limit;
-            let admit =
-                |bytes| if limit.fits(bytes) || !may_refuse { Ok(()) } else { Err(Error::TooManyRequests) };
-            let response = handler(self.api.member.clone(), request).await?;
-            let bytes = response.encoded_len();
-            admit(bytes)?;
-            let format = self.format;
-            let encoded = match bytes {
-                ..LARGE_RESPONSE_BYTES => format.encode(&response),
-                _ => tokio::task::spawn_blocking(move || format.encode(&response))
-                    .await
-                    .map_err(|_| Error::Stopped)?,
-            };
-            // JSON is larger, and other responses may have been counted meanwhile.
-            admit(encoded.len())?;
-            Ok(limit.count(encoded))
-        };
-        match encoded.await {
-            Ok(encoded) => {
-                self.api.count(self.name, Some(Code::Ok));
-                self.format.success(encoded)
-            }
-            Err(error) => self.fail(&error),
-        }
-    }
-
-    async fn streaming<A, S>(mut self, handler: fn(Arc<Member>, Requests) -> S) -> Response
-    where
-        A: Message + Serialize + 'static,
-        S: Stream<Item = Result<A>> + Send + 'static,
-    {
-        let member = self.api.member.clone();
-        let requests = match self.begin().await {
-            Ok(requests) => requests,
-            Err(error) => return self.fail(&error),
-        };
-        self.format.stream(async_stream::stream! {
-            let mut responses = pin!(handler(member.clone(), requests));
-            let mut interrupted = pin!(async {
-                tokio::select! {
-                    biased;
-                    () = member.stopping.wait() => Error::Stopped,
-                    () = member.leader_lost(), if self.needs_leader => Error::NoLeader,
-                }
-            });
-            let error = loop {
-                let response = tokio::select! {
-                    biased;
-                    error = &mut interrupted => break Some(error),
-                    response = responses.next() => response,
-                };
-                match response {
-                    Some(Ok(response)) => yield Ok(self.format.encode(&response)),
-                    Some(Err(error)) => break Some(error),
-                    None => break None,
-                }
-            };
-            self.api.count(self.name, Some(error.as_ref().map_or(Code::Ok, Error::code)));
-            if let Some(error) = error {
-                yield Err(error);
-            }
-        })
-    }
 }

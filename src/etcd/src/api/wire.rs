@@ -24,6 +24,26 @@ pub enum Format {
     Json,
 }
 
+/// A message of a stream, which may be costly to build.
+pub trait Outgoing: Send + 'static {
+    /// Roughly the size that it will have.
+    fn bytes(&self) -> usize;
+    fn encode_as(self, format: Format) -> Bytes;
+}
+
+impl<M: Message + serde::Serialize + 'static> Outgoing for M {
+    fn bytes(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn encode_as(self, format: Format) -> Bytes {
+        format.encode(&self)
+    }
+}
+
+/// The fields of requests that JSON has in base64.
+const BYTES_FIELDS: [&str; 5] = ["key", "value", "range_end", "rangeEnd", "name"];
+
 /// The messages in the body of a request.
 pub struct Requests {
     body: Body,
@@ -61,12 +81,19 @@ impl Scanner {
     }
 }
 
-/// Rewrites what protobuf's JSON mapping allows but the generated code does not: `null`, and integers such as `5.0`.
+/// Rewrites what etcd's gateway allows but the generated code does not: `null`, integers such as `5.0`, and line breaks in base64.
 fn normalize(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(normalize);
+            for (name, value) in fields {
+                match value {
+                    Value::String(text) if BYTES_FIELDS.contains(&name.as_str()) && text.contains('\n') => {
+                        text.retain(|character| !matches!(character, '\r' | '\n'))
+                    }
+                    other => normalize(other),
+                }
+            }
         }
         Value::Array(items) => items.iter_mut().for_each(normalize),
         Value::Number(number) if number.is_f64() => {
@@ -167,6 +194,7 @@ fn http_status(code: Code) -> StatusCode {
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     }
 }
@@ -176,6 +204,15 @@ impl Format {
         match self {
             Self::Grpc => grpc_frame(message),
             Self::Json => serde_json::to_vec(message).unwrap_or_default().into(),
+        }
+    }
+
+    /// Encodes a message of a stream in one piece, because some clients take each HTTP chunk for one message.
+    pub fn encode_item(self, message: impl Outgoing) -> Bytes {
+        let encoded = message.encode_as(self);
+        match self {
+            Self::Grpc => encoded,
+            Self::Json => [b"{\"result\":", &encoded[..], b"}\n"].concat().into(),
         }
     }
 
@@ -213,8 +250,6 @@ impl Format {
             let (mut messages, mut status) = (std::pin::pin!(messages), Status::ok(""));
             while let Some(message) = messages.next().await {
                 match message {
-                    // Some clients take each HTTP chunk for one message.
-                    Ok(message) if self == Self::Json => yield Frame::data([b"{\"result\":", &message[..], b"}\n"].concat().into()),
                     Ok(message) => yield Frame::data(message),
                     Err(error) => {
                         status = Status::new(error.code(), error.to_string());
@@ -273,6 +308,17 @@ mod tests {
                 input.insert(damage.0.index(input.len() + 1), damage.1);
                 prop_assert_eq!(decode(format, &input, size), decode(format, &input, 1));
             }
+        }
+    }
+
+    #[test]
+    fn json_takes_line_breaks_in_base64_and_refuses_an_unknown_operator() {
+        let decode = |text: &'static str| {
+            Requests::new(text.into(), Format::Json, 200).only::<pb::Compare>().now_or_never().unwrap()
+        };
+        assert_eq!(decode(r#"{"key":"YWJj\r\nZA==\n"}"#).unwrap().key, "abcd");
+        for unknown in [r#"{"result":"not_equal"}"#, r#"{"result":9}"#, r#"{"target":"value"}"#] {
+            assert!(matches!(decode(unknown), Err(Error::Malformed(_))), "{unknown}");
         }
     }
 

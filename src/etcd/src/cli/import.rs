@@ -12,16 +12,20 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::config::Url;
 use crate::directory::write_whole;
-use crate::proto::pb;
 use crate::proto::pb::{auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient};
+use crate::proto::pb::{watch_client::WatchClient, watch_request::RequestUnion};
+use crate::proto::{KeyValue, pb};
 use crate::snapshot::Writer;
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable};
 use eraft_node::process::tls::{self, Files, Own};
 
-/// etcd counts the rest of the range for every page, so small values are read in long pages.
+/// etcd counts the rest of the range for every page, so keys are listed in long pages.
 const PAGE_KEYS_MAX: i64 = 20_000;
-const PAGE_BYTES: usize = 16 << 20;
+/// The size of values is not known beforehand, so they are read in short ranges.
+const VALUES_PER_CALL: usize = 128;
+/// etcd sends stored events every 100 ms. It has none for a revision that a restore has raised.
+const EVENTS_MAX: Duration = Duration::from_secs(10);
 const CALL_MAX: Duration = Duration::from_secs(60);
 /// The TTL of a lease that has ended during the import. Its keys are deleted soon after the restore.
 const ENDED_LEASE_TTL: i64 = 1;
@@ -98,10 +102,42 @@ impl Source {
         response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(Response::into_inner)
     }
 
-    /// Reads up to `limit` keys from `key` on.
+    /// Lists up to `limit` keys from `key` on.
     async fn page(&self, key: Bytes, limit: i64, revision: i64) -> Result<pb::RangeResponse, Status> {
-        let request =
-            pb::RangeRequest { key, range_end: vec![0].into(), limit, revision, ..Default::default() };
+        self.range(pb::RangeRequest {
+            key,
+            range_end: vec![0].into(),
+            limit,
+            revision,
+            keys_only: true,
+            ..Default::default()
+        })
+        .await
+    }
+
+    /// The keys that `revision` has deleted.
+    async fn deletions(&self, revision: i64) -> Result<Vec<KeyValue>, Status> {
+        let create = pb::WatchCreateRequest {
+            range_end: vec![0].into(),
+            start_revision: revision,
+            ..Default::default()
+        };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let watch = async |channel, requests| {
+            WatchClient::new(channel).max_decoding_message_size(usize::MAX).watch(requests).await
+        };
+        let mut responses = self.call(futures_util::stream::iter([request]), watch).await?;
+        while let Ok(response) = tokio::time::timeout(EVENTS_MAX, responses.message()).await {
+            let response = response?.ok_or_else(|| Status::unavailable("the watch has ended"))?;
+            if response.canceled || !response.events.is_empty() {
+                let changes = response.events.into_iter().filter_map(|event| event.kv);
+                return Ok(changes.filter(|kv| kv.version == 0).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         self.call(request, async |channel, request| {
             KvClient::new(channel).max_decoding_message_size(usize::MAX).range(request).await
         })
@@ -182,18 +218,26 @@ impl Import {
         };
         let mut leases: BTreeSet<i64> =
             source.call(pb::LeaseLeasesRequest {}, listing).await?.leases.iter().map(|it| it.id).collect();
-        let (mut next, mut limit, mut keys) = (Some(Bytes::from_static(&[0])), 16, 0);
-        while let Some(first) = next {
-            let page = source.page(first, limit, revision).await?;
-            next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
-            limit = if prost::Message::encoded_len(&page) < PAGE_BYTES {
-                PAGE_KEYS_MAX.min(2 * limit)
-            } else {
-                (limit + 1) / 2
-            };
+        let mut next = Bytes::from_static(&[0]);
+        let mut keys = 0;
+        loop {
+            let page = source.page(next.clone(), PAGE_KEYS_MAX, revision).await?;
             keys += page.kvs.len();
-            leases.extend(page.kvs.iter().map(|kv| kv.lease).filter(|lease| *lease != 0));
-            page.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+            for last in page.kvs.chunks(VALUES_PER_CALL).filter_map(<[_]>::last) {
+                let key = std::mem::replace(&mut next, [&last.key[..], &[0]].concat().into());
+                let found = source
+                    .range(pb::RangeRequest { key, range_end: next.clone(), revision, ..Default::default() })
+                    .await?;
+                leases.extend(found.kvs.iter().map(|kv| kv.lease).filter(|lease| *lease != 0));
+                found.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
+            }
+            if !page.more {
+                break;
+            }
+        }
+        // The new cluster keeps the revision, and a watch may start there. Revision 1 is the empty store.
+        if !self.allow_writes && revision > 1 {
+            source.deletions(revision).await?.into_iter().try_for_each(|kv| writer.add_deletion(kv))?;
         }
         for &id in &leases {
             let request = pb::LeaseTimeToLiveRequest { id, keys: false };

@@ -13,6 +13,7 @@ use clap::{Args, Parser, Subcommand};
 pub use self::import::{Import, ImportError};
 use crate::config::{self, Config, ConfigError, Initial};
 use crate::server::{self, Server, StartError, StopError};
+use crate::snapshot::Summary;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
 use eraft_node::process::{logging, panics, supervisor};
 
@@ -23,6 +24,7 @@ Usage:
   eraft-etcd [FLAGS]                                  run a member
   eraft-etcd import --endpoints URL FILE              save the keys and leases of a running etcd in a snapshot file
   eraft-etcd snapshot restore FILE --data-dir DIR     prepare a member of a new cluster that starts from a snapshot file
+  eraft-etcd snapshot status FILE                     verify a snapshot file, and print its hash, revision, keys and size
   eraft-etcd --version
 
 Each flag of a member can also be set by a variable, such as ETCD_DATA_DIR for --data-dir. etcd's tuning flags are ignored with a warning.
@@ -52,6 +54,38 @@ enum Snapshot {
     ///
     /// Restore the same file on every member, then start them as a new cluster.
     Restore(Restore),
+    /// Verify a snapshot file, and print its hash, revision, number of keys and size
+    Status {
+        /// A file from `etcdctl snapshot save` or `eraft-etcd import`
+        file: PathBuf,
+        /// The output format
+        #[arg(short, long, value_enum, default_value = "simple")]
+        write_out: Output,
+    },
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Output {
+    Simple,
+    Table,
+    Fields,
+    Json,
+}
+
+impl Output {
+    fn of(self, summary: &Summary) -> String {
+        let Summary { hash, revision, total_key: keys, total_size: size } = summary;
+        match self {
+            Self::Simple => format!("{hash:x}, {revision}, {keys}, {size} B"),
+            Self::Table => format!(
+                "HASH      REVISION         TOTAL KEYS  TOTAL SIZE\n{hash:<9x} {revision:<16} {keys:<11} {size} B"
+            ),
+            Self::Fields => {
+                format!("\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\"Size\" : {size}")
+            }
+            Self::Json => serde_json::json!(summary).to_string(),
+        }
+    }
 }
 
 #[derive(Args)]
@@ -79,6 +113,9 @@ struct Restore {
     // etcdutl takes this flag. Here the history is always compacted.
     #[arg(long, hide = true)]
     mark_compacted: bool,
+    // etcdutl takes this flag for copies of a database file. Every file here has a checksum, which is verified anyway.
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    skip_hash_check: Option<bool>,
 }
 
 type Failure = Box<dyn std::error::Error>;
@@ -113,6 +150,11 @@ fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
 async fn run_command(command: Command) -> Result<(), Failure> {
     match command {
         Command::Import(import) => say(import.run().await?),
+        Command::Snapshot(Snapshot::Status { file, write_out }) => {
+            let summary = Summary::of(&file)
+                .map_err(|error| format!("cannot use the snapshot {}: {error}", file.display()))?;
+            say(write_out.of(&summary));
+        }
         Command::Snapshot(Snapshot::Restore(restore)) => {
             let directory = restore.data_dir.unwrap_or_else(|| format!("{}.etcd", restore.name).into());
             let flags = [

@@ -3,20 +3,25 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::ConfigError;
+use super::{ConfigError, file};
 
 /// The flags that take effect, with their defaults and descriptions. A default of `true` or `false` marks a switch.
 const USED: &[(&str, &str, &str)] = &[
+    ("config-file", "", "YAML file with the settings. As in etcd, it replaces all other flags and variables"),
     ("name", "default", "Name of this member"),
     ("data-dir", "", "Data directory [default: NAME.etcd]"),
-    ("listen-client-urls", "http://localhost:2379", "URLs on which to serve clients, separated by commas"),
+    (
+        "listen-client-urls",
+        "http://localhost:2379",
+        "http, https or unix URLs on which to serve clients, separated by commas",
+    ),
     ("listen-client-http-urls", "", "More client URLs; every client URL serves both gRPC and HTTP"),
     ("advertise-client-urls", "", "Client URLs for the member list [default: --listen-client-urls]"),
     ("listen-metrics-urls", "", "URLs that serve only /metrics, /health, /livez, /readyz and /version"),
     (
         "listen-peer-urls",
         "http://localhost:2380",
-        "The one URL on which to serve other members and the eraft command",
+        "URLs on which to serve other members and the eraft command",
     ),
     (
         "initial-advertise-peer-urls",
@@ -43,6 +48,8 @@ const USED: &[(&str, &str, &str)] = &[
     ),
     ("peer-client-cert-auth", "false", "Require certificates from members, as peer TLS always does"),
     ("tls-min-version", "TLS1.2", "TLS1.2 or TLS1.3"),
+    ("cipher-suites", "", "Cipher suites that TLS 1.2 may use, separated by commas"),
+    ("metrics", "basic", "basic, or extensive for histograms of the calls' latency"),
     ("enable-grpc-gateway", "true", "Serve the JSON gateway under /v3"),
     ("heartbeat-interval", "100", "Milliseconds between the leader's heartbeats"),
     ("election-timeout", "1000", "Milliseconds without a heartbeat after which an election may start"),
@@ -71,14 +78,14 @@ const USED: &[(&str, &str, &str)] = &[
 /// Tuning of etcd's internals, which has no effect here.
 const IGNORED: &str = "wal-dir snapshot-count max-snapshots max-wals backend-bbolt-freelist-type backend-batch-interval \
     backend-batch-limit max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout \
-    raft-read-timeout raft-write-timeout v2-deprecation self-signed-cert-validity bcrypt-cost auth-token-ttl metrics logger \
+    raft-read-timeout raft-write-timeout v2-deprecation self-signed-cert-validity bcrypt-cost auth-token-ttl logger \
     log-outputs log-package-levels log-rotation-config-json feature-gates discovery-fallback proxy-failure-wait \
     proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout experimental-corrupt-check-time \
     experimental-compact-hash-check-time experimental-compaction-batch-limit experimental-compaction-sleep-interval \
     experimental-downgrade-check-time experimental-warning-apply-duration experimental-bootstrap-defrag-threshold-megabytes \
     experimental-backend-bbolt-freelist-type experimental-distributed-tracing-address \
     experimental-distributed-tracing-service-name experimental-distributed-tracing-instance-id \
-    experimental-distributed-tracing-sampling-rate";
+    experimental-distributed-tracing-sampling-rate experimental-snapshot-catchup-entries";
 const IGNORED_SWITCHES: &str = "initial-election-tick-advance socket-reuse-port socket-reuse-address strict-reconfig-check \
     pre-vote enable-v2 enable-pprof enable-log-rotation debug unsafe-no-fsync experimental-initial-corrupt-check \
     experimental-compact-hash-check-enabled experimental-enable-lease-checkpoint experimental-enable-lease-checkpoint-persist \
@@ -91,7 +98,7 @@ const NOT_ENFORCED: &str =
 /// The flags that refuse the start, with the one value that does not, and the reason.
 const REFUSED: &[(&str, &str, &str)] = &[
     (
-        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname cipher-suites \
+        "client-crl-file peer-crl-file client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname \
          client-cert-file client-key-file peer-client-cert-file peer-client-key-file",
         "",
         NOT_ENFORCED,
@@ -117,7 +124,6 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ),
     ("proxy", "off", "the v2 proxy is not supported; connect clients to the members"),
     ("experimental-enable-v2v3", "", "the v2 API is not supported"),
-    ("config-file", "", "configuration files are not supported; pass flags or ETCD_* variables"),
     (
         "force-new-cluster",
         "false",
@@ -218,16 +224,58 @@ impl Flags {
                 }
             }
         }
+        // A security setting that cannot be enforced refuses the start even if a file replaces it.
+        flags.check()?;
+        let path = flags.text("config-file").to_owned();
+        if path.is_empty() {
+            return Ok(flags);
+        }
+        let settings = file::read(&path)?;
+        flags.given.remove("config-file");
+        let replaced = flags
+            .given
+            .into_values()
+            .map(|(_, place)| format!("ignoring {place}, because {path} has the settings"));
+        Self { warnings: replaced.collect(), ..Self::default() }.with_file(settings)
+    }
+
+    fn with_file(mut self, settings: Vec<file::Setting>) -> Result<Self, ConfigError> {
+        for file::Setting { flag, value, place, is_security } in settings {
+            let Some((name, default, _)) = find(&flag) else {
+                if is_security {
+                    return Err(ConfigError::new(place, format!("unknown setting; {NOT_ENFORCED}")));
+                }
+                self.warnings.push(format!("ignoring the unknown setting {place}"));
+                continue;
+            };
+            let is_switch = ["true", "false"].contains(&default);
+            // etcd reads YAML 1.1, and takes a duration as a number of nanoseconds.
+            let value = match value.to_ascii_lowercase().as_str() {
+                "y" | "yes" | "on" if is_switch => "true".to_owned(),
+                "n" | "no" | "off" if is_switch => "false".to_owned(),
+                _ if name == "watch-progress-notify-interval" && value.parse::<u64>().is_ok() => value + "ns",
+                _ => value,
+            };
+            self.given.insert(name, (value, place));
+        }
+        self.check().map(|()| self)
+    }
+
+    /// Normalizes switches, and reports the flags that are ignored or refused.
+    fn check(&mut self) -> Result<(), ConfigError> {
         for (name, default, handling) in all() {
-            let Some((value, place)) = flags.given.get_mut(name) else { continue };
+            let Some((value, place)) = self.given.get_mut(name) else { continue };
             if ["true", "false"].contains(&default) {
                 *value = switch(value)
                     .ok_or_else(|| ConfigError::new(&*place, format!("{value:?} is not true or false")))?
                     .to_string();
             }
             match handling {
+                Handling::Ignored if name.contains("lease-checkpoint") => self
+                    .warnings
+                    .push(format!("ignoring {place}; every lease gets its full TTL again after an election")),
                 Handling::Ignored => {
-                    flags.warnings.push(format!("ignoring {place}, which has no effect in eraft-etcd"))
+                    self.warnings.push(format!("ignoring {place}, which has no effect in eraft-etcd"))
                 }
                 Handling::Refused(reason) if value != default && !value.is_empty() => {
                     return Err(ConfigError::new(&*place, reason));
@@ -235,7 +283,7 @@ impl Flags {
                 _ => {}
             }
         }
-        Ok(flags)
+        Ok(())
     }
 
     /// The value of a flag, or its default if it is missing or empty.

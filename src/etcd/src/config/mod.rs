@@ -1,6 +1,8 @@
 //! The settings of a member.
 
+mod file;
 mod flags;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,11 +10,13 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use tokio_rustls::rustls::CipherSuite;
+
 use self::flags::Flags;
 pub(crate) use self::flags::help;
 use eraft_base::addresses::Addresses;
 use eraft_node::process::logging::LogFormat;
-use eraft_node::process::tls::{Files, Own};
+use eraft_node::process::tls::Files;
 
 /// The highest value of `--max-request-bytes`.
 pub(crate) const REQUEST_BYTES_CEILING: usize = 32 << 20;
@@ -28,7 +32,7 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    fn new(place: impl Into<String>, problem: impl Into<String>) -> Self {
+    pub(crate) fn new(place: impl Into<String>, problem: impl Into<String>) -> Self {
         Self { place: place.into(), problem: problem.into() }
     }
 }
@@ -138,6 +142,12 @@ pub struct Config {
     pub tuning: Tuning,
     /// Messages about settings that have no effect.
     pub warnings: Vec<String>,
+    /// The peer listeners besides `peer_url`.
+    pub further_peer_urls: Vec<Url>,
+    pub client_sockets: Vec<PathBuf>,
+    pub metrics_sockets: Vec<PathBuf>,
+    pub tls12_suites: Option<Vec<CipherSuite>>,
+    pub has_latency_metrics: bool,
 }
 
 fn number<T: FromStr + PartialOrd>(range: std::ops::RangeInclusive<T>) -> impl FnOnce(&str) -> Option<T> {
@@ -157,15 +167,13 @@ impl Config {
     pub fn parse(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
         let mut flags = Flags::parse(arguments, environment)?;
         let name = flags.text("name").to_owned();
-        let client_urls =
-            [flags.urls("listen-client-urls")?, flags.urls("listen-client-http-urls")?].concat();
-        let mut advertised = flags.urls("advertise-client-urls")?;
-        if advertised.is_empty() {
-            advertised = flags.urls("listen-client-urls")?;
-        }
-        let (metrics_urls, peer_url) =
-            (flags.urls("listen-metrics-urls")?, flags.one_url("listen-peer-urls")?);
-        let peer_url = peer_url.ok_or_else(|| flags.error("listen-peer-urls", "a URL is required"))?;
+        let clients = flags.listeners(&["listen-client-urls", "listen-client-http-urls"])?;
+        let metrics = flags.listeners(&["listen-metrics-urls"])?;
+        let is_advertised = flags.items("advertise-client-urls").next().is_some();
+        let advertised =
+            flags.addresses(&[if is_advertised { "advertise-client-urls" } else { "listen-client-urls" }])?;
+        let advertised_sockets = advertised.sockets.iter().map(|path| format!("unix://{}", path.display()));
+        let (peer_url, further_peer_urls) = flags.peer_listeners()?;
         let milliseconds =
             |name| flags.get(name, "a number of milliseconds from 1 to 50000", number(1..=50_000));
         let (heartbeat, election_timeout) =
@@ -187,9 +195,14 @@ impl Config {
                 flags.text("data-dir").to_owned()
             }
             .into(),
-            advertised_client_urls: advertised.iter().map(Url::to_string).collect(),
+            advertised_client_urls: advertised
+                .urls
+                .iter()
+                .map(Url::to_string)
+                .chain(advertised_sockets)
+                .collect(),
             initial: flags.initial(Some(peer_url.has_tls)),
-            client_tls: flags.client_tls(&client_urls, &metrics_urls)?,
+            client_tls: flags.client_tls(&clients, &metrics.urls)?,
             peer_tls: flags.peer_tls(&peer_url)?,
             accepts_tls12: flags.get(
                 "tls-min-version",
@@ -230,28 +243,95 @@ impl Config {
                 sweep_events: 512,
                 log_bytes_max: 64 << 20,
             },
+            tls12_suites: flags.tls12_suites()?,
+            has_latency_metrics: flags.text("metrics") == "extensive",
             warnings: flags.warnings,
             name,
-            client_urls,
-            metrics_urls,
+            client_urls: clients.urls,
+            client_sockets: clients.sockets,
+            metrics_urls: metrics.urls,
+            metrics_sockets: metrics.sockets,
             peer_url,
+            further_peer_urls,
         })
     }
 }
 
+/// TCP and Unix addresses, without duplicates.
+#[derive(Default)]
+struct Listeners {
+    urls: Vec<Url>,
+    sockets: Vec<PathBuf>,
+}
+
+fn add_once<T: PartialEq>(items: &mut Vec<T>, item: T) {
+    if !items.contains(&item) {
+        items.push(item);
+    }
+}
+
 impl Flags {
-    fn urls(&self, name: &str) -> Result<Vec<Url>, ConfigError> {
-        let urls = self.text(name).split(',').filter(|url| !url.trim().is_empty());
-        urls.map(|url| url.parse().map_err(|error: UrlError| self.error(name, error.to_string()))).collect()
+    /// The items of a list.
+    fn items(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.text(name).split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    fn addresses(&self, names: &[&str]) -> Result<Listeners, ConfigError> {
+        let mut found = Listeners::default();
+        for name in names {
+            for item in self.items(name) {
+                match item.split_once("://") {
+                    Some(("unix" | "unixs", _)) if name.contains("peer") => {
+                        return Err(self.error(name, "members connect only by TCP; use an http or https URL"));
+                    }
+                    Some(("unixs", _)) => {
+                        return Err(
+                            self.error(name, "a Unix socket cannot have TLS; use a unix or https URL")
+                        );
+                    }
+                    Some(("unix", path)) if !path.is_empty() => add_once(&mut found.sockets, path.into()),
+                    _ => {
+                        let url =
+                            item.parse().map_err(|error: UrlError| self.error(name, error.to_string()))?;
+                        add_once(&mut found.urls, url);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn listeners(&self, names: &[&str]) -> Result<Listeners, ConfigError> {
+        let found = self.addresses(names)?;
+        for Url { has_tls, address } in found.urls.iter().filter(|url| !url.address.ends_with(":0")) {
+            if found.urls.contains(&Url { has_tls: !has_tls, address: address.clone() }) {
+                return Err(self.error(
+                    names[0],
+                    format!(
+                        "one port cannot serve both http and https, as on {address}; give each its own port"
+                    ),
+                ));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the first listener and the others.
+    fn peer_listeners(&self) -> Result<(Url, Vec<Url>), ConfigError> {
+        const FLAG: &str = "listen-peer-urls";
+        let urls = self.addresses(&[FLAG])?.urls;
+        let (first, others) = urls.split_first().ok_or_else(|| self.error(FLAG, "a URL is required"))?;
+        if others.iter().any(|other| other.has_tls != first.has_tls) {
+            return Err(self.error(FLAG, "the URLs differ in their scheme; use https for all or none"));
+        }
+        Ok((first.clone(), others.to_vec()))
     }
 
     fn one_url(&self, name: &str) -> Result<Option<Url>, ConfigError> {
-        let mut urls = self.urls(name)?;
+        let mut urls = self.addresses(&[name])?.urls;
         if urls.len() > 1 {
-            return Err(self.error(
-                name,
-                "a member has only one peer URL; to listen on several addresses, use the host 0.0.0.0",
-            ));
+            return Err(self
+                .error(name, "a member advertises only one peer URL; --listen-peer-urls may have several"));
         }
         Ok(urls.pop())
     }
@@ -267,9 +347,7 @@ impl Flags {
                 .unwrap_or(Url { has_tls: has_tls == Some(true), address: "localhost:2380".to_owned() })
         );
         let mut members = BTreeMap::new();
-        for member in
-            Some(self.text(FLAG)).filter(|list| !list.is_empty()).unwrap_or(&alone).split(',').map(str::trim)
-        {
+        for member in self.items(FLAG).chain(self.text(FLAG).is_empty().then_some(alone.as_str())) {
             let (name, url) = member
                 .split_once('=')
                 .ok_or_else(|| self.error(FLAG, format!("{member:?} is not NAME=URL")))?;
@@ -279,7 +357,10 @@ impl Flags {
                     FLAG,
                     format!("{url} and --listen-peer-urls differ in their scheme; use https for all or none"),
                 ));
-            } else if members.insert(name.to_owned(), url.address).is_some() {
+            } else if members
+                .insert(name.to_owned(), url.address.clone())
+                .is_some_and(|other| other != url.address)
+            {
                 return Err(
                     self.error(FLAG, format!("{name:?} is listed twice; a member has only one peer URL"))
                 );
@@ -304,82 +385,31 @@ impl Flags {
         Ok(Initial { members, is_explicit, joins, token: self.text("initial-cluster-token").to_owned() })
     }
 
-    fn retention(&self) -> Result<Retention, ConfigError> {
+    fn retention(&mut self) -> Result<Retention, ConfigError> {
         let is_periodic = self.get(
             "auto-compaction-mode",
             "periodic or revision",
             one_of(&[("periodic", true), ("revision", false)]),
         )?;
+        let given = self.text("auto-compaction-retention");
+        // etcd takes the duration's nanoseconds for a number of revisions.
+        if !is_periodic && given.parse::<u32>().is_err() && duration(given).is_some() {
+            self.warnings.push(format!(
+                "as in etcd, the retention {given} compacts nothing; use --auto-compaction-mode periodic"
+            ));
+            return Ok(Retention::Everything);
+        }
         let expected =
             if is_periodic { "a number of hours or a duration such as 30m" } else { "a number of revisions" };
         self.get("auto-compaction-retention", expected, |text| match text.parse::<u32>() {
             Ok(0) => Some(Retention::Everything),
             Ok(hours) if is_periodic => Some(Retention::Period(Duration::from_secs(3600) * hours)),
             Ok(count) => Some(Retention::Revisions(count.into())),
-            Err(_) => duration(text).filter(|_| is_periodic).map(|period| match period {
+            Err(_) => duration(text).map(|period| match period {
                 Duration::ZERO => Retention::Everything,
                 period => Retention::Period(period),
             }),
         })
-    }
-
-    /// Returns the files of the TLS flags that start with `prefix`. A flag that no https URL would use is an error.
-    fn tls(&self, prefix: &str, urls_flag: &str, has_tls: bool) -> Result<Option<Files>, ConfigError> {
-        let names = ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth"]
-            .map(|name| format!("{prefix}{name}"));
-        let [certificate, key, ca, requires_ca] =
-            names.each_ref().map(|name| Some(self.text(name)).filter(|it| !["", "false"].contains(it)));
-        match (certificate, key) {
-            _ if !has_tls => match [certificate, key, ca, requires_ca].iter().position(Option::is_some) {
-                Some(set) => Err(self.error(
-                    &names[set],
-                    format!("it would have no effect, because --{urls_flag} has no https URL"),
-                )),
-                None => Ok(None),
-            },
-            _ if requires_ca.is_some() && ca.is_none() => {
-                Err(self.error(&names[3], format!("it needs --{}", names[2])))
-            }
-            (Some(certificate), Some(key)) => Ok(Some(Files {
-                own: Some(Own { certificate: certificate.into(), key: key.into() }),
-                ca: ca.map(PathBuf::from),
-            })),
-            _ => Err(self.error(urls_flag, format!("an https URL needs --{} and --{}", names[0], names[1]))),
-        }
-    }
-
-    fn client_tls(
-        &mut self,
-        client_urls: &[Url],
-        metrics_urls: &[Url],
-    ) -> Result<Option<Files>, ConfigError> {
-        let files = self.tls(
-            "",
-            "listen-client-urls",
-            client_urls.iter().chain(metrics_urls).any(|url| url.has_tls),
-        )?;
-        for url in client_urls
-            .iter()
-            .filter(|url| !url.has_tls && files.as_ref().is_some_and(|files| files.ca.is_some()))
-        {
-            if !url.is_loopback() {
-                let problem =
-                    format!("callers of {url} would need no certificate; use https, or a loopback address");
-                return Err(self.error("trusted-ca-file", problem));
-            }
-            self.warnings.push(format!("local callers of {url} need no certificate"));
-        }
-        Ok(files)
-    }
-
-    fn peer_tls(&self, url: &Url) -> Result<Option<Files>, ConfigError> {
-        match self.tls("peer-", "listen-peer-urls", url.has_tls)? {
-            Some(Files { ca: None, .. }) => {
-                Err(self
-                    .error("peer-cert-file", "members verify each other, so it needs --peer-trusted-ca-file"))
-            }
-            files => Ok(files),
-        }
     }
 }
 

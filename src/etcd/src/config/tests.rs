@@ -93,8 +93,69 @@ fn config_errors_name_the_flag_and_the_fix() {
     }
 }
 
+#[test]
+fn config_takes_the_loose_lists_and_values_that_etcd_takes() {
+    let config = parse(
+        "--listen-client-urls http://a:1,http://a:1,unix://etcd.socket:2379 --listen-peer-urls http://a:2,http://b:2 \
+         --initial-cluster default=http://a:2, --auto-compaction-mode revision --auto-compaction-retention 5m \
+         --cipher-suites TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_AES_128_CBC_SHA",
+    );
+    let config = config.unwrap();
+    assert_eq!(config.advertised_client_urls, ["http://a:1", "unix://etcd.socket:2379"]);
+    assert_eq!((config.further_peer_urls.len(), config.retention), (1, Retention::Everything));
+    assert_eq!(config.tls12_suites.unwrap(), [CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]);
+    assert_eq!(config.warnings.len(), 2);
+    let both = parse("--listen-client-urls http://a:1,https://a:1").unwrap_err();
+    assert!(both.problem.contains("its own port"), "{both}");
+}
+
+fn parse_file(text: &str) -> std::result::Result<Config, ConfigError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    parse(&format!("--name replaced ETCD_CONFIG_FILE={}", file.path().display()))
+}
+
+#[test]
+fn config_file_replaces_flags() {
+    let config = parse_file(
+        "\u{feff}data-dir:\r\nlisten-client-urls: &own https://a:1\nadvertise-client-urls: *own\nenable-grpc-gateway: no\nproxy: off\n\
+         experimental-watch-progress-notify-interval: 5000000000\ncipher-suites: [\n  TLS_AES_128_GCM_SHA256\n]\ncolour: red\n\
+         client-transport-security:\n  cert-file: c\n  key-file: 'k'\n  allowed-cn:\npeer-transport-security:\n",
+    );
+    let config = config.unwrap();
+    assert_eq!((config.data_dir, config.has_gateway), ("default.etcd".into(), false));
+    assert_eq!((config.progress_interval, config.client_tls.is_some()), (Duration::from_secs(5), true));
+    assert!(
+        config.warnings[0].contains("--name") && config.warnings[1].ends_with(":10 (colour)"),
+        "{:?}",
+        config.warnings
+    );
+}
+
+#[test]
+fn config_file_errors_name_their_line() {
+    for (text, place) in [
+        ("name: a\npeer-transport-security:\n  allowed-cn: [a]", ":3 (peer-transport-security.allowed-cn)"),
+        ("client-transport-security: {ca-file: a}", ":1 (client-transport-security.ca-file)"),
+        ("\nelection-timeout: soon", ":2 (election-timeout)"),
+        ("ETCD_NAME=a", ":1"),
+        ("name: a\nb: c: d", ":2"),
+    ] {
+        let error = parse_file(text).unwrap_err();
+        assert!(error.place.ends_with(place), "{error}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn config_file_of_any_text_gives_settings_or_a_line(text in "(a|é|: |\n|  |- |\\[|\\]|\\{|\\}|,|&x |\\*x |'|\\? |~){0,16}") {
+        match file::parse("f", &text) {
+            Ok(settings) => prop_assert!(settings.iter().all(|it| !it.value.is_empty() && it.place.starts_with("f:"))),
+            Err(error) => prop_assert!(error.place[2..].parse::<usize>().is_ok(), "{error}"),
+        }
+    }
 
     #[test]
     fn config_blames_a_flag_for_any_value(flag in any::<prop::sample::Index>(), value in "[-0-9a=,:/hm\\[\\]é]{0,12}|[0-9]{9,20}h?|http://.{0,6}") {

@@ -95,6 +95,9 @@ pub struct Chunk {
     /// Whether no client has seen a later revision. Otherwise the revision is raised when the chunk is loaded.
     #[prost(bool, tag = "4")]
     pub is_final: bool,
+    /// The deletions of the last revision, for a watch that starts there. Only an import has them.
+    #[prost(message, repeated, tag = "5")]
+    pub deletions: ::prost::alloc::vec::Vec<super::super::super::mvccpb::KeyValue>,
 }
 /// The counters of the store.
 #[allow(clippy::all)]
@@ -105,7 +108,7 @@ pub struct Meta {
     /// The compaction revision; -1 before the first compaction.
     #[prost(sint64, tag = "2")]
     pub floor: i64,
-    /// Earlier events are missing or incomplete, because the store was restored or recovered. Otherwise -1.
+    /// The first revision after a restore, or -1. Only release 0.1.5 reads it, but the states of all replicas must be equal.
     #[prost(sint64, tag = "3")]
     pub first_event: i64,
     /// The event at which the deletion of compacted history continues. Absent if nothing is left to delete.

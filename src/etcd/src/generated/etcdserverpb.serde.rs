@@ -294,7 +294,7 @@ impl<'de> serde::Deserialize<'de> for alarm_request::AlarmAction {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(alarm_request::AlarmAction::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -306,7 +306,7 @@ impl<'de> serde::Deserialize<'de> for alarm_request::AlarmAction {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(alarm_request::AlarmAction::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -320,7 +320,7 @@ impl<'de> serde::Deserialize<'de> for alarm_request::AlarmAction {
                     "GET" => Ok(alarm_request::AlarmAction::Get),
                     "ACTIVATE" => Ok(alarm_request::AlarmAction::Activate),
                     "DEACTIVATE" => Ok(alarm_request::AlarmAction::Deactivate),
-                    _ => Ok(alarm_request::AlarmAction::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -480,7 +480,7 @@ impl<'de> serde::Deserialize<'de> for AlarmType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(AlarmType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -492,7 +492,7 @@ impl<'de> serde::Deserialize<'de> for AlarmType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(AlarmType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -506,7 +506,7 @@ impl<'de> serde::Deserialize<'de> for AlarmType {
                     "NONE" => Ok(AlarmType::None),
                     "NOSPACE" => Ok(AlarmType::Nospace),
                     "CORRUPT" => Ok(AlarmType::Corrupt),
-                    _ => Ok(AlarmType::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -1436,7 +1436,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareResult {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(compare::CompareResult::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -1448,7 +1448,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareResult {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(compare::CompareResult::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -1463,7 +1463,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareResult {
                     "GREATER" => Ok(compare::CompareResult::Greater),
                     "LESS" => Ok(compare::CompareResult::Less),
                     "NOT_EQUAL" => Ok(compare::CompareResult::NotEqual),
-                    _ => Ok(compare::CompareResult::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -1515,7 +1515,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareTarget {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(compare::CompareTarget::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -1527,7 +1527,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareTarget {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(compare::CompareTarget::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -1543,7 +1543,7 @@ impl<'de> serde::Deserialize<'de> for compare::CompareTarget {
                     "MOD" => Ok(compare::CompareTarget::Mod),
                     "VALUE" => Ok(compare::CompareTarget::Value),
                     "LEASE" => Ok(compare::CompareTarget::Lease),
-                    _ => Ok(compare::CompareTarget::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -4543,6 +4543,234 @@ impl<'de> serde::Deserialize<'de> for MemberRemoveResponse {
         deserializer.deserialize_struct("etcdserverpb.MemberRemoveResponse", FIELDS, GeneratedVisitor)
     }
 }
+impl serde::Serialize for MemberUpdateRequest {
+    #[allow(deprecated)]
+    fn serialize<S>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error>
+    where
+        S: serde::Serializer,
+    {
+        use serde::ser::SerializeStruct;
+        let mut len = 0;
+        if self.id != 0 {
+            len += 1;
+        }
+        if !self.peer_ur_ls.is_empty() {
+            len += 1;
+        }
+        let mut struct_ser = serializer.serialize_struct("etcdserverpb.MemberUpdateRequest", len)?;
+        if self.id != 0 {
+            #[allow(clippy::needless_borrow)]
+            #[allow(clippy::needless_borrows_for_generic_args)]
+            struct_ser.serialize_field("ID", ToString::to_string(&self.id).as_str())?;
+        }
+        if !self.peer_ur_ls.is_empty() {
+            struct_ser.serialize_field("peerURLs", &self.peer_ur_ls)?;
+        }
+        struct_ser.end()
+    }
+}
+impl<'de> serde::Deserialize<'de> for MemberUpdateRequest {
+    #[allow(deprecated)]
+    fn deserialize<D>(deserializer: D) -> std::result::Result<Self, D::Error>
+    where
+        D: serde::Deserializer<'de>,
+    {
+        const FIELDS: &[&str] = &[
+            "ID",
+            "peerURLs",
+        ];
+
+        #[allow(clippy::enum_variant_names)]
+        enum GeneratedField {
+            Id,
+            PeerUrLs,
+            __SkipField__,
+        }
+        impl<'de> serde::Deserialize<'de> for GeneratedField {
+            fn deserialize<D>(deserializer: D) -> std::result::Result<GeneratedField, D::Error>
+            where
+                D: serde::Deserializer<'de>,
+            {
+                struct GeneratedVisitor;
+
+                impl serde::de::Visitor<'_> for GeneratedVisitor {
+                    type Value = GeneratedField;
+
+                    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                        write!(formatter, "expected one of: {:?}", &FIELDS)
+                    }
+
+                    #[allow(unused_variables)]
+                    fn visit_str<E>(self, value: &str) -> std::result::Result<GeneratedField, E>
+                    where
+                        E: serde::de::Error,
+                    {
+                        match value {
+                            "ID" => Ok(GeneratedField::Id),
+                            "peerURLs" => Ok(GeneratedField::PeerUrLs),
+                            _ => Ok(GeneratedField::__SkipField__),
+                        }
+                    }
+                }
+                deserializer.deserialize_identifier(GeneratedVisitor)
+            }
+        }
+        struct GeneratedVisitor;
+        impl<'de> serde::de::Visitor<'de> for GeneratedVisitor {
+            type Value = MemberUpdateRequest;
+
+            fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                formatter.write_str("struct etcdserverpb.MemberUpdateRequest")
+            }
+
+            fn visit_map<V>(self, mut map_: V) -> std::result::Result<MemberUpdateRequest, V::Error>
+                where
+                    V: serde::de::MapAccess<'de>,
+            {
+                let mut id__ = None;
+                let mut peer_ur_ls__ = None;
+                while let Some(k) = map_.next_key()? {
+                    match k {
+                        GeneratedField::Id => {
+                            if id__.is_some() {
+                                return Err(serde::de::Error::duplicate_field("ID"));
+                            }
+                            id__ = 
+                                Some(map_.next_value::<::pbjson::private::NumberDeserialize<_>>()?.0)
+                            ;
+                        }
+                        GeneratedField::PeerUrLs => {
+                            if peer_ur_ls__.is_some() {
+                                return Err(serde::de::Error::duplicate_field("peerURLs"));
+                            }
+                            peer_ur_ls__ = Some(map_.next_value()?);
+                        }
+                        GeneratedField::__SkipField__ => {
+                            let _ = map_.next_value::<serde::de::IgnoredAny>()?;
+                        }
+                    }
+                }
+                Ok(MemberUpdateRequest {
+                    id: id__.unwrap_or_default(),
+                    peer_ur_ls: peer_ur_ls__.unwrap_or_default(),
+                })
+            }
+        }
+        deserializer.deserialize_struct("etcdserverpb.MemberUpdateRequest", FIELDS, GeneratedVisitor)
+    }
+}
+impl serde::Serialize for MemberUpdateResponse {
+    #[allow(deprecated)]
+    fn serialize<S>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error>
+    where
+        S: serde::Serializer,
+    {
+        use serde::ser::SerializeStruct;
+        let mut len = 0;
+        if self.header.is_some() {
+            len += 1;
+        }
+        if !self.members.is_empty() {
+            len += 1;
+        }
+        let mut struct_ser = serializer.serialize_struct("etcdserverpb.MemberUpdateResponse", len)?;
+        if let Some(v) = self.header.as_ref() {
+            struct_ser.serialize_field("header", v)?;
+        }
+        if !self.members.is_empty() {
+            struct_ser.serialize_field("members", &self.members)?;
+        }
+        struct_ser.end()
+    }
+}
+impl<'de> serde::Deserialize<'de> for MemberUpdateResponse {
+    #[allow(deprecated)]
+    fn deserialize<D>(deserializer: D) -> std::result::Result<Self, D::Error>
+    where
+        D: serde::Deserializer<'de>,
+    {
+        const FIELDS: &[&str] = &[
+            "header",
+            "members",
+        ];
+
+        #[allow(clippy::enum_variant_names)]
+        enum GeneratedField {
+            Header,
+            Members,
+            __SkipField__,
+        }
+        impl<'de> serde::Deserialize<'de> for GeneratedField {
+            fn deserialize<D>(deserializer: D) -> std::result::Result<GeneratedField, D::Error>
+            where
+                D: serde::Deserializer<'de>,
+            {
+                struct GeneratedVisitor;
+
+                impl serde::de::Visitor<'_> for GeneratedVisitor {
+                    type Value = GeneratedField;
+
+                    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                        write!(formatter, "expected one of: {:?}", &FIELDS)
+                    }
+
+                    #[allow(unused_variables)]
+                    fn visit_str<E>(self, value: &str) -> std::result::Result<GeneratedField, E>
+                    where
+                        E: serde::de::Error,
+                    {
+                        match value {
+                            "header" => Ok(GeneratedField::Header),
+                            "members" => Ok(GeneratedField::Members),
+                            _ => Ok(GeneratedField::__SkipField__),
+                        }
+                    }
+                }
+                deserializer.deserialize_identifier(GeneratedVisitor)
+            }
+        }
+        struct GeneratedVisitor;
+        impl<'de> serde::de::Visitor<'de> for GeneratedVisitor {
+            type Value = MemberUpdateResponse;
+
+            fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                formatter.write_str("struct etcdserverpb.MemberUpdateResponse")
+            }
+
+            fn visit_map<V>(self, mut map_: V) -> std::result::Result<MemberUpdateResponse, V::Error>
+                where
+                    V: serde::de::MapAccess<'de>,
+            {
+                let mut header__ = None;
+                let mut members__ = None;
+                while let Some(k) = map_.next_key()? {
+                    match k {
+                        GeneratedField::Header => {
+                            if header__.is_some() {
+                                return Err(serde::de::Error::duplicate_field("header"));
+                            }
+                            header__ = map_.next_value()?;
+                        }
+                        GeneratedField::Members => {
+                            if members__.is_some() {
+                                return Err(serde::de::Error::duplicate_field("members"));
+                            }
+                            members__ = Some(map_.next_value()?);
+                        }
+                        GeneratedField::__SkipField__ => {
+                            let _ = map_.next_value::<serde::de::IgnoredAny>()?;
+                        }
+                    }
+                }
+                Ok(MemberUpdateResponse {
+                    header: header__,
+                    members: members__.unwrap_or_default(),
+                })
+            }
+        }
+        deserializer.deserialize_struct("etcdserverpb.MemberUpdateResponse", FIELDS, GeneratedVisitor)
+    }
+}
 impl serde::Serialize for MoveLeaderRequest {
     #[allow(deprecated)]
     fn serialize<S>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error>
@@ -5430,7 +5658,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortOrder {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(range_request::SortOrder::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -5442,7 +5670,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortOrder {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(range_request::SortOrder::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -5456,7 +5684,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortOrder {
                     "NONE" => Ok(range_request::SortOrder::None),
                     "ASCEND" => Ok(range_request::SortOrder::Ascend),
                     "DESCEND" => Ok(range_request::SortOrder::Descend),
-                    _ => Ok(range_request::SortOrder::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -5508,7 +5736,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortTarget {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(range_request::SortTarget::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -5520,7 +5748,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortTarget {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(range_request::SortTarget::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -5536,7 +5764,7 @@ impl<'de> serde::Deserialize<'de> for range_request::SortTarget {
                     "CREATE" => Ok(range_request::SortTarget::Create),
                     "MOD" => Ok(range_request::SortTarget::Mod),
                     "VALUE" => Ok(range_request::SortTarget::Value),
-                    _ => Ok(range_request::SortTarget::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }
@@ -7334,7 +7562,7 @@ impl<'de> serde::Deserialize<'de> for watch_create_request::FilterType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(watch_create_request::FilterType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -7346,7 +7574,7 @@ impl<'de> serde::Deserialize<'de> for watch_create_request::FilterType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(watch_create_request::FilterType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -7359,7 +7587,7 @@ impl<'de> serde::Deserialize<'de> for watch_create_request::FilterType {
                 match value {
                     "NOPUT" => Ok(watch_create_request::FilterType::Noput),
                     "NODELETE" => Ok(watch_create_request::FilterType::Nodelete),
-                    _ => Ok(watch_create_request::FilterType::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }

@@ -169,7 +169,7 @@ impl<'de> serde::Deserialize<'de> for event::EventType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(event::EventType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Signed(v), &self)
                     })
@@ -181,7 +181,7 @@ impl<'de> serde::Deserialize<'de> for event::EventType {
             {
                 i32::try_from(v)
                     .ok()
-                    .and_then(|x| x.try_into().ok().or_else(|| Some(event::EventType::default())))
+                    .and_then(|x| x.try_into().ok())
                     .ok_or_else(|| {
                         serde::de::Error::invalid_value(serde::de::Unexpected::Unsigned(v), &self)
                     })
@@ -194,7 +194,7 @@ impl<'de> serde::Deserialize<'de> for event::EventType {
                 match value {
                     "PUT" => Ok(event::EventType::Put),
                     "DELETE" => Ok(event::EventType::Delete),
-                    _ => Ok(event::EventType::default()),
+                    _ => Err(serde::de::Error::unknown_variant(value, FIELDS)),
                 }
             }
         }

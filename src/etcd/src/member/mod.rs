@@ -1,5 +1,6 @@
 //! One member of a cluster: the operations on which the API's handlers build.
 
+mod budget;
 mod leader;
 mod leases;
 mod membership;
@@ -19,8 +20,8 @@ use tokio::task::JoinSet;
 
 pub use self::leader::PEER_PREFIX;
 pub use self::replica::{Local, Machine};
-pub use self::upkeep::{attributes_note, voter_note};
-pub use self::watches::{Queued, StreamId, Taken};
+pub use self::upkeep::{address_note, attributes_note, voter_note};
+pub use self::watches::{Queued, Subscription};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::proto::internal::{Proposal, Verdict};
@@ -70,15 +71,17 @@ pub struct Member {
     /// Set once the member has caught up with its cluster. Requests wait for it, so that a restart shows no old state.
     pub ready: Latch,
     pub stopping: Latch,
-    /// Whether the leader refused writes for lack of space at the last linearizable read.
-    pub is_full: AtomicBool,
+    /// Whether the leader refused writes for lack of space when it last sent a read index.
+    was_full: AtomicBool,
+    /// The writes of clients that have failed for lack of a leader or of time.
+    pub failed_writes: AtomicU64,
     /// The snapshot from which the cluster was created. A member deletes the file once the cluster has loaded it.
     pub seed: Option<PathBuf>,
     env: Env,
     cluster_id: OnceLock<u64>,
     last_sequence: AtomicU64,
     proposals: mpsc::UnboundedSender<(Proposal, oneshot::Sender<Verdict>)>,
-    barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
+    barriers: mpsc::UnboundedSender<oneshot::Sender<u64>>,
     connection: leader::Connection,
     large_reads: Arc<Semaphore>,
 }
@@ -101,7 +104,8 @@ impl Member {
             local,
             ready: Latch::default(),
             stopping: Latch::default(),
-            is_full: AtomicBool::default(),
+            was_full: AtomicBool::default(),
+            failed_writes: AtomicU64::default(),
             seed,
             env,
             cluster_id: OnceLock::new(),
@@ -115,6 +119,8 @@ impl Member {
         tasks.spawn(member.clone().forward(to_forward));
         tasks.spawn(member.clone().confirm_reads(to_confirm));
         tasks.spawn(member.clone().keep_up());
+        tasks.spawn(member.clone().replay());
+        tasks.spawn(member.clone().follow_addresses());
         (member, tasks)
     }
 
@@ -145,8 +151,11 @@ impl Member {
             self.ready.wait().await;
             request.await
         };
-        let timeout = Duration::from_secs(5) + 2 * self.config.election_timeout;
-        tokio::time::timeout(timeout, request).await.unwrap_or(Err(Error::Timeout))
+        tokio::time::timeout(self.request_timeout(), request).await.unwrap_or(Err(Error::Timeout))
+    }
+
+    fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + 2 * self.config.election_timeout
     }
 
     /// Returns an error unless a leader is known within `patience`.

@@ -3,71 +3,53 @@
 //! A linearizable read first passes a barrier: the replica applies all that the leader had committed after the read arrived. A small
 //! read then runs in the replica's event loop. A large one would delay heartbeats there, so it runs on a copy of the state.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::Member;
 use super::replica::Query;
+use super::{Member, budget};
 use crate::error::{Error, Result};
 use crate::proto::internal::{Question, Verdict};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_machine::view::{View, ViewError};
 use eraft_node::replica::{Decision, StateCopy};
-
-/// The cost of looking up a record, in bytes that could be copied in that time.
-const RECORD_COST: usize = 2 << 10;
-
-/// A view that fails once its budget is spent.
-struct Budgeted<'a> {
-    view: &'a dyn View,
-    /// `None` after the failure.
-    left: Cell<Option<usize>>,
-}
-
-impl Budgeted<'_> {
-    /// The read that spends the budget still succeeds, so that a get of one large value needs no copy of the state.
-    fn spend<T>(&self, read: impl FnOnce() -> Viewed<T>, cost: impl FnOnce(&T) -> usize) -> Viewed<T> {
-        let Some(left) = self.left.take().filter(|left| *left > 0) else {
-            return Err(ViewError("the read is too large for the event loop".to_owned()));
-        };
-        let result = read();
-        self.left.set(Some(left.saturating_sub(result.as_ref().map_or(0, cost))));
-        result
-    }
-}
-
-type Viewed<T> = std::result::Result<T, ViewError>;
-
-impl View for Budgeted<'_> {
-    fn get(&self, key: &[u8]) -> Viewed<Option<Vec<u8>>> {
-        self.spend(|| self.view.get(key), |value| RECORD_COST + value.as_ref().map_or(0, Vec::len))
-    }
-
-    fn page(&self, range: &KeyRange, limit: PageLimit) -> Viewed<Vec<Pair>> {
-        let size = |page: &Vec<Pair>| {
-            page.iter().map(|(key, value)| RECORD_COST / 8 + key.len() + value.len()).sum::<usize>()
-        };
-        self.spend(|| self.view.page(range, limit), |page| 4 * RECORD_COST + size(page))
-    }
-}
 
 impl Member {
     /// Waits until the replica has applied every write that was acknowledged before this call. The caller sets the timeout.
     pub async fn barrier(&self) -> Result<()> {
         mutate!(Mutants::of_process(), (),
             EtcdStaleReadAfterPause if self.ready.is_set() && self.handle.leadership().term().is_some() => return Ok(()));
-        let (sender, passed) = oneshot::channel();
-        let _ = self.barriers.send(sender);
-        passed.await.map_err(|_| Error::Stopped)
+        let index = self.read_index().await?;
+        mutate!(Mutants::of_process(), (), EtcdBarrierRestarts => {
+            if tokio::time::timeout(self.config.election_timeout, self.applied(index)).await.is_err() {
+                return Box::pin(self.barrier()).await;
+            }
+        });
+        // The index is committed, so it stays right however long this replica lags, and whoever leads by then.
+        self.applied(index).await;
+        Ok(())
     }
 
-    /// Serves the barriers in rounds. A barrier never joins a round whose question has been sent.
+    async fn read_index(&self) -> Result<u64> {
+        let (sender, index) = oneshot::channel();
+        let _ = self.barriers.send(sender);
+        index.await.map_err(|_| Error::Stopped)
+    }
+
+    /// Whether the leader refuses writes for lack of space. If it does not answer quickly, its last answer counts.
+    pub async fn is_full(&self) -> bool {
+        if self.local.leadership().leader.is_some() {
+            let _ = tokio::time::timeout(2 * self.config.heartbeat, self.read_index()).await;
+        }
+        self.was_full.load(Relaxed)
+    }
+
+    /// Gets read indexes in rounds. A barrier never joins a round whose question has been sent.
     pub(super) async fn confirm_reads(
         self: Arc<Self>,
-        mut queue: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+        mut queue: mpsc::UnboundedReceiver<oneshot::Sender<u64>>,
     ) {
         let mut round = Vec::new();
         while !round.is_empty() || queue.recv_many(&mut round, usize::MAX).await > 0 {
@@ -77,11 +59,8 @@ impl Member {
             if let Ok(leader) = leader {
                 let answer = self.ask(leader, Question::default()).await.unwrap_or_default();
                 if answer.verdicts().next() == Some(Verdict::Accepted) {
-                    self.is_full.store(answer.is_full, Relaxed);
-                    let applied = self.applied(answer.read_index);
-                    if tokio::time::timeout(self.config.election_timeout, applied).await.is_ok() {
-                        round.drain(..).for_each(|barrier| _ = barrier.send(()));
-                    }
+                    self.was_full.store(answer.is_full, Relaxed);
+                    round.drain(..).for_each(|barrier| _ = barrier.send(answer.read_index));
                 } else {
                     self.pause(leader.1).await;
                 }
@@ -106,6 +85,7 @@ impl Member {
         inspect: impl Fn(&dyn View) -> Result<T> + Send + Sync + 'static,
     ) -> Result<T> {
         let query: Query = Arc::new(move |view| Box::new(inspect(view)));
+        let deadline = tokio::time::Instant::now() + self.request_timeout();
         loop {
             if let Decision::Done(Some(answer), _) =
                 self.handle.query(Some(query.clone()), true, self.admission_deadline()).await
@@ -113,6 +93,8 @@ impl Member {
                 return self.checked(*answer.downcast().expect("the query returns this type")).await;
             } else if self.stopping.is_set() {
                 return Err(Error::Stopped);
+            } else if tokio::time::Instant::now() >= deadline {
+                return Err(Error::Timeout);
             }
             self.pause(u64::MAX).await;
         }
@@ -123,13 +105,10 @@ impl Member {
         &self,
         read: impl Fn(&dyn View) -> Result<T> + Send + Sync + 'static,
     ) -> Result<T> {
-        let (read, budget) = (Arc::new(read), self.config.tuning.small_read_bytes);
+        let read = Arc::new(read);
         let small = read.clone();
-        let attempt = self.inspect(move |view| {
-            let view = Budgeted { view, left: Cell::new(Some(budget)) };
-            let result = small(&view);
-            if view.left.get().is_some() { result.map(Some) } else { Ok(None) }
-        });
+        let bytes = self.config.tuning.small_read_bytes;
+        let attempt = self.inspect(move |view| budget::within(view, bytes, &*small).transpose());
         if let Some(result) = attempt.await? {
             return Ok(result);
         }
@@ -148,7 +127,9 @@ impl Member {
             if state.at.index.0 >= shown {
                 return Ok(state);
             }
-            self.applied(shown).await;
+            tokio::time::timeout(self.request_timeout(), self.applied(shown))
+                .await
+                .map_err(|_| Error::Timeout)?;
         }
     }
 

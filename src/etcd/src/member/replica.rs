@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot};
 
 use super::leases::Timers;
-use super::lock;
 use super::watches::Hub;
+use super::{budget, lock};
 use crate::config::Tuning;
 use crate::error::Result;
-use crate::mvcc::{self, Reply};
+use crate::mvcc::{self, Applied, Reply};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{Index, NodeId, Position, ShardId};
 use eraft_env::observe::{Event, Observer};
@@ -23,6 +23,9 @@ use eraft_node::service::{Action, Refusal, Served};
 use eraft_proto::admin::Status;
 use eraft_proto::kv::{done, request};
 
+/// An entry may read as much as this many small reads in the event loop, which is enough for a sweep.
+const READS_PER_SMALL_ENTRY: usize = 4;
+
 /// The leader that a replica follows, or is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -30,12 +33,13 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
-/// Wakes the leader's background tasks, which would otherwise poll in an idle cluster. Each keeps a wake-up for a task that is busy.
+/// Wakes the background tasks, which would otherwise poll in an idle cluster. Each keeps a wake-up for a task that is busy.
 #[derive(Default)]
 pub struct WorkSignals {
     pub lease: Notify,
     pub compaction: Notify,
     pub learner: Notify,
+    pub note: Notify,
 }
 
 /// The state that the replica's event loop shares with request handlers.
@@ -47,6 +51,9 @@ pub struct Local {
     pub watches: Mutex<Hub>,
     pub leases: Mutex<Timers>,
     pub work: WorkSignals,
+    small_entry_bytes: usize,
+    /// The effects of an entry that was applied to a copy. They are announced once the state has them.
+    large_entry: Mutex<Option<Applied>>,
     leadership: Mutex<Leadership>,
     leadership_changed: Notify,
     pub leader_changes: AtomicU64,
@@ -67,6 +74,8 @@ impl Local {
             watches: Mutex::new(Hub::new(tuning.watch_queue_bytes)),
             leases: Mutex::default(),
             work: WorkSignals::default(),
+            small_entry_bytes: tuning.small_read_bytes.saturating_mul(READS_PER_SMALL_ENTRY),
+            large_entry: Mutex::default(),
             leadership: Mutex::default(),
             leadership_changed: Notify::new(),
             leader_changes: AtomicU64::default(),
@@ -98,6 +107,36 @@ impl Local {
         self.leadership_when(|now| Some((now.leader?, now.term)).filter(|_| now.term > term)).await
     }
 
+    fn execute(
+        &self,
+        view: &dyn View,
+        at: Position,
+        entry: &[u8],
+    ) -> std::result::Result<Applied, ViewError> {
+        mutate!(Mutants::of_process(), mvcc::apply(view, at, entry, self.origin),
+            EtcdRevisionFromLiveKeys if !self.has_applied.swap(true, Relaxed) =>
+                mvcc::apply_with_guessed_revision(view, at, entry, self.origin))
+    }
+
+    /// Tells the proposer and the background tasks of an entry. Their next reads run in the event loop too, so they see its batch.
+    fn announce(&self, applied: &mut Applied) {
+        if let Some((id, lease)) = applied.lease {
+            lock(&self.leases).set(id, lease);
+            self.work.lease.notify_one();
+        }
+        if applied.after.sweep.is_some() {
+            self.work.compaction.notify_one();
+        }
+        if applied.changes_note {
+            self.work.note.notify_one();
+        }
+        if let Some((sequence, reply)) = applied.reply.take()
+            && let Some(proposer) = lock(&self.waiting).remove(&sequence)
+        {
+            let _ = proposer.send(reply);
+        }
+    }
+
     fn set_applied(&self, index: Index) {
         self.applied.store(index.0, Relaxed);
         self.highest_applied.fetch_max(index.0, Relaxed);
@@ -120,8 +159,17 @@ impl Observer for Local {
                     self.leadership_changed.notify_waiters();
                 }
             }
-            Event::Applied { entry, .. } => self.set_applied(entry.index),
+            Event::Applied { entry, .. } => {
+                if let Some(mut applied) = lock(&self.large_entry).take() {
+                    lock(&self.watches).leave_to_replay(&applied);
+                    self.announce(&mut applied);
+                }
+                self.set_applied(entry.index);
+            }
             Event::Opened { applied, .. } | Event::SnapshotInstalled { applied, .. } => {
+                // The replica has waited for a large entry to end, and discarded its batch.
+                lock(&self.large_entry).take();
+                self.work.note.notify_one();
                 self.replacements.fetch_add(1, Relaxed);
                 self.set_applied(applied.index);
                 lock(&self.watches).state_replaced();
@@ -151,25 +199,26 @@ impl StateMachine for Machine {
         at: Position,
         entry: &[u8],
     ) -> std::result::Result<(Batch, ()), ViewError> {
+        let mut applied = self.0.execute(view, at, entry)?;
+        let batch = std::mem::take(&mut applied.batch);
+        // Watches get these from the store, and freeing them would delay the event loop.
+        applied.changes = Vec::new();
+        *lock(&self.0.large_entry) = Some(applied);
+        Ok((batch, ()))
+    }
+
+    fn apply_if_small(
+        &self,
+        view: &dyn View,
+        at: Position,
+        entry: &[u8],
+    ) -> std::result::Result<Option<(Batch, ())>, ViewError> {
         let local = &self.0;
-        let applied = mutate!(Mutants::of_process(), mvcc::apply(view, at, entry, local.origin),
-            EtcdRevisionFromLiveKeys if !local.has_applied.swap(true, Relaxed) =>
-                mvcc::apply_with_guessed_revision(view, at, entry, local.origin))?;
-        if let Some((id, lease)) = applied.lease {
-            lock(&local.leases).set(id, lease);
-            local.work.lease.notify_one();
-        }
-        if applied.after.sweep.is_some() {
-            local.work.compaction.notify_one();
-        }
-        lock(&local.watches).publish(view, &applied)?;
-        // The proposer's next read runs in this loop too, so it sees the batch.
-        if let Some((sequence, reply)) = applied.reply
-            && let Some(proposer) = lock(&local.waiting).remove(&sequence)
-        {
-            let _ = proposer.send(reply);
-        }
-        Ok((applied.batch, ()))
+        let attempt = budget::within(view, local.small_entry_bytes, |view| local.execute(view, at, entry));
+        let Some(mut applied) = attempt.transpose()? else { return Ok(None) };
+        lock(&local.watches).publish(view, &applied);
+        local.announce(&mut applied);
+        Ok(Some((applied.batch, ())))
     }
 
     fn read(&self, view: &dyn View, query: &Option<Query>) -> std::result::Result<Self::Answer, ViewError> {

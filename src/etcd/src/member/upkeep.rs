@@ -9,15 +9,17 @@ use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep};
 
 use super::{Member, lock};
-use crate::config::Retention;
+use crate::config::{Retention, Url};
 use crate::error::{Error, Result};
-use crate::mvcc::{layout, read};
+use crate::mvcc::{after_lost_writes, layout, read};
 use crate::proto::internal::change::Kind;
 use crate::proto::internal::command::Operation;
 use crate::proto::internal::{Load, Meta, Note};
 use crate::proto::pb;
 use crate::snapshot::{Reader, SnapshotError};
 use eraft_base::mutants::{Mutants, mutate};
+use eraft_base::types::NodeId;
+use eraft_env::names::one_dialable;
 
 /// The interval at which the leader checks leases, and repeats work that has failed.
 const TICK: Duration = Duration::from_millis(100);
@@ -33,7 +35,33 @@ pub fn voter_note(address: &str) -> String {
     format!("voter/{address}")
 }
 
+const ADDRESS_NOTES: &str = "address/";
+
+/// The name of the note that has the ID of a member, and the peer URL that `MemberUpdate` has given it.
+pub fn address_note(id: u64) -> String {
+    format!("{ADDRESS_NOTES}{id}")
+}
+
 impl Member {
+    /// Passes the updated peer addresses on to the node. The member may need them to become ready.
+    pub(super) async fn follow_addresses(self: Arc<Self>) {
+        mutate!(Mutants::of_process(), (), EtcdUpdatedAddressIgnored => return);
+        let address_of = |note: &pb::Member| {
+            let url: Url = note.peer_ur_ls.first()?.parse().ok()?;
+            Some((NodeId(note.id), one_dialable(&url.address)?))
+        };
+        loop {
+            self.local.work.note.notified().await;
+            match self.inspect(|view| read::notes(view, ADDRESS_NOTES)).await {
+                Ok(notes) => self.handle.assign_addresses(notes.iter().filter_map(address_of).collect()),
+                Err(_) => {
+                    sleep(TICK).await;
+                    self.local.work.note.notify_one();
+                }
+            }
+        }
+    }
+
     pub(super) async fn keep_up(self: Arc<Self>) {
         while let Err(error) = self.become_ready().await {
             tracing::warn!(target: "eraft::etcd", "not ready to serve clients: {error}");
@@ -95,15 +123,16 @@ impl Member {
         tracing::info!(target: "eraft::etcd", "loading the restored snapshot");
         while !meta.is_loaded {
             let offset = meta.loaded_offset;
-            let (chunk, next_offset) = reader.chunk(offset).map_err(failed)?;
-            (meta, _) = self
-                .execute(Operation::Load(Load {
-                    offset,
-                    next_offset,
-                    chunk: Some(chunk),
-                    time_ms: self.env.clock.wall_ms(),
-                }))
-                .await?;
+            let (mut chunk, next_offset) = reader.chunk(offset).map_err(failed)?;
+            let time_ms = self.env.clock.wall_ms();
+            if chunk.revision != 0 && !chunk.is_final {
+                chunk.revision = after_lost_writes(chunk.revision, time_ms);
+                chunk.is_final = true;
+            }
+            meta = self
+                .execute(Operation::Load(Load { offset, next_offset, chunk: Some(chunk), time_ms }))
+                .await?
+                .0;
         }
         Ok(())
     }
@@ -178,7 +207,10 @@ impl Member {
     async fn compact_automatically(&self) {
         let mut samples = VecDeque::new();
         loop {
-            let Ok(meta) = self.meta().await else { return };
+            let Ok(meta) = self.meta().await else {
+                sleep(TICK).await;
+                continue;
+            };
             let mut floor = 0;
             let interval = match self.config.retention {
                 Retention::Everything => return,

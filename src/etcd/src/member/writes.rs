@@ -48,10 +48,24 @@ fn needs_space(operation: &Operation) -> bool {
     }
 }
 
+/// Whether a second execution of the operation is harmless.
+fn is_repeatable(operation: &Operation) -> bool {
+    mutate!(Mutants::of_process(), (), EtcdLostProposalAwaited => return false);
+    matches!(
+        operation,
+        Operation::Renew(_)
+            | Operation::Expire(_)
+            | Operation::Sweep(_)
+            | Operation::Note(_)
+            | Operation::Load(_)
+    )
+}
+
 impl Member {
     /// Executes `operation`. The caller sets the timeout.
     pub async fn propose(&self, operation: Operation) -> Result<Reply> {
         let needs_space = needs_space(&operation);
+        let is_repeatable = is_repeatable(&operation);
         let mut command =
             Command { origin: self.local.origin, operation: Some(operation), ..Command::default() };
         loop {
@@ -61,9 +75,21 @@ impl Member {
             let (_waiting, mut reply) = self.register(command.sequence)?;
             let refusal = async {
                 let proposal = Proposal { command: mvcc::encode(&command), needs_space };
-                let verdict =
-                    if leader == self.id { self.submit(proposal).await } else { self.send(proposal).await };
-                if verdict == Verdict::Accepted { std::future::pending().await } else { verdict }
+                loop {
+                    let verdict = if leader == self.id {
+                        Some(self.submit(proposal.clone()).await)
+                    } else {
+                        self.send(proposal.clone()).await
+                    };
+                    // A repetition has the same sequence number, so the reply to a slow first attempt still counts.
+                    match verdict {
+                        None | Some(Verdict::Accepted) if !is_repeatable => std::future::pending().await,
+                        None => self.pause(term).await,
+                        // A snapshot may hide the command from this replica.
+                        Some(Verdict::Accepted) => tokio::time::sleep(2 * self.config.election_timeout).await,
+                        Some(refusal) => break refusal,
+                    }
+                }
             };
             let outcome = tokio::select! {
                 biased;
@@ -79,7 +105,7 @@ impl Member {
                 _ = self.local.leader_after(term) => {
                     mutate!(Mutants::of_process(), self.barrier().await?, EtcdWriteRepeatedBlindly => ());
                     // A snapshot may have hidden the command.
-                    let is_unknown = self.local.replacements.load(Relaxed) != replacements;
+                    let is_unknown = self.local.replacements.load(Relaxed) != replacements && !is_repeatable;
                     reply.try_recv().ok().or(is_unknown.then_some(Err(Error::LeaderChanged)))
                 }
             };
@@ -107,10 +133,11 @@ impl Member {
         Ok((Waiting(&self.local, sequence), reply))
     }
 
-    async fn send(&self, proposal: Proposal) -> Verdict {
+    /// Returns `None` if the proposal or its verdict was lost.
+    async fn send(&self, proposal: Proposal) -> Option<Verdict> {
         let (sender, verdict) = oneshot::channel();
         let _ = self.proposals.send((proposal, sender));
-        verdict.await.unwrap_or(Verdict::Accepted)
+        verdict.await.ok()
     }
 
     /// Sends this member's proposals to the leader, in batches.

@@ -6,12 +6,31 @@ use crate::error::{Error, Result};
 use crate::proto::internal::{EventId, Load, Stamp};
 use eraft_base::mutants::{Mutants, mutate};
 
+/// The number of writes that may have been lost, if the clock cannot tell.
+const GAP: i64 = 1_000_000_000;
+/// No cluster writes this fast, so its revision falls further and further behind the clock. Revisions stay exact in a double.
+const REVISIONS_PER_MS: i64 = 200;
+/// Every result of [`after_lost_writes`] since 2018 is above this, and every result of [`after_lost_writes_v1`] until 2065 is below.
+const V1_REVISION_MAX: i64 = 300_000_000_000_000;
+
+fn on_clock(time_ms: u64, revisions_per_ms: i64) -> i64 {
+    time_ms.min(1 << 46) as i64 * revisions_per_ms
+}
+
 /// Returns a revision above all that a lost continuation of the store at `revision` has used. Its clients then get a compaction
-/// error, and never see one revision with two contents. The clock separates several continuations of one snapshot.
-fn after_lost_writes(revision: i64, time_ms: u64) -> i64 {
-    const GAP: i64 = 1_000_000_000;
-    const REVISIONS_PER_MS: i64 = 100;
-    (revision + GAP).max(time_ms.min(1 << 46) as i64 * REVISIONS_PER_MS)
+/// error, and never see one revision with two contents.
+///
+/// Only the clock separates several continuations of one snapshot. The result therefore never runs ahead of it, unless the
+/// snapshot shows that a clock is wrong.
+pub fn after_lost_writes(revision: i64, time_ms: u64) -> i64 {
+    mutate!(Mutants::of_process(), (), EtcdRestoreRepeatsRevisions => return after_lost_writes_v1(revision, time_ms));
+    let now = on_clock(time_ms, REVISIONS_PER_MS);
+    if now > revision { now.max(GAP) } else { revision + GAP }
+}
+
+/// The rule of release 0.1.5, whose log entries must keep their effect.
+fn after_lost_writes_v1(revision: i64, time_ms: u64) -> i64 {
+    (revision + GAP).max(on_clock(time_ms, 100))
 }
 
 /// One sweep reads about this many bytes at most.
@@ -71,7 +90,11 @@ impl Edit<'_> {
             self.view.put(layout::lease(lease.id), &lease);
         }
         // A chunk has more bytes than keys, so the ordinals are unique.
-        for (ordinal, kv) in (load.offset..).zip(chunk.kvs) {
+        let mut ordinals = load.offset..;
+        for (kv, ordinal) in chunk.deletions.into_iter().zip(&mut ordinals) {
+            self.store_event(EventId { revision: kv.mod_revision, ordinal }, kv, true);
+        }
+        for (kv, ordinal) in chunk.kvs.into_iter().zip(ordinals) {
             let (create_revision, mod_revision) = (kv.create_revision, kv.mod_revision);
             let stamp =
                 Stamp { create_revision, mod_revision, ordinal, version: kv.version, lease: kv.lease };
@@ -79,16 +102,23 @@ impl Edit<'_> {
         }
         self.meta.loaded_offset = load.next_offset;
         if chunk.revision != 0 {
-            let revision =
-                if chunk.is_final { chunk.revision } else { after_lost_writes(chunk.revision, load.time_ms) };
-            (self.meta.revision, self.meta.floor, self.meta.is_loaded) = (revision, revision, true);
-            // A snapshot lacks the deletions of its last revision.
+            let revision = if chunk.is_final {
+                chunk.revision
+            } else {
+                after_lost_writes_v1(chunk.revision, load.time_ms)
+            };
+            self.meta.revision = revision;
+            self.meta.floor = revision;
+            self.meta.is_loaded = true;
             self.meta.first_event = revision + 1;
         }
     }
 
     pub(super) fn recover(&mut self, time_ms: u64) -> Result<()> {
-        self.meta.revision = after_lost_writes(self.meta.revision, time_ms);
+        // The entry has no version, but release 0.1.5 cannot have written it for a store above that revision.
+        let raise =
+            if self.meta.revision > V1_REVISION_MAX { after_lost_writes } else { after_lost_writes_v1 };
+        self.meta.revision = raise(self.meta.revision, time_ms);
         self.compact(self.meta.revision)
     }
 }

@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
+pub use self::history::after_lost_writes;
 pub use self::txn::branch;
 use self::views::Overlay;
 use crate::error::{Error, Result};
 use crate::proto::internal::command::Operation;
-use crate::proto::internal::{Command, Lease, Meta};
+use crate::proto::internal::{Command, Lease, Load, Meta};
 use crate::proto::{KeyValue, pb};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
@@ -24,12 +25,20 @@ use eraft_machine::view::{Batch, View, ViewError};
 
 /// A command starts with these bytes and its version. A release that changes the effect of any command needs a new version.
 const MAGIC: &[u8] = b"etcd";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+
+/// The oldest version that has `command`, so that members of that release can still apply it.
+fn version_of(command: &Command) -> u8 {
+    match &command.operation {
+        Some(Operation::Load(Load { chunk: Some(chunk), .. })) if !chunk.deletions.is_empty() => 2,
+        _ => 1,
+    }
+}
 
 pub fn encode(command: &Command) -> Bytes {
     let mut entry = Vec::with_capacity(MAGIC.len() + 1 + command.encoded_len());
     entry.extend(MAGIC);
-    entry.push(VERSION);
+    entry.push(version_of(command));
     command.encode(&mut entry).expect("a vector grows as needed");
     entry.into()
 }
@@ -57,6 +66,7 @@ pub struct Applied {
     pub changes: Vec<KeyValue>,
     /// The ID of the lease that has changed, and its record unless it has ended.
     pub lease: Option<(i64, Option<Lease>)>,
+    pub changes_note: bool,
     /// The sequence number and the result, if the entry is a command of the given origin.
     pub reply: Option<(u64, Result<Reply>)>,
 }
@@ -71,7 +81,7 @@ pub fn apply(
     let command = match entry.strip_prefix(MAGIC) {
         // The log has checksums, so a command that cannot be decoded was proposed that way. Every replica skips it alike, and no
         // client is told that it succeeded. An error would instead stop all of them at this entry, at every start.
-        Some([VERSION, command @ ..]) => Command::decode(command).unwrap_or_default(),
+        Some([1..=VERSION, command @ ..]) => Command::decode(command).unwrap_or_default(),
         Some([version, ..]) if *version > VERSION => {
             return Err(ViewError(format!(
                 "the log has a command of version {version}; upgrade this member"
@@ -80,6 +90,7 @@ pub fn apply(
         // The node library has entries of its own.
         _ => Command::default(),
     };
+    let changes_note = matches!(command.operation, Some(Operation::Note(_)));
     let is_own = command.origin == origin;
     let mut edit = Edit::new(view, is_own)?;
     let before = edit.meta;
@@ -99,7 +110,15 @@ pub fn apply(
         view.put(layout::META.to_vec(), &after);
     }
     let batch = Batch { writes: view.writes.into_iter().collect() };
-    Ok(Applied { batch, before, after, changes, lease, reply: is_own.then_some((command.sequence, result)) })
+    Ok(Applied {
+        batch,
+        before,
+        after,
+        changes,
+        lease,
+        changes_note,
+        reply: is_own.then_some((command.sequence, result)),
+    })
 }
 
 /// Executes a Txn that has no writes.

@@ -32,11 +32,6 @@ impl Meta {
         }
     }
 
-    /// The first revision from which a watch can start.
-    pub fn watch_floor(&self) -> i64 {
-        self.floor.max(self.first_event)
-    }
-
     pub fn header(&self) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision: self.revision, ..Default::default() })
     }
@@ -226,20 +221,13 @@ pub fn hash(view: &dyn View, meta: &Meta, revision: i64) -> Result<u32> {
     Ok(hasher.digest() as u32)
 }
 
-/// Returns the changes of whole revisions from `first` on, until their size reaches `bytes_max`. Also returns the revision at
-/// which to continue.
-pub fn changes(view: &dyn View, meta: &Meta, first: i64, bytes_max: usize) -> Result<(Vec<KeyValue>, i64)> {
+/// Returns the stored changes from the revision `first` on.
+pub fn changes(view: &dyn View, first: i64) -> impl Iterator<Item = Result<KeyValue>> {
     let mut cursor = Cursor::new(view, layout::events_from(EventId { revision: first, ordinal: 0 }));
-    let (mut changes, mut bytes) = (Vec::<KeyValue>::new(), 0);
-    while let Some((stored, value)) = cursor.next()? {
-        let (size, (kv, _)) = (value.len(), layout::record(&stored, value)?);
-        if bytes >= bytes_max && changes.last().is_some_and(|last| last.mod_revision < kv.mod_revision) {
-            return Ok((changes, kv.mod_revision));
-        }
-        bytes += size + size_of::<Event>();
-        changes.push(kv);
-    }
-    Ok((changes, first.max(meta.revision + 1)))
+    std::iter::from_fn(move || cursor.next().transpose()).map(|pair| {
+        let (stored, value) = pair?;
+        Ok(layout::record(&stored, value)?.0)
+    })
 }
 
 /// Returns the event of a change. `view` may be from before the change.
@@ -247,8 +235,13 @@ pub fn event(view: &dyn View, meta: &Meta, change: &KeyValue, wants_previous: bo
     let mut prev_kv = None;
     let before = change.mod_revision - 1;
     if wants_previous && change.version != 1 && before >= meta.floor {
-        let version = Versions::new(view, meta, Span::of(&change.key, &[]), before)?.next()?;
-        prev_kv = version.map(|(_, stamp)| stamp.load(view)).transpose()?;
+        let is_stored = change.mod_revision <= meta.revision;
+        let replaced = if is_stored {
+            layout::history(&change.key, change.mod_revision)
+        } else {
+            layout::live(&change.key)
+        };
+        prev_kv = layout::get::<Stamp>(view, &replaced)?.map(|stamp| stamp.load(view)).transpose()?;
     }
     let kind = if change.version == 0 { EventType::Delete } else { EventType::Put };
     Ok(Event { r#type: kind.into(), kv: Some(change.clone()), prev_kv })
@@ -258,12 +251,22 @@ pub fn lease(view: &dyn View, id: i64) -> Result<Option<Lease>> {
     Ok(layout::get(view, &layout::lease(id))?)
 }
 
-pub fn leases(view: &dyn View) -> Result<Vec<Lease>> {
-    let (mut cursor, mut leases) = (Cursor::new(view, KeyRange::prefix(layout::LEASES)), Vec::new());
+fn records<M: prost::Message + Default>(view: &dyn View, prefix: &[u8]) -> Result<Vec<M>> {
+    let mut cursor = Cursor::new(view, KeyRange::prefix(prefix));
+    let mut records = Vec::new();
     while let Some((stored, value)) = cursor.next()? {
-        leases.push(layout::decode(&stored, &value[..])?);
+        records.push(layout::decode(&stored, &value[..])?);
     }
-    Ok(leases)
+    Ok(records)
+}
+
+pub fn leases(view: &dyn View) -> Result<Vec<Lease>> {
+    records(view, layout::LEASES)
+}
+
+/// The notes whose names start with `prefix`.
+pub fn notes(view: &dyn View, prefix: &str) -> Result<Vec<pb::Member>> {
+    records(view, &layout::note(prefix))
 }
 
 /// The keys that are attached to a lease, in ascending order.

@@ -121,7 +121,7 @@ proptest! {
             }
         }
         changes.retain(|change| change.mod_revision >= meta.floor);
-        prop_assert_eq!(read::changes(&store.pairs, &meta, meta.floor, usize::MAX).unwrap().0, changes);
+        prop_assert_eq!(read::changes(&store.pairs, meta.floor).collect::<Result<Vec<_>>>().unwrap(), changes);
 
         store.run(Operation::Put(put(b"last", 0)));
         store.run(Operation::Compact(meta.revision + 1));
@@ -218,7 +218,7 @@ fn load_takes_each_chunk_once_and_in_order() {
     let taken = [load(10, "b", 9), load(0, "a", 0), load(0, "a", 0), load(10, "b", 9), load(20, "c", 9)];
     assert_eq!(taken, [false, true, false, true, false]);
     assert_eq!(store.range(&[0], &[0], 9), Ok(vec![kv("a"), kv("b")]));
-    assert_eq!((store.range(b"a", &[], 8), store.meta().watch_floor()), (Err(Error::Compacted), 10));
+    assert_eq!((store.range(b"a", &[], 8), store.meta().floor), (Err(Error::Compacted), 9));
 }
 
 #[test]
@@ -228,6 +228,25 @@ fn forced_recovery_raises_the_revision_and_compacts() {
     store.apply(&Recovery { nonce: 1, time_ms: 2 }.encode());
     assert_eq!((store.meta().revision, store.range(b"key", &[], 3)), (1_000_000_002, Err(Error::Compacted)));
     assert_eq!(store.range(b"key", &[], 0).unwrap().len(), 1);
+}
+
+#[test]
+fn restores_and_recoveries_in_quick_succession_raise_the_revision() {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let restored = after_lost_writes(5, NOW_MS);
+    let mut store = Store::default();
+    let chunk = Some(Chunk { revision: restored, is_final: true, ..Chunk::default() });
+    store.run(Operation::Load(Load { chunk, ..Load::default() }));
+    store.apply(&Recovery { nonce: 1, time_ms: NOW_MS + 1_000 }.encode());
+    let revisions = [
+        restored,
+        store.meta().revision,
+        after_lost_writes(restored, NOW_MS + 2_000),
+        after_lost_writes(restored, NOW_MS + 3_000),
+        after_lost_writes(5, NOW_MS + 4_000),
+    ];
+    assert!(revisions.is_sorted_by(|one, next| one + 100_000 < *next), "{revisions:?}");
+    assert!(after_lost_writes(restored, 0) > restored + 100_000, "a wrong clock");
 }
 
 /// Logs and data directories outlive the release that wrote them.

@@ -180,7 +180,7 @@ impl Edit<'_> {
         EventId { revision: self.meta.revision, ordinal: self.changes.len() as u64 }
     }
 
-    fn store_event(&mut self, id: EventId, kv: KeyValue, is_transient: bool) {
+    pub(super) fn store_event(&mut self, id: EventId, kv: KeyValue, is_transient: bool) {
         self.view.put(layout::event(id), &Record { kv: Some(kv), is_transient });
     }
 }

@@ -2,6 +2,8 @@
 
 mod cluster;
 mod differential;
+mod locks;
+mod monitoring;
 mod operations;
 mod released;
 mod requests;

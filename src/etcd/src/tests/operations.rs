@@ -25,6 +25,8 @@ async fn source() -> (Cluster, i64) {
     for number in 0..20 {
         cluster.put(0, &format!("key {number}"), 1, 0).await.unwrap();
     }
+    let request = pb::DeleteRangeRequest { key: "key 0".into(), ..Default::default() };
+    pb::kv_client::KvClient::new(cluster.channel(0)).delete_range(request).await.unwrap();
     (cluster, lease)
 }
 
@@ -48,7 +50,9 @@ async fn import_keeps_revisions_and_leases() {
     cluster.start_all().await;
     let (keys, revision) = source.contents(0).await;
     assert!(cluster.contents(1).await == (keys, revision));
-    assert_eq!(next(&mut cluster.watch(0, revision).await).await.compact_revision, revision + 1);
+    assert_eq!(next(&mut cluster.watch(0, revision - 1).await).await.compact_revision, revision);
+    let last_events = async |of: &Cluster| next(&mut of.watch(0, revision).await).await.events;
+    assert_eq!(last_events(&cluster).await, last_events(&source).await);
     let mut responses = cluster.watch(0, revision + 1).await;
     LeaseClient::new(cluster.channel(1)).lease_revoke(pb::LeaseRevokeRequest { id: lease }).await.unwrap();
     assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().key, "b");
@@ -67,8 +71,10 @@ async fn each_restore_of_a_snapshot_has_its_keys_at_a_later_revision() {
         assert!(restored == keys && revision > seen + 100, "{revision} after {seen}");
         cluster.stop(0).await;
         cluster.start_all().await;
+        let mut responses = cluster.watch(0, revision).await;
         seen = cluster.put(0, "lost", 1, 0).await.unwrap();
         assert_eq!(seen, revision + 1);
+        assert_eq!(next(&mut responses).await.events.len(), 1);
         cluster.stop(0).await;
     }
     let again = restore(&file, &cluster.data_dir(0), None, None);
@@ -79,6 +85,8 @@ async fn each_restore_of_a_snapshot_has_its_keys_at_a_later_revision() {
 async fn data_directory_of_etcd_is_refused_untouched() {
     let mut cluster = Cluster::new(1, "");
     std::fs::create_dir_all(cluster.data_dir(0).join("member/wal")).unwrap();
+    assert!(crate::directory::Directory::open(&cluster.data_dir(0)).is_ok(), "an empty folder holds no data");
+    std::fs::write(cluster.data_dir(0).join("member/wal/0.wal"), "").unwrap();
     let started = cluster.start(0, cluster.config(0, "")).await;
     assert!(matches!(started, Err(StartError::Directory { error: DirectoryError::OfEtcd, .. })));
     assert_eq!(std::fs::read_dir(cluster.data_dir(0)).unwrap().count(), 1);
@@ -148,6 +156,26 @@ async fn removal_that_loses_the_quorum_is_refused_and_a_survivor_saves_its_state
     }
     cluster.start(0, cluster.config(0, "")).await.unwrap();
     assert_eq!(restore(&save(&cluster).await, &cluster.data_dir(3), None, None).unwrap(), 1);
+}
+
+#[tokio::test]
+async fn only_member_moves_and_the_cluster_grows() {
+    let mut cluster = Cluster::started(1, QUICK).await;
+    cluster.stop(0).await;
+    cluster.ports[0].1 = free_port();
+    cluster.start_all().await;
+    let mut members = ClusterClient::new(cluster.channel(0));
+    let update = |id| pb::MemberUpdateRequest { id, peer_ur_ls: vec![cluster.peer_url(0)] };
+    assert_eq!(members.member_update(update(9)).await.unwrap_err().code(), Code::NotFound);
+    let listed = members.member_update(update(1)).await.unwrap().into_inner().members;
+    assert_eq!(listed[0].peer_ur_ls, [cluster.peer_url(0)]);
+    cluster.ports.push((free_port(), free_port()));
+    members
+        .member_add(pb::MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(1)], is_learner: false })
+        .await
+        .unwrap();
+    cluster.start(1, cluster.config(1, "--initial-cluster-state existing")).await.unwrap();
+    assert_eq!(cluster.put(1, "key", 1, 0).await.unwrap(), 2);
 }
 
 /// Saves a snapshot of the first member.

@@ -65,7 +65,7 @@ impl Cluster {
         responses
     }
 
-    async fn page(&self, member: usize, path: &str) -> String {
+    pub async fn page(&self, member: usize, path: &str) -> String {
         let (mut stream, mut page) =
             (TcpStream::connect(("127.0.0.1", self.ports[member].0)).await.unwrap(), String::new());
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
@@ -73,7 +73,7 @@ impl Cluster {
         page
     }
 
-    async fn until_page_has(&self, member: usize, path: &str, text: &str) {
+    pub async fn until_page_has(&self, member: usize, path: &str, text: &str) {
         soon(async {
             while !self.page(member, path).await.contains(text) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -133,6 +133,7 @@ async fn json_watch_ends_when_its_client_disconnects() {
     cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_watcher_total 1\n").await;
     stream.shutdown().await.unwrap();
     cluster.until_page_has(0, "/metrics", "\netcd_debugging_mvcc_watcher_total 0\n").await;
+    cluster.until_page_has(0, "/metrics", r#"handled_total{grpc_code="Canceled",grpc_method="Watch""#).await;
 }
 
 #[tokio::test]
@@ -157,7 +158,7 @@ async fn quota_refuses_puts_on_every_member_until_a_compaction() {
         cluster.put(0, "key", 60_000, 0).await.unwrap();
     }
     for member in 0..2 {
-        cluster.until_page_has(member, "/health", "ALARM NOSPACE").await;
+        cluster.until_page_has(member, "/health?serializable=true", "ALARM NOSPACE").await;
         let error = cluster.put(member, "other", 1, 0).await.unwrap_err();
         assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     }
@@ -227,4 +228,67 @@ async fn unread_limit_refuses_only_reads_and_closes_a_stalled_reader() {
     let mut received = Vec::new();
     let _closed_or_reset = soon(stalled.read_to_end(&mut received)).await;
     assert!(received.len() < 12 * MIB);
+}
+
+/// The only blocking thread is occupied, so the deletion takes as long as the test wants.
+#[test]
+fn large_deletion_leaves_the_event_loop_free() {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut cluster = Cluster::new(1, QUICK);
+        let mut config = cluster.config(0, "");
+        config.tuning.small_read_bytes = 8 << 10;
+        cluster.start(0, config).await.unwrap();
+        let lease = cluster.grant(0, 600).await;
+        for number in 0..40 {
+            cluster.put(0, &number.to_string(), 1, lease).await.unwrap();
+        }
+        let mut responses = cluster.watch(0, 0).await;
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || released.recv());
+        let mut leases = LeaseClient::new(cluster.channel(0));
+        let revoking =
+            tokio::spawn(async move { leases.lease_revoke(pb::LeaseRevokeRequest { id: lease }).await });
+        let mut maintenance = pb::maintenance_client::MaintenanceClient::new(cluster.channel(0));
+        loop {
+            let status = soon(maintenance.status(pb::StatusRequest {})).await.unwrap().into_inner();
+            assert!(!revoking.is_finished());
+            if status.raft_applied_index < status.raft_index {
+                break;
+            }
+        }
+        drop(release);
+        revoking.await.unwrap().unwrap();
+        assert_eq!(next(&mut responses).await.events.len(), 40);
+        cluster.stop(0).await;
+        cluster.start_all().await;
+        assert_eq!(cluster.contents(0).await, (Vec::new(), 42));
+    });
+}
+
+#[tokio::test]
+async fn member_listens_on_both_families_on_a_unix_socket_and_on_each_peer_url() {
+    let mut cluster = Cluster::new(1, "");
+    let socket = cluster.directory.path().join("etcd.socket");
+    drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
+    let [client, peer] = [cluster.ports[0].0, super::cluster::free_port()];
+    cluster.flags = format!(
+        "--listen-client-urls http://0.0.0.0:{client},unix://{} --listen-peer-urls {},http://0.0.0.0:{peer}",
+        socket.display(),
+        cluster.peer_url(0)
+    );
+    cluster.start_all().await;
+    for host in
+        ["127.0.0.1", "::1"].into_iter().filter(|host| std::net::TcpListener::bind((*host, 0)).is_ok())
+    {
+        for port in [client, peer] {
+            TcpStream::connect((host, port)).await.unwrap();
+        }
+    }
+    let mut stream = tokio::net::UnixStream::connect(&socket).await.unwrap();
+    stream.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+    let mut page = String::new();
+    soon(stream.read_to_string(&mut page)).await.unwrap();
+    assert!(page.contains("raftTerm"), "{page}");
 }

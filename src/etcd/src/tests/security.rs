@@ -90,8 +90,14 @@ async fn tls_ports_admit_only_certificates_of_their_own_ca() {
 }
 
 #[tokio::test]
-async fn tls_min_version_decides_about_tls12() {
-    for (version, is_accepted) in [("TLS1.2", true), ("TLS1.3", false)] {
+async fn tls_min_version_and_cipher_suites_decide_about_tls12() {
+    for (version, is_accepted) in [
+        ("TLS1.2", true),
+        ("TLS1.3", false),
+        ("TLS1.2 --cipher-suites TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", true),
+        // The key is not an RSA key.
+        ("TLS1.2 --cipher-suites TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", false),
+    ] {
         let mut cluster = Cluster::new(1, "");
         let (own, ca) = issue(cluster.directory.path(), "server");
         let (url, [certificate, key]) =

@@ -11,7 +11,10 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 
 use crate::proto::pb;
+use crate::proto::pb::cluster_client::ClusterClient;
 use crate::proto::pb::{kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
+use crate::proto::v3electionpb::election_client::ElectionClient;
+use crate::proto::v3lockpb::lock_client::LockClient;
 use crate::tests::cluster::soon;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -111,6 +114,13 @@ impl Client {
             "lease/revoke" => unary!(LeaseClient.lease_revoke),
             "lease/timetolive" => unary!(LeaseClient.lease_time_to_live),
             "lease/leases" => unary!(LeaseClient.lease_leases),
+            "lock/lock" => unary!(LockClient.lock),
+            "lock/unlock" => unary!(LockClient.unlock),
+            "election/campaign" => unary!(ElectionClient.campaign),
+            "election/proclaim" => unary!(ElectionClient.proclaim),
+            "election/leader" => unary!(ElectionClient.leader),
+            "election/resign" => unary!(ElectionClient.resign),
+            "cluster/member/update" => unary!(ClusterClient.member_update),
             "lease/keepalive" => {
                 let requests = futures_util::stream::iter([typed::<pb::LeaseKeepAliveRequest>(request)]);
                 let call = LeaseClient::new(self.channel.clone()).lease_keep_alive(requests).await;

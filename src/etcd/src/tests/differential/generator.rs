@@ -36,6 +36,8 @@ pub enum Step {
     Compact(Value),
     /// The grant of a lease that must be revoked immediately, because it is short or the server chooses its ID.
     BriefLease(Value),
+    /// A call of Election whose leader key gets the revision of the last campaign.
+    AsLeader(&'static str, Value),
     Watch(Value),
     /// A watch that matches [`Generator::marker`], unless it is refused.
     JsonWatch(Value),
@@ -139,6 +141,33 @@ impl Generator {
                     "kv/range",
                     sometimes!(self, json!({ name: value }), 0.5 "range_end": "AA=="),
                 )
+            }
+        }
+    }
+
+    /// A call of Lock, Election or Cluster. Each lease has its own queue, so no call waits. These calls follow all ranges, whose ties
+    /// have no fixed order with so many keys.
+    pub fn service_step(&mut self) -> Step {
+        let (lease, hex) =
+            self.pick(&[(256, "100"), (256, "100"), (-1, "-1"), (i64::MIN, "-8000000000000000")]);
+        let name = bytes(format!("q{hex}").as_bytes());
+        let key = bytes(format!("q{hex}/{hex}").as_bytes());
+        let leader = json!({ "name": name, "key": key, "lease": int(lease) });
+        match self.below(20) {
+            0..2 => Step::Call("lease/grant", json!({ "ID": int(lease), "TTL": int(3600) })),
+            2 => Step::Call("lease/revoke", json!({ "ID": int(lease) })),
+            3..5 => Step::Call("lock/lock", json!({ "name": name, "lease": int(lease) })),
+            5..7 => Step::Call("lock/unlock", sometimes!(self, json!({}), 0.8 "key": key)),
+            7..11 => Step::Call(
+                "election/campaign",
+                json!({ "name": name, "lease": int(lease), "value": self.value() }),
+            ),
+            11..14 => Step::AsLeader("election/proclaim", json!({ "leader": leader, "value": self.value() })),
+            14..16 => Step::AsLeader("election/resign", json!({ "leader": leader })),
+            16..18 => Step::Call("election/leader", json!({ "name": name })),
+            18 => Step::Call(self.pick(&["election/proclaim", "election/resign"]), json!({})),
+            _ => {
+                Step::Call("cluster/member/update", json!({ "ID": "99", "peerURLs": ["http://127.0.0.1:1"] }))
             }
         }
     }

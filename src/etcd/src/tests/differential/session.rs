@@ -41,6 +41,10 @@ pub async fn run(seed: u64, urls: Vec<String>) -> Vec<Exchange> {
     for step in session.generator.large_steps() {
         session.take(step).await;
     }
+    for _ in 0..REQUESTS_PER_SEED / 10 {
+        let step = session.generator.service_step();
+        session.take(step).await;
+    }
     session.checkpoint().await;
     session.exchanges
 }
@@ -63,6 +67,12 @@ impl Session {
             Step::Call(path, request) => {
                 let answer = self.call(transport, path, &request).await;
                 self.note(transport, path, request, answer);
+            }
+            Step::AsLeader(path, mut request) => {
+                let campaign = self.exchanges.iter().rfind(|exchange| exchange.answer["leader"].is_object());
+                request["leader"]["rev"] =
+                    campaign.map_or(json!("1"), |it| it.answer["leader"]["rev"].clone());
+                Box::pin(self.take(Step::Call(path, request))).await;
             }
             Step::Undecodable(path, request) => {
                 let mut answer = self.call(Transport::Json("v3"), path, &request).await;

@@ -17,6 +17,7 @@ use crate::service::Authenticator;
 use eraft_env::BoxFuture;
 use eraft_env::caller::{Caller, Party, Refusals as _, Role, Why};
 use eraft_env::wire::BoxWire;
+use eraft_tls::check::cause_and_fix;
 use eraft_tls::files::{Files, Loaded};
 use eraft_tls::names::{self, Names};
 use eraft_tls::{CLIENTS, PEERS, provider};
@@ -38,9 +39,14 @@ struct Rules {
     refused: Arc<Refused>,
 }
 
-fn config(loaded: &Loaded, protocols: &[&[u8]], accepts_tls12: bool) -> io::Result<Arc<ServerConfig>> {
+fn config(loaded: &Loaded, protocols: &[&[u8]], node: &NodeCredentials) -> io::Result<Arc<ServerConfig>> {
     let own = loaded.own.clone().ok_or_else(|| io::Error::other("the node has no certificate"))?;
-    let provider = provider();
+    let mut provider = provider();
+    if let Some(allowed) = &node.tls12_suites {
+        Arc::make_mut(&mut provider)
+            .cipher_suites
+            .retain(|suite| suite.tls13().is_some() || allowed.contains(&suite.suite()));
+    }
     let verifier = match &loaded.ca {
         Some(ca) => WebPkiClientVerifier::builder_with_provider(ca.roots.clone(), provider.clone())
             .build()
@@ -49,7 +55,7 @@ fn config(loaded: &Loaded, protocols: &[&[u8]], accepts_tls12: bool) -> io::Resu
     };
     let only_tls13 = [&TLS13];
     let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(if accepts_tls12 { rustls::ALL_VERSIONS } else { &only_tls13 })
+        .with_protocol_versions(if node.accepts_tls12 { rustls::ALL_VERSIONS } else { &only_tls13 })
         .map_err(io::Error::other)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
@@ -80,7 +86,10 @@ fn explain(error: &io::Error) -> Option<(Why, String)> {
                 Why::Expired,
                 "the caller's certificate is not valid yet; check the clocks of both hosts",
             ),
-            other => (Why::BadCertificate, format!("the caller's certificate is invalid: {other}")),
+            other => (
+                Why::BadCertificate,
+                format!("the caller's certificate is invalid: {}", cause_and_fix(other)),
+            ),
         },
         rustls::Error::AlertReceived(alert) => (Why::Handshake, alerted(*alert)),
         other => (Why::Handshake, format!("the TLS handshake failed: {other}")),
@@ -203,7 +212,7 @@ impl Rules {
         };
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(refuse)?;
         let is_peer = start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEERS));
-        let NodeCredentials { clients, peers, accepts_tls12, .. } = &self.credentials;
+        let NodeCredentials { clients, peers, .. } = &self.credentials;
         let (credentials, protocols) =
             if is_peer { (peers, &[PEERS][..]) } else { (clients, CLIENT_PROTOCOLS) };
         let Some(credentials) = credentials else {
@@ -212,7 +221,7 @@ impl Rules {
             self.refused.refused(&from.to_string(), Why::Handshake, &reason);
             return Err(io::Error::other(reason));
         };
-        let config = config(&credentials.current(), protocols, *accepts_tls12)?;
+        let config = config(&credentials.current(), protocols, &self.credentials)?;
         let stream = start.into_stream(config).await.map_err(refuse)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names::read);
         let is_http2 = is_peer || stream.get_ref().1.alpn_protocol() == Some(CLIENTS);

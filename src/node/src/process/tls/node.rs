@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use tokio_rustls::rustls::CipherSuite;
+
 use eraft_env::link::Link;
 use eraft_tls::check::{Holder, Purpose};
 use eraft_tls::credentials::Credentials;
@@ -25,6 +27,8 @@ pub struct NodeCredentials {
     pub(super) has_roles: bool,
     /// Whether callers may use TLS 1.2, if rustls was built with it.
     pub(super) accepts_tls12: bool,
+    /// The cipher suites that TLS 1.2 may use, unless it may use all.
+    pub(super) tls12_suites: Option<Vec<CipherSuite>>,
 }
 
 impl NodeCredentials {
@@ -47,12 +51,17 @@ impl NodeCredentials {
             }
         };
         let clients = clients.map(load_clients).transpose()?;
-        Ok(Self { clients, peers, is_optional, has_roles: true, accepts_tls12: false })
+        Ok(Self { clients, peers, is_optional, has_roles: true, accepts_tls12: false, tls12_suites: None })
     }
 
     /// Gives every role to each caller that completes a handshake, and none to callers without TLS.
     pub fn without_roles(self, accepts_tls12: bool) -> Self {
         Self { has_roles: false, accepts_tls12, ..self }
+    }
+
+    /// Restricts TLS 1.2 to `suites`. Outgoing connections always use TLS 1.3.
+    pub fn with_tls12_suites(self, suites: Option<Vec<CipherSuite>>) -> Self {
+        Self { tls12_suites: suites, ..self }
     }
 
     /// Whether the node uses TLS for clients or for peers.

@@ -1,0 +1,74 @@
+//! The calls of Lock and Election that wait. The differential test covers the others.
+
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use super::cluster::{Cluster, soon};
+use super::requests::QUICK;
+use crate::proto::pb::{self, lease_client::LeaseClient};
+use crate::proto::v3electionpb::election_client::ElectionClient;
+use crate::proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
+use crate::proto::v3lockpb::lock_client::LockClient;
+use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+
+impl Cluster {
+    /// Returns the call once the member has as many `watches`. A waiting call has two.
+    async fn lock(&self, lease: i64, watches: usize) -> JoinHandle<Result<LockResponse, tonic::Status>> {
+        let mut client = LockClient::new(self.channel(0));
+        let call = tokio::spawn(async move {
+            Ok(client.lock(LockRequest { name: "job".into(), lease }).await?.into_inner())
+        });
+        self.until_page_has(0, "/metrics", &format!("mvcc_watcher_total {watches}\n")).await;
+        call
+    }
+}
+
+#[tokio::test]
+async fn lock_skips_cancelled_and_expired_waiters_but_not_a_retry() {
+    let cluster = Cluster::started(1, QUICK).await;
+    let holder = cluster.lock(0, 0).await.await.unwrap().unwrap();
+    let cancelled = cluster.lock(0, 2).await;
+    let id = cluster.grant(0, 600).await;
+    let expired = cluster.lock(id, 4).await;
+    let lease = cluster.grant(0, 600).await;
+    let first_attempt = cluster.lock(lease, 6).await;
+    let retry = cluster.lock(lease, 8).await;
+
+    let (_, before) = cluster.contents(0).await;
+    cancelled.abort();
+    first_attempt.abort();
+    LeaseClient::new(cluster.channel(0)).lease_revoke(pb::LeaseRevokeRequest { id }).await.unwrap();
+    assert_eq!(soon(expired).await.unwrap().unwrap_err().message(), "mutex: session is expired");
+    // Three keys are deleted, and the retry puts its own again.
+    soon(async {
+        while cluster.contents(0).await.1 < before + 4 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert!(!retry.is_finished());
+    LockClient::new(cluster.channel(0)).unlock(UnlockRequest { key: holder.key }).await.unwrap();
+    assert_eq!(soon(retry).await.unwrap().unwrap().key, format!("job/{lease:x}"));
+}
+
+#[tokio::test]
+async fn observer_sees_each_leader_and_its_values() {
+    let cluster = Cluster::started(2, QUICK).await;
+    let client = |member| ElectionClient::new(cluster.channel(member));
+    let mut observed = client(1).observe(LeaderRequest { name: "boss".into() }).await.unwrap().into_inner();
+    let mut next_value = async || soon(observed.message()).await.unwrap().unwrap().kv.unwrap().value;
+    let campaign = async |member, value: &'static str| {
+        let request = CampaignRequest { name: "boss".into(), lease: 0, value: value.into() };
+        client(member).campaign(request).await.unwrap().into_inner().leader
+    };
+    let leader = campaign(0, "first").await;
+    assert_eq!(next_value().await, "first");
+    let hand_over = async {
+        client(0).proclaim(ProclaimRequest { leader: leader.clone(), value: "again".into() }).await.unwrap();
+        assert_eq!(next_value().await, "again");
+        client(0).resign(ResignRequest { leader }).await.unwrap();
+        assert_eq!(next_value().await, "second");
+    };
+    tokio::join!(campaign(1, "second"), hand_over);
+}
