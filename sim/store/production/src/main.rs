@@ -64,17 +64,18 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 6] = [
+const SCENARIOS: [(&str, Scenario); 7] = [
     ("members", members::test),
     ("sharded", sharded::test),
     ("transactions", sharded::transactions_test),
     ("recovery", recovery::test),
     ("api", api::test),
     ("etcd", etcd::test),
+    ("etcd_restores", etcd::restores::test),
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 20] = [
+const MUTANTS: [(MutantId, Scenario); 25] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
@@ -95,6 +96,11 @@ const MUTANTS: [(MutantId, Scenario); 20] = [
     (MutantId::EtcdDeposedLeaderRevokes, etcd::test),
     (MutantId::EtcdDeposedLeaderRenews, etcd::test),
     (MutantId::EtcdWriteRepeatedBlindly, etcd::test),
+    (MutantId::EtcdBarrierRestarts, etcd::test),
+    (MutantId::EtcdLostProposalAwaited, etcd::test),
+    (MutantId::EtcdLockOutlivesLease, etcd::test),
+    (MutantId::EtcdUpdatedAddressIgnored, etcd::test),
+    (MutantId::EtcdRestoreRepeatsRevisions, etcd::restores::test),
 ];
 
 /// The addresses of `port` on the hosts `nodes`, as a list for a flag.

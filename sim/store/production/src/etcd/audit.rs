@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::client::{Client, Refusal};
 use super::operations::{key, read_everything};
-use super::{Violation, leases, now, replay, watches};
+use super::{Violation, leases, locks, now, replay, watches};
 
 const POLL: Duration = Duration::from_millis(100);
 
@@ -39,6 +39,7 @@ pub async fn run(client: &Client) -> Result<(), Violation> {
     replay::check(&record)?;
     watches::check(&record)?;
     leases::check(&record)?;
+    locks::check(&record)?;
     if let Some(kv) = record.history.state(record.history.last()).values().find(|kv| kv.lease != 0) {
         return Err(("lease", format!("a key has outlived its lease: {kv:?}")));
     }

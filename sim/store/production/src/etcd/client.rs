@@ -18,16 +18,18 @@ use tokio::sync::OnceCell;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::leases::Lease;
+use super::leases::{self, Lease};
 use super::model::{self, History};
 use super::operations::{Compaction, Operation, Operations, Revisions, read_everything};
 use super::watches::{self, Stream, Watcher};
-use super::{CLIENT_PORT, TLS, audit, host};
+use super::{CLIENT_PORT, TLS, audit, host, operator};
 use crate::{callers, security};
 
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 /// A member that shuts down at the end of the faults first waits this long for its connections to close.
 const RESTART_MAX: Duration = Duration::from_secs(2);
+/// A repair may begin at the end of the faults, and an empty disk is admitted only after 2 s of silence.
+const REPAIR_MAX: Duration = Duration::from_secs(10);
 
 /// The errors after which a request has certainly had no effect. etcd's clients recognize them by their text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub struct Record {
     pub requests: Vec<Sent>,
     pub streams: Vec<Stream>,
     pub leases: BTreeMap<i64, Lease>,
+    /// The keys that have got the lock, each with the revision of its reply.
+    pub locks: Vec<(eraft::client::Bytes, i64)>,
     /// The highest revision that any member has shown.
     pub latest: i64,
     /// The highest compaction that has been acknowledged, and the highest that has been sent.
@@ -153,6 +157,19 @@ impl Client {
                 watcher.follow(self, member).await;
                 Ok(())
             }
+            Operation::Lock(contender) => contender.contend(self, member, id as i64).await,
+            Operation::RequireRead => {
+                if let Err(error) = self.send(member, read_everything()).await {
+                    host::violate(("recovery", format!("n{member} fails a read while it lags: {error}")));
+                }
+                Ok(())
+            }
+            Operation::RequireRenewal => {
+                if !leases::renew(self, member, leases::NEVER_GRANTED).await {
+                    host::violate(("recovery", format!("n{member} does not repeat a lost renewal")));
+                }
+                Ok(())
+            }
             Operation::MoveLeader => {
                 // Members are numbered in the order of their names, and only the leader accepts the request.
                 let target_id = self.members.iter().filter(|other| **other <= member).count() as u64;
@@ -184,6 +201,10 @@ impl Client {
 
     /// Replaces the connections from the fault phase, which may lead to hosts that have lost power.
     async fn reconnect(&self) {
+        let deadline = super::now() + REPAIR_MAX;
+        while operator::is_repairing() && super::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         self.channels.borrow_mut().clear();
         let connect = async |member: &NodeId| {
             while self.channel(*member).await.is_err() {
@@ -210,13 +231,17 @@ impl Client {
         result.inspect_err(|_| _ = self.channels.borrow_mut().remove(&member))?
     }
 
+    /// Records a request whose outcome is unknown, and returns its index.
+    pub fn note(&self, member: NodeId, request: Request) -> usize {
+        let Revisions { latest, floor } = self.revisions();
+        let requests = &mut self.record.borrow_mut().requests;
+        requests.push(Sent { member, request, known: (latest, floor), outcome: None, floor_max: 0 });
+        requests.len() - 1
+    }
+
     /// Sends a request once, and records it with its outcome.
     pub async fn send(&self, member: NodeId, request: Request) -> Result<Result<(), Refusal>, Error> {
-        let Revisions { latest, floor } = self.revisions();
-        let index = self.record.borrow().requests.len();
-        let sent =
-            Sent { member, request: request.clone(), known: (latest, floor), outcome: None, floor_max: 0 };
-        self.record.borrow_mut().requests.push(sent);
+        let index = self.note(member, request.clone());
         let call = async move |channel| {
             let mut kv = KvClient::new(channel);
             Ok(match request {

@@ -16,8 +16,9 @@ use super::client::{Client, Record};
 use super::operations::{key, wrap};
 use super::{Violation, host, now};
 
+pub const NEVER_GRANTED: i64 = -1;
 pub const TTL: Duration = Duration::from_secs(1);
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
+pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The times at which the client has acted on a lease.
 #[derive(Debug, Default)]
@@ -67,11 +68,7 @@ impl Record {
 
 impl Holder {
     pub async fn hold(&self, client: &Client, member: NodeId, id: i64) -> Result<(), Error> {
-        let (sent, request) = (now(), pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id });
-        let grant = async |channel| LeaseClient::new(channel).lease_grant(request).await;
-        client.call(member, grant).await?.map_err(|refusal| format!("{refusal:?}"))?;
-        client.record.borrow_mut().lease(id).renewed = sent;
-
+        grant(client, member, id).await?;
         let put = |key| wrap(Request::RequestPut(pb::PutRequest { key, lease: id, ..Default::default() }));
         let txn =
             pb::TxnRequest { success: vec![put(own_key(id)), put(key(self.key))], ..Default::default() };
@@ -94,14 +91,24 @@ impl Holder {
     }
 }
 
-async fn renew(client: &Client, member: NodeId, id: i64) {
+pub async fn grant(client: &Client, member: NodeId, id: i64) -> Result<(), Error> {
+    let sent = now();
+    let request = pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id };
+    let grant = async |channel| LeaseClient::new(channel).lease_grant(request).await;
+    client.call(member, grant).await?.map_err(|refusal| format!("{refusal:?}"))?;
+    client.record.borrow_mut().lease(id).renewed = sent;
+    Ok(())
+}
+
+/// Returns whether the member has answered.
+pub async fn renew(client: &Client, member: NodeId, id: i64) -> bool {
     let keep_alive = async |channel| {
         let requests = stream::iter([pb::LeaseKeepAliveRequest { id }]);
         let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
         responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
     };
     let sent = now();
-    let Ok(Ok(response)) = client.call(member, keep_alive).await else { return };
+    let Ok(Ok(response)) = client.call(member, keep_alive).await else { return false };
     let mut record = client.record.borrow_mut();
     if response.ttl > 0 {
         let lease = record.lease(id);
@@ -109,10 +116,13 @@ async fn renew(client: &Client, member: NodeId, id: i64) {
     } else {
         record.saw_end(id);
     }
+    true
 }
 
 pub fn check(record: &Record) -> Result<(), Violation> {
-    for (id, &Lease { renewed, revoked, ended }) in &record.leases {
+    for (id, &Lease { renewed, revoked, ended }) in
+        record.leases.iter().filter(|(id, _)| **id != NEVER_GRANTED)
+    {
         let Some(ended) = ended.filter(|ended| revoked.is_none_or(|revoked| *ended < revoked)) else {
             continue;
         };

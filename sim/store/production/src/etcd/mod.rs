@@ -10,16 +10,21 @@
 //! | `linearizability` | a request misses a revision or a compaction that was known when it was sent |
 //! | `watch` | events are missing, repeated, reordered or early, or a progress notification overtakes them or goes backwards |
 //! | `lease` | a lease ends within its TTL after an acknowledged renewal was sent, or an abandoned lease does not end |
-//! | `recovery` | a member fails a request after the faults |
+//! | `lock` | Lock or Campaign succeeds with a key that is not the oldest of its queue |
+//! | `recovery` | a member fails a request after the faults, while it only lags, or after one lost call to its leader |
 
 mod audit;
 mod client;
 mod host;
 mod leases;
+mod locks;
 mod model;
 mod operations;
+mod operator;
 mod prelude;
+mod relay;
 mod replay;
+pub mod restores;
 mod watches;
 
 use std::time::Duration;

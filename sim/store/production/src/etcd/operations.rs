@@ -10,6 +10,7 @@ use eraft_testbed::{RequestId, Rng, Workload};
 use serde::{Deserialize, Serialize};
 
 use super::leases::Holder;
+use super::locks::Contender;
 use super::watches::Watcher;
 
 const KEYS: u64 = 6;
@@ -29,6 +30,10 @@ pub enum Operation {
     Watch(Watcher),
     /// Makes the operation's member the leader.
     MoveLeader,
+    Lock(Contender),
+    /// These must succeed, so only the script sends them.
+    RequireRead,
+    RequireRenewal,
 }
 
 /// Compacts the history, and then watches from the revision that remains.
@@ -50,7 +55,7 @@ impl Workload for Operations {
     fn generate(rng: &mut Rng, id: RequestId) -> Option<Operation> {
         let first = rng.below(KEYS);
         let mut keys = (first..first + KEYS).map(key);
-        Some(match rng.below(100) {
+        Some(match rng.below(108) {
             0..12 => Operation::Request(wrap(Request::RequestPut(put(rng, id, key(first))))),
             12..22 => Operation::PutAndRead(put(rng, id, key(first))),
             22..36 => {
@@ -88,7 +93,13 @@ impl Workload for Operations {
                     requests_progress: rng.percent(60),
                 })
             }
-            _ => Operation::MoveLeader,
+            98..100 => Operation::MoveLeader,
+            _ => Operation::Lock(Contender {
+                campaigns: rng.percent(50),
+                renewals: rng.pick(&[0, 0, 2, 4]),
+                patience_ms: rng.pick(&[10, 300, 2_000, 2_000]),
+                unlocks: rng.percent(60),
+            }),
         })
     }
 }
