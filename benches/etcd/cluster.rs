@@ -97,6 +97,17 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts servers that answer at once, which are instances of this program.
+    pub fn instant(data: &Path) -> Result<Self, String> {
+        let mut cluster = Self::new(data)?;
+        for address in cluster.addresses.clone() {
+            let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
+            command.args(["instant-server", &address.to_string()]);
+            cluster.start(command, &address.port().to_string())?;
+        }
+        Ok(cluster)
+    }
+
     fn start(&mut self, mut command: Command, name: &str) -> Result<(), String> {
         let log = File::create(self.directory.path().join(format!("{name}.log")));
         let log = log.and_then(|log| Ok((log.try_clone()?, log))).map_err(|error| error.to_string())?;

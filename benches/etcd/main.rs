@@ -21,11 +21,15 @@ mod failover;
 #[cfg(not(madsim))]
 mod floor;
 #[cfg(not(madsim))]
+mod instant;
+#[cfg(not(madsim))]
 mod load;
 #[cfg(not(madsim))]
 mod report;
 #[cfg(not(madsim))]
 mod run;
+#[cfg(not(madsim))]
+mod scale;
 #[cfg(not(madsim))]
 mod server;
 

@@ -12,7 +12,7 @@ use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
 use super::report::{FLOOR, Results, print};
-use super::{coordination, eraft_client, etcd_client, failover, floor, server};
+use super::{coordination, eraft_client, etcd_client, failover, floor, instant, server};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
@@ -73,6 +73,9 @@ enum Mode {
     /// Run one process of the floor.
     #[command(hide = true)]
     FloorServer(floor::server::Args),
+    /// Run one process of the floor of `server`.
+    #[command(hide = true)]
+    InstantServer(instant::Args),
 }
 
 /// The options for starting the nodes of a subcommand.
@@ -146,6 +149,9 @@ fn run(args: &Args) -> Result<(), String> {
             Some(Mode::Coordination(args)) => coordination::run(args).await,
             Some(Mode::FloorServer(args)) => {
                 floor::server::run(args).await.map_err(|error| error.to_string())
+            }
+            Some(Mode::InstantServer(args)) => {
+                instant::run(args, server::DATA.value()).await.map_err(|error| error.to_string())
             }
             None => rounds(args).await.map(|results| print(&results)),
         }

@@ -15,12 +15,12 @@ use super::api::stores::{Grpc, System};
 use super::cluster::Cluster;
 use super::coordination::etcd::{WatchResponse, put_all, watch};
 use super::etcd_client::{PutRequest, leader};
-use super::failover;
 use super::load::{Data, Kind, Load, Store, fill, key, measure, quantile};
-use super::report::{Results, median, print, spread};
+use super::report::{FLOOR, Results, median, print, spread};
 use super::run::{Binary, seconds};
+use super::{failover, scale};
 
-const DATA: Data = Data { keys: 1_000, value_bytes: 256 };
+pub const DATA: Data = Data { keys: 1_000, value_bytes: 256 };
 /// The clients that write while the leader is killed.
 const FAILOVER_WRITERS: u64 = 4;
 /// etcd's default limit of the operations in a transaction.
@@ -34,7 +34,7 @@ pub struct Args {
     #[arg(long = "server", value_name = "NAME=PATH", required = true)]
     servers: Vec<Binary>,
     /// Measure only these parts.
-    #[arg(long = "part", value_enum, default_values = ["load", "watch", "failover", "memory"])]
+    #[arg(long = "part", value_enum, default_values = ["load", "watch", "scale", "failover", "memory"])]
     parts: Vec<Part>,
     /// The number of rounds, each on a new cluster of each server. Memory is measured once.
     #[arg(long, default_value = "3")]
@@ -62,6 +62,8 @@ enum Part {
     Load,
     /// The time from sending a put to receiving its event.
     Watch,
+    /// Resumed watches, pages, a deletion and a compaction, with 100,000 keys.
+    Scale,
     /// The longest put when the leader is killed with SIGKILL.
     Failover,
     /// The peak resident memory of the largest member.
@@ -105,7 +107,9 @@ fn milliseconds(time: Duration) -> f64 {
 }
 
 pub async fn run(args: &Args) -> Result<(), String> {
-    let mut loads = Results::new(args.servers.iter().map(|server| server.name.clone()).collect());
+    let mut loads = Results::new(
+        args.servers.iter().map(|server| server.name.clone()).chain([FLOOR.to_owned()]).collect(),
+    );
     let (mut figures, mut order) =
         (vec![Figures::new(); args.servers.len()], Vec::from_iter(args.servers.iter().enumerate()));
     if args.parts.iter().any(|part| *part != Part::Memory) {
@@ -113,7 +117,13 @@ pub async fn run(args: &Args) -> Result<(), String> {
             for &(place, server) in &order {
                 eprintln!("round {round} of {}: {}", args.rounds, server.name);
                 figures[place].extend(turn(args, place, &mut loads).await?);
+                if args.parts.contains(&Part::Scale) {
+                    figures[place].extend(measure_scale(args, server).await?);
+                }
             }
+            let floor = Cluster::instant(&args.data)?;
+            floor.listening().await?;
+            measure_loads(args, &floor, args.servers.len(), &mut loads).await?;
             // Alternate the order, so that no server always runs on the warmer machine.
             order.reverse();
         }
@@ -153,21 +163,39 @@ async fn turn(args: &Args, place: usize, loads: &mut Results) -> Result<Figures,
             }
         }
     }
-    for load in args.loads.iter().filter(|_| args.parts.contains(&Part::Load)) {
-        let mut clients = Vec::new();
-        for number in 0..load.clients {
-            clients.push(RoundRobin::connect(&cluster, number).await?);
-        }
-        for &kind in &args.kinds {
-            let sample = measure(&clients, load.in_flight, kind, DATA, args.seconds, &cluster).await?;
-            loads.add(kind, *load, place, sample);
-        }
-    }
+    measure_loads(args, &cluster, place, loads).await?;
     if args.parts.contains(&Part::Failover) {
         let longest = failover::etcd_round(cluster, FAILOVER_WRITERS).await?;
         figures.push(("longest put at failover, ms".to_owned(), milliseconds(longest)));
     }
     Ok(figures)
+}
+
+async fn measure_loads(
+    args: &Args,
+    cluster: &Cluster,
+    place: usize,
+    loads: &mut Results,
+) -> Result<(), String> {
+    for load in args.loads.iter().filter(|_| args.parts.contains(&Part::Load)) {
+        let mut clients = Vec::new();
+        for number in 0..load.clients {
+            clients.push(RoundRobin::connect(cluster, number).await?);
+        }
+        for &kind in &args.kinds {
+            let sample = measure(&clients, load.in_flight, kind, DATA, args.seconds, cluster).await?;
+            loads.add(kind, *load, place, sample);
+        }
+    }
+    Ok(())
+}
+
+/// Uses a new cluster, because the load leaves a longer history in a faster server.
+async fn measure_scale(args: &Args, server: &Binary) -> Result<Figures, String> {
+    let (cluster, leader) = start(args, server).await?;
+    write_keys(&cluster, leader, 0..scale::KEYS).await?;
+    let times = scale::measure(&Connection::open(leader).await?).await?;
+    Ok(times.map(|(label, time)| (format!("{label}, ms"), milliseconds(time))).into())
 }
 
 /// Sends one put after another to `leader`. Returns the sorted times until their events arrive from `watched`.
@@ -196,28 +224,41 @@ async fn watch_latencies(
     Ok(latencies)
 }
 
+/// Returns once every member has the keys.
+async fn write_keys(
+    cluster: &Cluster,
+    leader: SocketAddr,
+    numbers: std::ops::Range<u64>,
+) -> Result<(), String> {
+    let connection = Connection::open(leader).await?;
+    let mut txns = JoinSet::new();
+    for first in numbers.clone().step_by(PUTS_PER_TXN as usize) {
+        if txns.len() == TXNS_IN_FLIGHT
+            && let Some(done) = txns.join_next().await
+        {
+            done.map_err(|error| error.to_string())??;
+        }
+        let connection = connection.clone();
+        let puts = (first..numbers.end.min(first + PUTS_PER_TXN))
+            .map(|number| PutRequest { key: key(number), value: DATA.value() });
+        txns.spawn(async move { put_all(&connection, puts).await });
+    }
+    txns.join_all().await.into_iter().collect::<Result<(), _>>()?;
+    // After a linearizable read, a member has applied all writes.
+    let reader = RoundRobin::connect(cluster, 0).await?;
+    for _ in &cluster.addresses {
+        reader.get(key(numbers.end.saturating_sub(1))).await?.ok_or("a member lacks the last key")?;
+    }
+    Ok(())
+}
+
 async fn peak_memory(args: &Args, server: &Binary) -> Result<Figures, String> {
     let (cluster, leader) = start(args, server).await?;
-    let (connection, reader) = (Connection::open(leader).await?, RoundRobin::connect(&cluster, 0).await?);
-    let (mut figures, mut written) = (Figures::new(), 0);
+    let mut figures = Figures::new();
+    let mut written = 0;
     for &keys in &args.memory_at {
-        let mut txns = JoinSet::new();
-        for first in (written..keys).step_by(PUTS_PER_TXN as usize) {
-            if txns.len() == TXNS_IN_FLIGHT
-                && let Some(done) = txns.join_next().await
-            {
-                done.map_err(|error| error.to_string())??;
-            }
-            let (connection, numbers) = (connection.clone(), first..keys.min(first + PUTS_PER_TXN));
-            let puts = numbers.map(|number| PutRequest { key: key(number), value: DATA.value() });
-            txns.spawn(async move { put_all(&connection, puts).await });
-        }
-        txns.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        write_keys(&cluster, leader, written..keys).await?;
         written = keys;
-        // After a linearizable read, a member has applied all writes.
-        for _ in &cluster.addresses {
-            reader.get(key(keys.saturating_sub(1))).await?.ok_or("a member lacks the last key")?;
-        }
         figures
             .push((format!("peak MiB with {keys} keys"), cluster.peak_bytes()? as f64 / f64::from(1 << 20)));
     }

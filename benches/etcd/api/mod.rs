@@ -1,7 +1,7 @@
 //! Benchmarks of the APIs for applications. Both systems are driven by the same minimal HTTP/1.1 and gRPC connections,
 //! because the load generator competes with the servers for the CPU.
 
-mod batching;
+pub mod batching;
 pub mod grpc;
 mod http;
 pub mod stores;
