@@ -178,3 +178,21 @@ fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_
 fn removed_error_text_is_stable() {
     assert_eq!(REMOVED, "is no member of the group any more");
 }
+
+#[test]
+fn a_moved_member_is_found_by_its_hello_and_by_its_record() {
+    const MOVED: &str = "127.0.0.1:9";
+    let listed = second_of(&[1, 2], &[]);
+    listed.admit(&pb::Hello { address: MOVED.to_owned(), ..first(11, 12) }).expect("it is a member");
+    listed.missed(NodeId(1));
+    assert_eq!(listed.address_of(NodeId(1)).as_deref(), Some(MOVED));
+
+    let joined = MembershipState { joins: true, ..second_of(&[1, 2], &[]) };
+    if let Place::Group(known) = &mut *joined.place() {
+        known
+            .members
+            .records
+            .insert(NodeId(1), MemberRecord { store: StoreId(11), address: MOVED.to_owned() });
+    }
+    assert_eq!(joined.address_of(NodeId(1)).as_deref(), Some(MOVED));
+}

@@ -13,14 +13,8 @@ use eraft_env::timers::Clock;
 use eraft_raft::{Config, MemberRecord, Membership};
 use eraft_storage::memory::MemoryVolume;
 
-/// A node of an earlier version hangs up on a stream that it does not know. The next attempt must use gRPC at the same
-/// address, and not the address in the group's record.
-#[tokio::test]
-async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
-    let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let told = member.local_addr().expect("its address");
-    let recorded = silent.local_addr().expect("its address");
+/// The transport of n1, which has two addresses for n2.
+async fn start(told: SocketAddr, recorded: SocketAddr, options: &Options) -> Transport {
     let nodes = [(NodeId(1), recorded), (NodeId(2), told)].into();
     let identity = Identity { cluster_id: "c".into(), service: Service::Kv, id: NodeId(1), nodes };
     let record = |id| (NodeId(id), MemberRecord { store: StoreId(id), address: recorded.to_string() });
@@ -31,8 +25,32 @@ async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
         Arc::new(MembershipState::member(identity.clone(), StoreId(1), &opened.raft, false));
     let (clock, draws) = (Clock::default(), Draws::new(1, "transport"));
     let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
-    let transport =
-        Transport::start(&identity, &membership_state, &Arc::default(), &Options::default(), &surroundings);
+    Transport::start(&identity, &membership_state, &Arc::default(), options, &surroundings)
+}
+
+/// A member that has lost its disk waits for only one backoff before it bootstraps.
+#[tokio::test]
+async fn the_recorded_address_follows_a_wrong_one_without_a_backoff() {
+    const HOUR_MS: u64 = 3_600_000;
+    let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let closed =
+        TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("its address");
+    let options = Options { reconnect_backoff_ms: (HOUR_MS, HOUR_MS), ..Options::default() };
+    let transport = start(closed, member.local_addr().expect("its address"), &options).await;
+    transport
+        .send(NodeId(2), Message { term: Term(1), body: Body::Heartbeat { commit: Index(0), round: 0 } });
+    assert!(tokio::time::timeout(Duration::from_secs(60), member.accept()).await.is_ok());
+}
+
+/// A node of an earlier version hangs up on a stream that it does not know. The next attempt must use gRPC at the same
+/// address, and not the address in the group's record.
+#[tokio::test]
+async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
+    let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let told = member.local_addr().expect("its address");
+    let recorded = silent.local_addr().expect("its address");
+    let transport = start(told, recorded, &Options::default()).await;
 
     let mut prefaces = Vec::new();
     while prefaces.len() < 2 {
