@@ -63,6 +63,25 @@ impl Identity {
     }
 }
 
+/// How far a restore raises the revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bump {
+    /// Beyond all lost writes, when the cluster loads the snapshot.
+    Auto,
+    Exactly(u32),
+}
+
+impl std::str::FromStr for Bump {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            _ => text.parse().map(Self::Exactly).map_err(|_| "expected auto, or a number up to 4294967295"),
+        }
+    }
+}
+
 pub struct Directory(PathBuf);
 
 /// Creates the file `path` whole or not at all, and durably. Only its owner may read it.
@@ -139,9 +158,9 @@ impl Directory {
         })
     }
 
-    /// Stores `snapshot` for the first start of a new cluster, and returns its number of keys. `bump` raises the revision by exactly
-    /// that much. Without it, the revision is raised as far as necessary when the cluster loads the snapshot.
-    pub fn restore(&self, snapshot: &Path, bump: Option<u32>) -> Result<usize, DirectoryError> {
+    /// Stores `snapshot` for the first start of a new cluster, and returns its number of keys. Without `bump`, an import keeps its
+    /// revision, and any other snapshot gets [`Bump::Auto`].
+    pub fn restore(&self, snapshot: &Path, bump: Option<Bump>) -> Result<usize, DirectoryError> {
         if self.0.join(MEMBER_FILE).exists() || self.seed().exists() {
             return Err(DirectoryError::InUse);
         }
@@ -155,13 +174,17 @@ impl Directory {
                 chunk.leases.iter().try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
                 chunk.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
                 // Below a raised revision, no watch reads these, and no compaction deletes them.
-                let mut deletions = chunk.deletions.into_iter().filter(|_| bump.unwrap_or(0) == 0);
+                let mut deletions =
+                    chunk.deletions.into_iter().filter(|_| matches!(bump, None | Some(Bump::Exactly(0))));
                 deletions.try_for_each(|kv| writer.add_deletion(kv))?;
                 if chunk.revision != 0 {
-                    writer.finish(
-                        chunk.revision + i64::from(bump.unwrap_or(0)),
-                        chunk.is_final || bump.is_some(),
-                    )?;
+                    match bump {
+                        None => writer.finish(chunk.revision, chunk.is_final)?,
+                        Some(Bump::Auto) => writer.finish(chunk.revision, false)?,
+                        Some(Bump::Exactly(count)) => {
+                            writer.finish(chunk.revision + i64::from(count), true)?
+                        }
+                    };
                     return Ok(());
                 }
             }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::api::{self, Api};
 use crate::config::{Config, ConfigError, Initial, Url};
-use crate::directory::{Directory, DirectoryError, Identity};
+use crate::directory::{Bump, Directory, DirectoryError, Identity};
 use crate::member::{Local, Machine, Member, PEER_PREFIX};
 use crate::ports;
 use crate::snapshot::Reader;
@@ -67,6 +67,15 @@ pub fn restore(
     snapshot: &Path,
     data_dir: &Path,
     bump: Option<u32>,
+    member: Option<(&str, &Initial)>,
+) -> Result<usize, StartError> {
+    restore_with(snapshot, data_dir, bump.map(Bump::Exactly), member)
+}
+
+pub(crate) fn restore_with(
+    snapshot: &Path,
+    data_dir: &Path,
+    bump: Option<Bump>,
     member: Option<(&str, &Initial)>,
 ) -> Result<usize, StartError> {
     let restored = Directory::open(data_dir).and_then(|directory| {

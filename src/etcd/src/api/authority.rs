@@ -1,14 +1,15 @@
-//! Lets the Go clients of etcd 3.5.0 connect, such as that of CoreDNS 1.8.
+//! Lets clients connect whose `:authority` is invalid. etcd ignores the field, but the h2 crate resets such a stream.
 //!
-//! They send `:authority: #initially=[…]`, which is no valid authority, and the h2 crate resets such a stream. This filter renames
-//! the field to `user-agent`. That changes one byte of its HPACK encoding, and the names have the same length, so both sides'
-//! dynamic tables stay equal. A connection whose first request has no such field is not examined further.
+//! The Go clients of etcd 3.5.0, such as that of CoreDNS 1.8, send `#initially=[…]`. This filter renames their field to `user-agent`.
+//! gRPC's C core sends the escaped path of a Unix socket, which is overwritten with letters. Neither repair changes a length, so both
+//! sides' dynamic tables stay in step. A connection whose first request needs no repair is not examined further.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
+use hyper::http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use eraft_env::wire::BoxWire;
@@ -55,8 +56,8 @@ fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
     None
 }
 
-/// Returns the position of the invalid field in a header block.
-fn find(block: &[u8], mut at: usize) -> Option<usize> {
+/// Repairs the invalid field of a header block. Returns `None` if there is none.
+fn repair(block: &mut [u8], mut at: usize) -> Option<()> {
     loop {
         let (start, first) = (at, *block.get(at)?);
         let (bits, has_value) = match first {
@@ -65,15 +66,25 @@ fn find(block: &[u8], mut at: usize) -> Option<usize> {
             0x20.. => (5, false),
             _ => (4, true),
         };
-        let has_name = integer(block, &mut at, bits)? == 0;
+        let name_index = integer(block, &mut at, bits)?;
+        let has_name = name_index == 0;
+        let mut is_authority = name_index == 1;
         for _ in 0..if has_value { 1 + usize::from(has_name) } else { 0 } {
             let (is_huffman, length) = (*block.get(at)? >= 0x80, integer(block, &mut at, 7)?);
             // The Huffman code of `#` is 0xffa.
             match (first, is_huffman, block.get(at..at + length)?) {
                 (AUTHORITY, true, [0xff, 0xa0..=0xaf, ..]) | (AUTHORITY, false, [b'#', ..]) => {
-                    return Some(start);
+                    block[start] = USER_AGENT;
+                    return Some(());
                 }
-                _ => at += length,
+                (_, false, value) if is_authority && Authority::try_from(value).is_err() => {
+                    block[at..at + length].fill(b'x');
+                    return Some(());
+                }
+                (.., text) => {
+                    is_authority = text == b":authority";
+                    at += length;
+                }
             }
         }
     }
@@ -91,8 +102,7 @@ impl Filter {
             if kind == HEADERS && length <= FRAME_BYTES_MAX {
                 let Some(block) = self.buffer.get_mut(start..start + length) else { return };
                 let found =
-                    find(block, usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0));
-                found.into_iter().for_each(|at| block[at] = USER_AGENT);
+                    repair(block, usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0));
                 self.is_needed.get_or_insert(found.is_some());
             }
             self.examined = start + length;
@@ -173,6 +183,18 @@ mod tests {
         while both.as_mut().now_or_never().is_none() {}
         drop(both);
         output
+    }
+
+    #[test]
+    fn filter_overwrites_the_path_of_a_unix_socket() {
+        let connection = |value: &[u8]| {
+            [
+                &[b'P'; PREFACE_BYTES][..],
+                &frame(HEADERS, &[b"\x40\x0a:authority\x05", value, b"\x83"].concat()),
+            ]
+            .concat()
+        };
+        assert_eq!(filtered(&connection(b"a%2Fb"), 7), connection(b"xxxxx"));
     }
 
     proptest! {

@@ -147,6 +147,7 @@ async fn add_member(page: &mut Page, member: &Member) {
     }
     page.gauge("etcd_debugging_mvcc_current_revision", "The current revision.", meta.revision);
     page.gauge("etcd_debugging_mvcc_compact_revision", "The last compaction's revision.", meta.floor.max(0));
+    page.gauge("process_max_fds", "The open file limit.", rlimit::Resource::NOFILE.get_soft().unwrap_or(0));
     let (streams, watches) = lock(&local.watches).counts();
     page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", streams);
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watches on those streams.", watches);

@@ -12,6 +12,7 @@ use clap::{Args, Parser, Subcommand};
 
 pub use self::import::{Import, ImportError};
 use crate::config::{self, Config, ConfigError, Initial};
+use crate::directory::Bump;
 use crate::server::{self, Server, StartError, StopError};
 use crate::snapshot::Summary;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
@@ -107,9 +108,9 @@ struct Restore {
     /// The member's peer URL, as in --initial-cluster
     #[arg(long, value_name = "URL")]
     initial_advertise_peer_urls: Option<String>,
-    /// Raise the revision by exactly this much [default: beyond all lost writes, or not at all for an import]
+    /// Raise the revision by exactly this much, or with `auto` beyond all lost writes [default: auto, or 0 for an import]
     #[arg(long, value_name = "N")]
-    bump_revision: Option<u32>,
+    bump_revision: Option<Bump>,
     // etcdutl takes this flag. Here the history is always compacted.
     #[arg(long, hide = true)]
     mark_compacted: bool,
@@ -167,7 +168,14 @@ async fn run_command(command: Command) -> Result<(), Failure> {
                 &flags.map(|(name, value)| format!("--{name}={}", value.unwrap_or_default())),
             )?;
             let member = initial.is_explicit.then_some((restore.name.as_str(), &initial));
-            let keys = server::restore(&restore.file, &directory, restore.bump_revision, member)?;
+            let keys = server::restore_with(&restore.file, &directory, restore.bump_revision, member)?;
+            if let Some(Bump::Exactly(_)) = restore.bump_revision {
+                let _ = writeln!(
+                    std::io::stderr(),
+                    "eraft-etcd: warning: if clients have used another restore since this snapshot, a fixed --bump-revision repeats revisions \
+                     and their watches miss events; restore with --bump-revision auto in that case"
+                );
+            }
             say(format!("restored {keys} keys into {}", directory.display()));
             let flags =
                 if initial.is_explicit { "" } else { ", with --initial-cluster listing every member" };

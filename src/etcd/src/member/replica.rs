@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot};
 
 use super::leases::Timers;
-use super::watches::Hub;
+use super::watches::{Hub, LargeRevision};
 use super::{budget, lock};
 use crate::config::Tuning;
 use crate::error::Result;
@@ -53,7 +53,7 @@ pub struct Local {
     pub work: WorkSignals,
     small_entry_bytes: usize,
     /// The effects of an entry that was applied to a copy. They are announced once the state has them.
-    large_entry: Mutex<Option<Applied>>,
+    large_entry: Mutex<Option<(Applied, LargeRevision)>>,
     leadership: Mutex<Leadership>,
     leadership_changed: Notify,
     pub leader_changes: AtomicU64,
@@ -160,8 +160,8 @@ impl Observer for Local {
                 }
             }
             Event::Applied { entry, .. } => {
-                if let Some(mut applied) = lock(&self.large_entry).take() {
-                    lock(&self.watches).leave_to_replay(&applied);
+                if let Some((mut applied, events)) = lock(&self.large_entry).take() {
+                    lock(&self.watches).publish_large(events, &applied);
                     self.announce(&mut applied);
                 }
                 self.set_applied(entry.index);
@@ -201,9 +201,10 @@ impl StateMachine for Machine {
     ) -> std::result::Result<(Batch, ()), ViewError> {
         let mut applied = self.0.execute(view, at, entry)?;
         let batch = std::mem::take(&mut applied.batch);
-        // Watches get these from the store, and freeing them would delay the event loop.
+        let events = LargeRevision::new(&self.0.watches, view, &applied);
+        // Freeing these later would delay the event loop.
         applied.changes = Vec::new();
-        *lock(&self.0.large_entry) = Some(applied);
+        *lock(&self.0.large_entry) = Some((applied, events));
         Ok((batch, ()))
     }
 
@@ -216,7 +217,9 @@ impl StateMachine for Machine {
         let local = &self.0;
         let attempt = budget::within(view, local.small_entry_bytes, |view| local.execute(view, at, entry));
         let Some(mut applied) = attempt.transpose()? else { return Ok(None) };
-        lock(&local.watches).publish(view, &applied);
+        if !lock(&local.watches).publish_if_small(view, &applied) {
+            return Ok(None);
+        }
         local.announce(&mut applied);
         Ok(Some((applied.batch, ())))
     }

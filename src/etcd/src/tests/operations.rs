@@ -9,11 +9,11 @@ use super::cluster::{Cluster, free_port, soon};
 use super::requests::{QUICK, next};
 use crate::cli::{Import, ImportError};
 use crate::config::Initial;
-use crate::directory::DirectoryError;
+use crate::directory::{Bump, DirectoryError};
 use crate::proto::pb::{
     self, cluster_client::ClusterClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
-use crate::server::{StartError, StopError, restore};
+use crate::server::{StartError, StopError, restore, restore_with};
 
 /// A cluster whose keys fill several chunks of a snapshot, and the lease of one of them.
 async fn source() -> (Cluster, i64) {
@@ -38,6 +38,10 @@ async fn import_keeps_revisions_and_leases() {
         || Import { file: file.clone(), endpoints: vec![source.client_url(0)], ..Import::default() }.run();
     import().await.unwrap();
     assert!(matches!(import().await, Err(ImportError::Exists(_))));
+    let mut again = Cluster::new(1, "");
+    restore_with(&file, &again.data_dir(0), Some(Bump::Auto), None).unwrap();
+    again.start_all().await;
+    assert!(again.contents(0).await.1 > 1_000_000_000);
     // As with etcdutl, the members may be given only to the restore.
     for member in 0..2 {
         let (name, all) =

@@ -56,7 +56,7 @@ impl Workload for Sequel {
     type Ret = ();
 
     fn generate(rng: &mut Rng, _: RequestId) -> Option<Self> {
-        Some(rng.pick(&[Self::Nothing, Self::Save, Self::Restore]))
+        Some(rng.pick(&[Self::Nothing, Self::Save, Self::Restore, Self::Restore]))
     }
 }
 
@@ -65,8 +65,8 @@ pub fn test(name: &str, mutants: Mutants) -> Test {
         .setup(move || setup::process(mutants))
         .nodes(3, serve)
         .clients(1, async |client: Client<Sequel>| client.run(perform).await)
-        .fault_phase(Duration::from_secs(6))
-        .operations(40)
+        .fault_phase(Duration::from_secs(8))
+        .operations(80)
         .timeout(Duration::from_secs(8))
         .faults(["node.*", "net.*", "disk.*"])
         .check(oracles::recovers_within(Duration::from_secs(6)))

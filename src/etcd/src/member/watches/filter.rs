@@ -47,7 +47,7 @@ impl Filter {
 }
 
 /// A map from filters to values, by the length and the bytes of their prefixes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Index<T>(BTreeMap<usize, BTreeMap<Bytes, BTreeMap<Filter, T>>>);
 
 impl<T: Default> Index<T> {
@@ -73,6 +73,10 @@ impl<T: Default> Index<T> {
         if prefixes.is_empty() {
             self.0.remove(&prefix.len());
         }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Filter, &T)> {
+        self.0.values().flat_map(BTreeMap::values).flatten()
     }
 
     pub fn matching<'a>(&'a self, change: &KeyValue) -> impl Iterator<Item = (&'a Filter, &'a T)> {

@@ -1,7 +1,7 @@
 //! The streams and the watches of a member, and their queues.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::sync::Notify;
@@ -10,6 +10,7 @@ use super::events::{Collector, Events, Queued};
 use super::filter::{Filter, Index};
 use super::replay::{Backlog, Lagging, Scanned, StreamId};
 use crate::error::Result;
+use crate::member::lock;
 use crate::mvcc::{Applied, layout};
 use crate::proto::pb;
 use eraft_base::mutants::{Mutants, mutate};
@@ -18,8 +19,47 @@ use eraft_machine::view::View;
 /// The ID in responses that concern no single watch.
 const NO_WATCH: i64 = -1;
 const WATCHES_PER_STREAM_MAX: usize = 100_000;
-/// The events of a larger revision are left to the replay.
-const PUBLISHED_BYTES_MAX: usize = 4 << 20;
+/// The events of a larger revision are built outside the event loop.
+const SMALL_REVISION_BYTES_MAX: usize = 4 << 20;
+
+/// The watches of each filter.
+type Watchers = Index<BTreeSet<(StreamId, i64)>>;
+
+/// Builds the events of an entry, unless they exceed `bytes_max` before its last change. `view` is the state before the entry.
+fn collect(
+    index: &Watchers,
+    view: &dyn View,
+    applied: &Applied,
+    bytes_max: usize,
+) -> Result<Option<Vec<(Filter, Events)>>> {
+    let mut collector = Collector::new(view, applied.before);
+    for change in &applied.changes {
+        if collector.bytes > bytes_max {
+            return Ok(None);
+        }
+        collector.add(change, index.matching(change).map(|(filter, _)| filter))?;
+    }
+    Ok(Some(collector.finish().into_iter().map(|(filter, events)| (filter.clone(), events)).collect()))
+}
+
+/// The events of a large entry, for the filters that existed when their building began.
+#[derive(Default)]
+pub struct LargeRevision {
+    index: Watchers,
+    events: Vec<(Filter, Events)>,
+}
+
+impl LargeRevision {
+    /// `view` is the state before the entry. `hub` is locked only briefly.
+    pub fn new(hub: &Mutex<Hub>, view: &dyn View, applied: &Applied) -> Self {
+        let index = lock(hub).index.clone();
+        match collect(&index, view, applied, usize::MAX) {
+            Ok(Some(events)) => Self { index, events },
+            // Without filters, all watches fall behind, and the replay reports the read error.
+            _ => Self::default(),
+        }
+    }
+}
 
 #[derive(Default)]
 pub struct Hub {
@@ -31,7 +71,7 @@ pub struct Hub {
     streams: BTreeMap<StreamId, Stream>,
     last_stream: StreamId,
     last_watch: u64,
-    index: Index<BTreeSet<(StreamId, i64)>>,
+    index: Watchers,
     /// Notified when [`Self::backlog`] may have grown.
     pub(super) has_backlog: Arc<Notify>,
 }
@@ -291,25 +331,38 @@ impl Hub {
         }
     }
 
-    /// Queues the events of an entry. `view` is the state before the entry.
-    pub fn publish(&mut self, view: &dyn View, applied: &Applied) {
-        let mut collector = Collector::new(view, applied.before);
-        for change in &applied.changes {
-            let filters = self.index.matching(change).map(|(filter, _)| filter);
-            // The replay also reports a read error.
-            let is_small = collector.bytes <= PUBLISHED_BYTES_MAX;
-            if collector.add(change, filters).is_err() || !is_small {
-                return self.leave_to_replay(applied);
+    /// Queues the events of an entry, or returns false if that is too much work for the event loop. `view` is the state before the entry.
+    pub fn publish_if_small(&mut self, view: &dyn View, applied: &Applied) -> bool {
+        let Ok(Some(events)) = collect(&self.index, view, applied, SMALL_REVISION_BYTES_MAX) else {
+            return false;
+        };
+        self.publish(events, applied.after.revision);
+        true
+    }
+
+    /// Queues the events of a large entry. Leaving them to the replay would let a compaction cancel watches that have kept up.
+    pub fn publish_large(&mut self, large: LargeRevision, applied: &Applied) {
+        let added = self.index.iter().filter(|(filter, _)| large.index.get(filter).is_none());
+        for (stream, id) in added.flat_map(|(_, watches)| watches) {
+            if let Some(stream) = self.streams.get_mut(stream).filter(|stream| stream.is_in_sync(*id)) {
+                stream.fall_behind(*id, applied.before.revision + 1);
+                self.has_backlog.notify_one();
             }
         }
-        self.revision = applied.after.revision;
-        for (filter, events) in collector.finish() {
-            for (stream, id) in self.index.get(filter).into_iter().flatten() {
-                let Some(stream) = self.streams.get_mut(stream).filter(|stream| stream.is_in_sync(*id))
+        self.publish(large.events, applied.after.revision);
+    }
+
+    fn publish(&mut self, events: Vec<(Filter, Events)>, revision: i64) {
+        self.revision = revision;
+        // A stream that has room takes the whole revision, so that one large response does not make its other watches fall behind.
+        let mut had_room = BTreeMap::new();
+        for (filter, events) in events {
+            for (stream_id, id) in self.index.get(&filter).into_iter().flatten() {
+                let Some(stream) = self.streams.get_mut(stream_id).filter(|stream| stream.is_in_sync(*id))
                 else {
                     continue;
                 };
-                if stream.queued_bytes < self.queue_bytes_max {
+                if *had_room.entry(*stream_id).or_insert(stream.queued_bytes < self.queue_bytes_max) {
                     stream.push_events(*id, &events, self.revision);
                 } else {
                     let next = mutate!(Mutants::of_process(), self.revision, EtcdStarvedStreamLosesEvent => self.revision + 1);
@@ -319,21 +372,10 @@ impl Hub {
         }
     }
 
-    /// Takes the place of [`Self::publish`] for a large entry.
-    pub fn leave_to_replay(&mut self, applied: &Applied) {
-        self.revision = applied.after.revision;
-        if applied.before.revision < self.revision {
-            self.all_fall_behind(self.revision);
-        }
-    }
-
     /// Makes all watches read the revisions that a snapshot has skipped.
     pub fn state_replaced(&mut self) {
         self.generation += 1;
-        self.all_fall_behind(self.revision + 1);
-    }
-
-    fn all_fall_behind(&mut self, next: i64) {
+        let next = self.revision + 1;
         for stream in self.streams.values_mut() {
             let in_sync: Vec<i64> =
                 stream.watches.keys().copied().filter(|id| stream.is_in_sync(*id)).collect();

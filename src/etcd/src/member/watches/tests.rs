@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
-use super::Hub;
 use super::replay::{Start, Step, StreamId};
+use super::{Hub, LargeRevision};
 use crate::mvcc::{self, Applied};
 use crate::proto::internal::Command;
 use crate::proto::internal::command::Operation;
@@ -68,7 +68,7 @@ fn replay_on_a_copy_survives_a_write_a_snapshot_and_a_reused_id() {
         let copy = state.clone();
         let applied = put(&mut state, 0);
         match meanwhile {
-            "write" => hub.publish(&copy, &applied),
+            "write" => assert!(hub.publish_if_small(&copy, &applied)),
             "snapshot" => hub.state_replaced(),
             _ => {
                 hub.cancel(stream, 1);
@@ -78,5 +78,33 @@ fn replay_on_a_copy_survives_a_write_a_snapshot_and_a_reused_id() {
         hub.deliver(&step.backlog, &step.scan(&copy).unwrap());
         replay(&mut hub, &state);
         assert_eq!(revisions(&mut hub, stream), expected, "{meanwhile}");
+    }
+}
+
+#[test]
+fn large_entry_needs_a_replay_only_for_watches_that_were_created_meanwhile() {
+    for is_early in [true, false] {
+        let mut hub = Hub::new(1 << 20);
+        let (stream, _) = hub.open();
+        let before = State::new();
+        let watch_in_sync = |hub: &mut Hub| {
+            watch(hub, &before, stream, 0);
+            replay(hub, &before);
+        };
+        if is_early {
+            watch_in_sync(&mut hub);
+        }
+        let mut state = before.clone();
+        let applied = put(&mut state, 0);
+        let hub = std::sync::Mutex::new(hub);
+        let large = LargeRevision::new(&hub, &before, &applied);
+        let mut hub = hub.into_inner().unwrap();
+        if !is_early {
+            watch_in_sync(&mut hub);
+        }
+        hub.publish_large(large, &applied);
+        assert_eq!(hub.backlog().watches.is_empty(), is_early);
+        replay(&mut hub, &state);
+        assert_eq!(revisions(&mut hub, stream), [2]);
     }
 }
