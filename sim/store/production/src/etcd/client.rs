@@ -157,7 +157,15 @@ impl Client {
                 watcher.follow(self, member).await;
                 Ok(())
             }
-            Operation::Lock(contender) => contender.contend(self, member, id as i64).await,
+            Operation::Lock(contenders) => {
+                // Operations have far smaller IDs, so the second lease is unique too.
+                let leases = [id as i64, id as i64 + (1 << 32)];
+                let callers = contenders.iter().zip(self.members_from(member)).zip(leases);
+                join_all(callers.map(|((contender, member), lease)| contender.contend(self, member, lease)))
+                    .await
+                    .into_iter()
+                    .collect()
+            }
             Operation::RequireRead => {
                 if let Err(error) = self.send(member, read_everything()).await {
                     host::violate(("recovery", format!("n{member} fails a read while it lags: {error}")));

@@ -30,7 +30,8 @@ pub enum Operation {
     Watch(Watcher),
     /// Makes the operation's member the leader.
     MoveLeader,
-    Lock(Contender),
+    /// Two callers of consecutive members.
+    Lock([Contender; 2]),
     /// These must succeed, so only the script sends them.
     RequireRead,
     RequireRenewal,
@@ -55,7 +56,7 @@ impl Workload for Operations {
     fn generate(rng: &mut Rng, id: RequestId) -> Option<Operation> {
         let first = rng.below(KEYS);
         let mut keys = (first..first + KEYS).map(key);
-        Some(match rng.below(108) {
+        Some(match rng.below(106) {
             0..12 => Operation::Request(wrap(Request::RequestPut(put(rng, id, key(first))))),
             12..22 => Operation::PutAndRead(put(rng, id, key(first))),
             22..36 => {
@@ -94,12 +95,12 @@ impl Workload for Operations {
                 })
             }
             98..100 => Operation::MoveLeader,
-            _ => Operation::Lock(Contender {
+            _ => Operation::Lock([(); 2].map(|()| Contender {
                 campaigns: rng.percent(50),
                 renewals: rng.pick(&[0, 0, 2, 4]),
                 patience_ms: rng.pick(&[10, 300, 2_000, 2_000]),
                 unlocks: rng.percent(60),
-            }),
+            })),
         })
     }
 }
