@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::try_join;
+use tokio::sync::mpsc;
 
 use super::cluster::with_attributes;
 use super::kv::prepare_read;
@@ -111,7 +112,27 @@ fn unwritable(error: io::Error) -> Error {
     Error::Refused(format!("cannot write the snapshot: {error}"))
 }
 
+struct Part {
+    bytes: Bytes,
+    is_last: bool,
+}
+
 impl Saving {
+    async fn send_parts(self, parts: mpsc::Sender<Part>) -> Result<()> {
+        let mut rest = Some(self);
+        while let Some(saving) = rest {
+            let (bytes, unwritten) = tokio::task::spawn_blocking(move || saving.write_part())
+                .await
+                .map_err(|_| Error::Stopped)??;
+            rest = unwritten;
+            parts
+                .send(Part { bytes: bytes.into(), is_last: rest.is_none() })
+                .await
+                .map_err(|_| Error::Stopped)?;
+        }
+        Ok(())
+    }
+
     /// Returns the next bytes, and the rest of the snapshot if there is any.
     fn write_part(mut self) -> Result<(Vec<u8>, Option<Self>)> {
         if self.next.is_empty() {
@@ -143,18 +164,24 @@ pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = R
             Err(Error::Refused("this member has not loaded its restored snapshot yet".to_owned()))?;
         }
         let mut estimate = state.recorded.bytes;
-        let mut rest = Some(Saving { state, writer: Writer::new(Vec::new()).map_err(unwritable)?, next: Bytes::new() });
-        while let Some(saving) = rest {
-            let written = tokio::task::spawn_blocking(move || saving.write_part()).await.map_err(|_| Error::Stopped)?;
-            let (part, unwritten) = member.checked(written).await?;
-            rest = unwritten;
-            let mut part = Bytes::from(part);
-            while !part.is_empty() {
-                let blob = part.split_to(part.len().min(BLOB_BYTES_MAX));
+        let saving = Saving { state, writer: Writer::new(Vec::new()).map_err(unwritable)?, next: Bytes::new() };
+        let (sender, mut parts) = mpsc::channel(1);
+        // This stream is not polled while its client does not read, so it could not release the store at a shutdown.
+        let writing = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = member.stopping.wait() => Err(Error::Stopped),
+                sent = saving.send_parts(sender) => member.checked(sent).await,
+            }
+        });
+        while let Some(Part { mut bytes, is_last }) = parts.recv().await {
+            while !bytes.is_empty() {
+                let blob = bytes.split_to(bytes.len().min(BLOB_BYTES_MAX));
                 estimate = estimate.saturating_sub(blob.len() as u64).max(1);
-                let remaining_bytes = if rest.is_some() { estimate } else { part.len() as u64 };
+                let remaining_bytes = if is_last { bytes.len() as u64 } else { estimate };
                 yield pb::SnapshotResponse { header: None, remaining_bytes, blob };
             }
         }
+        writing.await.map_err(|_| Error::Stopped)??;
     }
 }

@@ -374,7 +374,8 @@ impl Flags {
         };
         if let Some(advertised) = advertised.filter(|url| url.address != *own) {
             self.warnings.push(format!(
-                "ignoring the advertised peer URL {advertised}, because --initial-cluster has {own}"
+                "the advertised peer URL {advertised} differs from {own} in --initial-cluster; the first start uses the latter, and later \
+                 starts use neither"
             ));
         }
         let joins = self.get(

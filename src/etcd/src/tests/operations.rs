@@ -182,6 +182,20 @@ async fn only_member_moves_and_the_cluster_grows() {
     assert_eq!(cluster.put(1, "key", 1, 0).await.unwrap(), 2);
 }
 
+#[tokio::test]
+async fn stalled_snapshot_does_not_keep_the_store_open() {
+    let mut cluster = Cluster::started(1, QUICK).await;
+    for number in 0..8 {
+        cluster.put(0, &number.to_string(), 1 << 20, 0).await.unwrap();
+    }
+    let mut stalled =
+        MaintenanceClient::new(cluster.channel(0)).snapshot(pb::SnapshotRequest {}).await.unwrap();
+    stalled.get_mut().message().await.unwrap();
+    cluster.stop(0).await;
+    cluster.start_all().await;
+    assert_eq!(cluster.contents(0).await.0.len(), 8);
+}
+
 /// Saves a snapshot of the first member.
 async fn save(cluster: &Cluster) -> std::path::PathBuf {
     let blobs = MaintenanceClient::new(cluster.channel(0))
