@@ -97,7 +97,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts servers that answer at once, which are instances of this program.
+    /// Starts servers that answer immediately, which are instances of this program.
     pub fn instant(data: &Path) -> Result<Self, String> {
         let mut cluster = Self::new(data)?;
         for address in cluster.addresses.clone() {

@@ -1,4 +1,4 @@
-//! A server of etcd's API that answers at once, without storage or peers. Its rate is the limit of the client and of HTTP/2.
+//! A server of etcd's API that answers immediately, without storage or peers. Its rate is the limit of the client and of HTTP/2.
 
 use std::net::SocketAddr;
 

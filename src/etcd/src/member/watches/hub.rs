@@ -354,7 +354,7 @@ impl Hub {
 
     fn publish(&mut self, events: Vec<(Filter, Events)>, revision: i64) {
         self.revision = revision;
-        // A stream that has room takes the whole revision, so that one large response does not make its other watches fall behind.
+        // A stream below its limit takes the whole revision, so that one large response does not make its other watches fall behind.
         let mut had_room = BTreeMap::new();
         for (filter, events) in events {
             for (stream_id, id) in self.index.get(&filter).into_iter().flatten() {
