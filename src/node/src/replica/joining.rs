@@ -258,7 +258,12 @@ impl JoiningNode {
         }
         let own = self.membership_state.own_address();
         let found = self.membership_state.found().clone();
-        if self.membership_state.joins() && found.records.is_empty() {
+        let misses_a_peer =
+            |founding: &mut Founding| founding.obstacles().values().any(|it| *it == Obstacle::Silent);
+        if self.membership_state.joins()
+            && found.records.is_empty()
+            && self.membership_state.founding(misses_a_peer) == Some(true)
+        {
             return self.unreachable_group();
         }
         let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &found, &own);
@@ -269,7 +274,7 @@ impl JoiningNode {
     fn unreachable_group(&self) -> String {
         let others = self.setup.identity.nodes.iter().filter(|(node, _)| **node != self.id());
         let described = others.map(|(node, address)| {
-            let why = self.silence.get(node).map_or("no answer yet", String::as_str);
+            let why = self.silence.get(node).map_or("not a member so far", String::as_str);
             format!("{node} at {} ({why})", written(*address))
         });
         format!(
