@@ -173,7 +173,7 @@ bench: ## run a benchmark: make bench NAME=etcd; NAME=list shows them all
 	@$(MAKE) --no-print-directory bench-$(NAME)
 
 release: setup ## build the release binary, without mutants: target/release/eraft
-	. scripts/optimized && cargo build --release -p eraft
+	. scripts/optimized && cargo build --release $$FULL_SPEED -p eraft
 
 deb: release ## build a Debian package in target/
 	@scripts/package-deb
@@ -190,7 +190,7 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
-	  cargo zigbuild --release --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
+	  cargo zigbuild --release $$FULL_SPEED --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
 	RUSTFLAGS='--cfg madsim' CARGO_INCREMENTAL=0 CARGO_PROFILE_SIM_STRIP=none \
 	  cargo zigbuild --profile sim --locked --target $(DIST_TARGET).2.28 -p eraft-sim
 	for name in eraft eraft-check eraft-etcd eraft-testbed; do \
