@@ -226,6 +226,32 @@ fn are_identified(nodes: &[Value]) -> bool {
 }
 
 #[test]
+fn copy_of_a_sole_voter_warns_beside_its_original() {
+    let db = tempfile::tempdir().unwrap();
+    let controllers = Group::started("ctrler", 1, db.path(), &[]);
+    let ctrlers = &controllers.cluster();
+    let flags = ["--gid", "100", "--ctrlers", ctrlers];
+    let mut original = Group::started("shard", 1, db.path(), &flags);
+    assert_eq!(ask(&["join", &format!("100={}", original.cluster())], "--ctrlers", ctrlers).code, Some(0));
+    await_status(ctrlers, |nodes| are_identified(nodes) && serves(nodes, 100, 10));
+    original.running.clear();
+    let copied = tempfile::tempdir().unwrap();
+    assert_eq!(
+        run(Command::new("cp").arg("-r").arg(db.path().join("g100")).arg(copied.path())).code,
+        Some(0)
+    );
+    original.start(1);
+    await_status(ctrlers, |nodes| serves(nodes, 100, 10));
+
+    let copy = Group::started("shard", 1, copied.path(), &flags);
+    let warning = format!("clients are sent to {}, which runs on a copy", original.cluster());
+    wait_until(|| {
+        let said = ask(&["status", "-o", "json"], "--cluster", &copy.cluster());
+        if said.text().contains(&warning) { Ok(()) } else { Err(said) }
+    });
+}
+
+#[test]
 fn sharded_cluster_keeps_acknowledged_writes_through_recovery_returning_members_and_a_second_cluster() {
     let (db, other_db) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let controllers = Group::started("ctrler", 1, db.path(), &[]);
