@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use prost::Message as _;
+use eraft_node::service::grpc_frame;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 
@@ -17,8 +17,7 @@ pub struct Args {
 
 /// Answers every range with `value`, and every other call with an empty message.
 pub async fn run(args: &Args, value: Bytes) -> std::io::Result<()> {
-    let found = RangeResponse { pairs: vec![Pair { value }] }.encode_to_vec();
-    let found = Bytes::from([&[0], &(found.len() as u32).to_be_bytes()[..], &found].concat());
+    let found = grpc_frame(&RangeResponse { pairs: vec![Pair { value }] });
     let listener = TcpListener::bind(args.listen).await?;
     loop {
         let (stream, _) = listener.accept().await?;

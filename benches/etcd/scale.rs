@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::api::grpc::Connection;
-use super::coordination::etcd::WatchResponse;
+use super::coordination::etcd::{Header, Span, WatchRequest, WatchResponse};
 use super::etcd_client::RangeResponse;
 use super::load::key;
 
@@ -15,29 +15,6 @@ pub const KEYS: u64 = 100_000;
 const WATCHES: u64 = 500;
 const PAGE_KEYS: u64 = 500;
 const PAGES: u32 = 20;
-
-/// A request for a range, for a deletion, or for a watch.
-#[derive(Message)]
-struct Span {
-    #[prost(bytes = "bytes", tag = "1")]
-    start: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    end: Bytes,
-    #[prost(uint64, tag = "3")]
-    limit_or_start_revision: u64,
-}
-
-#[derive(Message)]
-struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    create: Option<Span>,
-}
-
-#[derive(Message)]
-struct Header {
-    #[prost(uint64, tag = "3")]
-    revision: u64,
-}
 
 #[derive(Message)]
 struct DeleteResponse {

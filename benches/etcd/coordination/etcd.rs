@@ -42,9 +42,9 @@ struct TxnResponse {
 }
 
 #[derive(Message)]
-struct Header {
+pub struct Header {
     #[prost(uint64, tag = "3")]
-    revision: u64,
+    pub revision: u64,
 }
 
 /// The time to live in seconds for a grant, and the lease for a renewal.
@@ -63,17 +63,20 @@ struct LeaseResponse {
 }
 
 #[derive(Message)]
-struct WatchRequest {
+pub struct WatchRequest {
     #[prost(message, optional, tag = "1")]
-    create: Option<Range>,
+    pub create: Option<Span>,
 }
 
+/// A request for a range, for a deletion, or for a watch.
 #[derive(Message)]
-struct Range {
-    #[prost(string, tag = "1")]
-    start: String,
-    #[prost(string, tag = "2")]
-    end: String,
+pub struct Span {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    #[prost(uint64, tag = "3")]
+    pub limit_or_start_revision: u64,
 }
 
 #[derive(Message)]
@@ -120,7 +123,7 @@ pub async fn put_leased(connection: &Connection, key: String, ttl_seconds: u64) 
 
 pub async fn exists(connection: &Connection, key: String) -> Result<bool, String> {
     let (method, request) =
-        (connection.method("etcdserverpb.KV/Range")?, Range { start: key, end: String::new() });
+        (connection.method("etcdserverpb.KV/Range")?, Span { start: key.into(), ..Span::default() });
     connection.unary(&method, request).await.map(|found: KeyResponse| !found.key.is_empty())
 }
 
@@ -181,7 +184,11 @@ pub async fn renewals(
 
 /// Starts a watch of the keys under `directory/`.
 pub async fn watch(connection: &Connection, directory: &str) -> Result<Responses, String> {
-    let create = Some(Range { start: format!("{directory}/"), end: format!("{directory}0") });
+    let create = Some(Span {
+        start: format!("{directory}/").into(),
+        end: format!("{directory}0").into(),
+        ..Span::default()
+    });
     let mut responses =
         connection.call(&connection.method("etcdserverpb.Watch/Watch")?, WatchRequest { create }).await?;
     responses.next::<WatchResponse>().await?;
