@@ -3,7 +3,6 @@
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
-mod allocator;
 mod api;
 mod backup;
 mod bench;
@@ -373,7 +372,7 @@ pub fn main() -> ExitCode {
         return ExitCode::from(code);
     }
     panics::exit_on_panic();
-    allocator::retain_large_buffers();
+    eraft_node::process::allocator::retain_large_buffers();
     outlive_file_limit();
     exit_on_signals_as_init();
     match run() {

@@ -58,6 +58,8 @@ errors! {
     ResponseTooLarge = ResourceExhausted
         "eraft-etcd: the response would exceed 512 MiB, but any writes of the request took effect; read in pages with a limit",
     Malformed(String) = InvalidArgument "eraft-etcd: cannot decode the request: {0}",
+    PeerScheme(String) = InvalidArgument
+        "eraft-etcd: {0} and the other peer URLs differ in their scheme; use https for all members or none",
     Unsupported(String) = Unimplemented "eraft-etcd: {0} is not supported; see docs/operate/ETCD.md",
     Refused(String) = FailedPrecondition "eraft-etcd: {0}",
     Storage(ViewError) = Unavailable "eraft-etcd: cannot read the store: {0}",

@@ -85,6 +85,12 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
         Self::own_prefixes().iter().any(|prefix| key.starts_with(prefix))
     }
 
+    /// Whether no batch puts `key` while it exists. The replica then updates its checksum without looking for an old value.
+    #[doc(hidden)]
+    fn is_write_once(_key: &[u8]) -> bool {
+        false
+    }
+
     /// Disjoint prefixes that cover exactly the keys in `view` that satisfy [`Self::is_own`].
     #[doc(hidden)]
     fn own_prefixes_in(_view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
@@ -187,6 +193,17 @@ pub fn split_deltas(
     batch: &Batch,
     is_apart: impl Fn(&[u8]) -> bool,
 ) -> Result<(ContentDelta, ContentDelta), ViewError> {
+    split_deltas_with(view, batch, is_apart, |_| false)
+}
+
+/// Like [`split_deltas`], with the machine's [`StateMachine::is_write_once`].
+#[doc(hidden)]
+pub fn split_deltas_with(
+    view: &dyn View,
+    batch: &Batch,
+    is_apart: impl Fn(&[u8]) -> bool,
+    is_write_once: fn(&[u8]) -> bool,
+) -> Result<(ContentDelta, ContentDelta), ViewError> {
     let mut writes: Vec<(&[u8], Option<&[u8]>)> =
         batch.writes.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
     writes.sort_by_key(|(key, _)| *key); // those to one key stay in their order
@@ -195,7 +212,7 @@ pub fn split_deltas(
         if writes.get(nth + 1).is_some_and(|(next, _)| *next == key) {
             continue;
         }
-        let old = view.peek(key)?;
+        let old = if new.is_some() && is_write_once(key) { None } else { view.peek(key)? };
         if old.as_deref() == new {
             continue;
         }

@@ -101,7 +101,24 @@ pub trait View {
     /// Returns the first pairs of `range` in key order, up to `limit`. An empty page means that the range is
     /// exhausted. To get the next page, call [`KeyRange::after`] with the last key.
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError>;
+
+    /// Passes all pairs of `range` to `visit`, in no particular order. Some views do that without copying them.
+    #[doc(hidden)]
+    fn visit_unordered(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        const PAGE: PageLimit = PageLimit { pairs_max: 512, bytes_max: 256 << 10 };
+        let mut rest = range.clone();
+        loop {
+            let page = self.page(&rest, PAGE)?;
+            page.iter().for_each(|(key, value)| visit(key, value));
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            rest = rest.after(last);
+        }
+    }
 }
+
+/// Takes a key and its value.
+#[doc(hidden)]
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 
 impl View for BTreeMap<Vec<u8>, Vec<u8>> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {

@@ -14,7 +14,7 @@ use tonic::Code;
 
 use super::metrics::Counted;
 use super::wire::{Format, Outgoing, Requests};
-use super::{Api, LEADER_PATIENCE};
+use super::{Api, LEADER_PATIENCE, writes};
 use crate::error::{Error, Result};
 use crate::member::Member;
 use eraft_node::service::ResponseLimit;
@@ -49,7 +49,7 @@ impl Call {
 
     pub async fn unary<Q, A, F>(
         mut self,
-        handler: fn(Arc<Member>, Q) -> F,
+        handler: impl FnOnce(Arc<Member>, Q) -> F,
         is_read_only: fn(&Q) -> bool,
     ) -> Response
     where
@@ -108,12 +108,14 @@ impl Call {
         F: Future<Output = Result<A>>,
     {
         let interrupted = self.interrupted();
-        let format = self.format;
-        tokio::select! {
-            biased;
-            response = self.unary(handler, |_| false) => response,
-            error = interrupted => format.failure(error.code(), &error.to_string()),
-        }
+        let interruptible = move |member, request| async move {
+            tokio::select! {
+                biased;
+                response = handler(member, request) => response,
+                error = interrupted => Err(error),
+            }
+        };
+        self.unary(interruptible, writes).await
     }
 
     pub async fn streaming<A: Outgoing, S>(mut self, handler: fn(Arc<Member>, Requests) -> S) -> Response

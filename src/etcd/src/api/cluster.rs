@@ -56,9 +56,10 @@ async fn set_note(member: &Member, name: String, is_set: bool) -> Result<()> {
 fn peer_url(member: &Member, urls: &[String]) -> Result<Url> {
     let urls: Option<Vec<Url>> = urls.iter().map(|url| url.parse().ok()).collect();
     match urls.as_deref() {
-        Some([url]) if url.has_tls == member.config.peer_tls.is_some() && !url.address.ends_with(":0") => {
-            Ok(url.clone())
+        Some([url]) if url.has_tls != member.config.peer_tls.is_some() => {
+            Err(Error::PeerScheme(url.to_string()))
         }
+        Some([url]) if !url.address.ends_with(":0") => Ok(url.clone()),
         Some([_, _, ..]) => Err(Error::Unsupported("a member with several peer URLs".to_owned())),
         _ => Err(Error::MemberBadUrls),
     }

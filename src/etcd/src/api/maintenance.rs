@@ -33,7 +33,7 @@ pub async fn alarm(member: Arc<Member>, request: pb::AlarmRequest) -> Result<pb:
     let is_listed = request.action() == AlarmAction::Get && request.alarm() != pb::AlarmType::Corrupt;
     let leader = member.local.leadership().leader.unwrap_or(member.id);
     let alarm = pb::AlarmMember { member_id: leader.0, alarm: pb::AlarmType::Nospace.into() };
-    let alarms = (is_listed && member.is_full().await).then_some(alarm).into_iter().collect();
+    let alarms = (is_listed && member.was_full()).then_some(alarm).into_iter().collect();
     Ok(pb::AlarmResponse { header: member.header(member.meta().await?.revision), alarms })
 }
 

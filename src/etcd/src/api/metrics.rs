@@ -41,14 +41,15 @@ struct Counts {
 /// A call in progress. One that is dropped, because its client has left, counts as cancelled.
 pub struct Counted {
     counts: Arc<CallCounts>,
-    started: Instant,
+    /// `None` unless the call is timed.
+    started: Option<Instant>,
     code: Code,
 }
 
 impl CallCounts {
-    pub fn start(self: &Arc<Self>) -> Counted {
+    pub fn start(self: &Arc<Self>, is_timed: bool) -> Counted {
         lock(&self.0).started += 1;
-        Counted { counts: self.clone(), started: Instant::now(), code: Code::Cancelled }
+        Counted { counts: self.clone(), started: is_timed.then(Instant::now), code: Code::Cancelled }
     }
 }
 
@@ -60,9 +61,10 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let seconds = self.started.elapsed().as_secs_f64();
         let mut counts = lock(&self.counts.0);
         *counts.by_code.entry(self.code.into()).or_default() += 1;
+        let Some(started) = self.started else { return };
+        let seconds = started.elapsed().as_secs_f64();
         counts.seconds += seconds;
         for (count, bound) in counts.within.iter_mut().zip(BUCKETS) {
             *count += u64::from(seconds <= bound);

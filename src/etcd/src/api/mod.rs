@@ -159,7 +159,7 @@ impl Api {
                     .iter()
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
-                let counted = self.calls[route].start();
+                let counted = self.calls[route].start(self.member.config.has_latency_metrics);
                 let limit = request.extensions_mut().remove().expect("the listener adds it");
                 let requests = Requests::new(request.into_body(), format, bytes_max);
                 return (ROUTES[route].call)(Call {

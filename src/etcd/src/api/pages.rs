@@ -52,10 +52,10 @@ async fn check(member: &Member, is_linearizable: bool) -> Result<()> {
 }
 
 async fn health(member: &Member, options: &[&str]) -> Response {
-    let reason = match check(member, !options.contains(&"serializable=true")).await {
-        Ok(()) if !options.contains(&"exclude=NOSPACE") && member.is_full().await => {
-            "ALARM NOSPACE".to_owned()
-        }
+    let is_linearizable = !options.contains(&"serializable=true");
+    let is_full = async { if is_linearizable { member.was_full() } else { member.is_full().await } };
+    let reason = match check(member, is_linearizable).await {
+        Ok(()) if !options.contains(&"exclude=NOSPACE") && is_full.await => "ALARM NOSPACE".to_owned(),
         Ok(()) => return (JSON, r#"{"health":"true","reason":""}"#).into_response(),
         Err(Error::NoLeader) => "RAFT NO LEADER".to_owned(),
         Err(error) => format!("RANGE ERROR:{error}"),

@@ -134,7 +134,11 @@ impl Source {
                 return Ok(changes.filter(|kv| kv.version == 0).collect());
             }
         }
-        Ok(Vec::new())
+        // A raised revision is always compacted. Any other one has events, so etcd was too slow.
+        match self.page(vec![0].into(), 1, revision - 1).await {
+            Err(compacted) if compacted.code() == Code::OutOfRange => Ok(Vec::new()),
+            _ => Err(Status::deadline_exceeded("the events of the last revision did not arrive")),
+        }
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {

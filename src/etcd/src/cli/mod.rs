@@ -16,7 +16,7 @@ use crate::directory::Bump;
 use crate::server::{self, Server, StartError, StopError};
 use crate::snapshot::Summary;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
-use eraft_node::process::{logging, panics, supervisor};
+use eraft_node::process::{allocator, logging, panics, supervisor};
 
 const USAGE: &str = "\
 Serves etcd 3.5's v3 API on one Raft group of eraft.
@@ -39,6 +39,15 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(7);
 
 #[derive(Parser)]
 #[command(name = "eraft-etcd")]
+struct Invocation {
+    /// The output format of `snapshot status`
+    #[arg(short, long, value_enum, default_value = "simple", global = true)]
+    write_out: Output,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
 enum Command {
     /// Save the keys and leases of a running etcd in a snapshot file, with their revisions
     ///
@@ -59,9 +68,6 @@ enum Snapshot {
     Status {
         /// A file from `etcdctl snapshot save` or `eraft-etcd import`
         file: PathBuf,
-        /// The output format
-        #[arg(short, long, value_enum, default_value = "simple")]
-        write_out: Output,
     },
 }
 
@@ -123,6 +129,7 @@ type Failure = Box<dyn std::error::Error>;
 
 pub fn main() -> ExitCode {
     panics::exit_on_panic();
+    allocator::retain_large_buffers();
     outlive_file_limit();
     exit_on_signals_as_init();
     let Err(failure) = run(std::env::args_os().collect()) else { return ExitCode::SUCCESS };
@@ -136,22 +143,29 @@ fn say(text: impl std::fmt::Display) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
+/// As with etcdutl, the output format may precede the subcommand.
+fn has_subcommand(arguments: &[OsString]) -> bool {
+    let first = arguments.get(1).and_then(|first| first.to_str()?.split('=').next());
+    matches!(first, Some("import" | "snapshot" | "-w" | "--write-out"))
+}
+
 fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
     // With one worker thread, a long write would delay signals and health checks.
     let threads = std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
-    let result = match arguments.get(1).and_then(|first| first.to_str()) {
-        Some("import" | "snapshot") => runtime.block_on(run_command(Command::parse_from(arguments))),
-        _ => runtime.block_on(serve(arguments.into_iter().skip(1).collect())),
+    let result = if has_subcommand(&arguments) {
+        runtime.block_on(run_command(Invocation::parse_from(arguments)))
+    } else {
+        runtime.block_on(serve(arguments.into_iter().skip(1).collect()))
     };
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
 }
 
-async fn run_command(command: Command) -> Result<(), Failure> {
+async fn run_command(Invocation { write_out, command }: Invocation) -> Result<(), Failure> {
     match command {
         Command::Import(import) => say(import.run().await?),
-        Command::Snapshot(Snapshot::Status { file, write_out }) => {
+        Command::Snapshot(Snapshot::Status { file }) => {
             let summary = Summary::of(&file)
                 .map_err(|error| format!("cannot use the snapshot {}: {error}", file.display()))?;
             say(write_out.of(&summary));
@@ -172,8 +186,8 @@ async fn run_command(command: Command) -> Result<(), Failure> {
             if let Some(Bump::Exactly(_)) = restore.bump_revision {
                 let _ = writeln!(
                     std::io::stderr(),
-                    "eraft-etcd: warning: if clients have used another restore since this snapshot, a fixed --bump-revision repeats revisions \
-                     and their watches miss events; restore with --bump-revision auto in that case"
+                    "eraft-etcd: warning: --bump-revision N gives the same revision at every restore of this file. If the cluster has been \
+                     restored since the file was saved, watches may miss events; use --bump-revision auto instead"
                 );
             }
             say(format!("restored {keys} keys into {}", directory.display()));
@@ -227,4 +241,25 @@ async fn serve(arguments: Vec<OsString>) -> Result<(), Failure> {
         result => result?,
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_format_may_precede_or_follow_the_subcommand() {
+        for line in [
+            "etcd -w json snapshot status f",
+            "etcd --write-out=json snapshot status f",
+            "etcd snapshot status f -w json",
+        ] {
+            let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            assert!(has_subcommand(&arguments), "{line}");
+            assert!(
+                matches!(Invocation::try_parse_from(arguments).unwrap().write_out, Output::Json),
+                "{line}"
+            );
+        }
+    }
 }

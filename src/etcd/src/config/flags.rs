@@ -156,6 +156,10 @@ fn find(name: &str) -> Option<(&'static str, &'static str, Handling)> {
     all().find(|(known, ..)| *known == name)
 }
 
+fn marks_switch(default: &str) -> bool {
+    matches!(default, "true" | "false")
+}
+
 fn switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "t" | "true" => Some(true),
@@ -166,7 +170,7 @@ fn switch(text: &str) -> Option<bool> {
 
 pub fn help() -> String {
     USED.iter().fold(String::new(), |mut help, (name, default, description)| {
-        let value = if ["true", "false"].contains(default) { "[=true|false]" } else { " VALUE" };
+        let value = if marks_switch(default) { "[=true|false]" } else { " VALUE" };
         let default = if default.is_empty() { String::new() } else { format!(" [default: {default}]") };
         let _ = writeln!(help, "  --{name}{value}\n        {description}{default}");
         help
@@ -203,7 +207,7 @@ impl Flags {
                     near.map_or("see --help".to_owned(), |(_, known)| format!("did you mean --{known}?"));
                 return Err(ConfigError::new(place, format!("unknown flag; {hint}")));
             };
-            let is_switch = ["true", "false"].contains(&default);
+            let is_switch = marks_switch(default);
             let value =
                 value.or(is_switch.then_some("true")).or_else(|| arguments.next().map(String::as_str));
             let value = value.ok_or_else(|| ConfigError::new(&place, "the flag needs a value"))?;
@@ -248,7 +252,7 @@ impl Flags {
                 self.warnings.push(format!("ignoring the unknown setting {place}"));
                 continue;
             };
-            let is_switch = ["true", "false"].contains(&default);
+            let is_switch = marks_switch(default);
             // etcd reads YAML 1.1, and takes a duration as a number of nanoseconds.
             let value = match value.to_ascii_lowercase().as_str() {
                 "y" | "yes" | "on" if is_switch => "true".to_owned(),
@@ -265,7 +269,7 @@ impl Flags {
     fn check(&mut self) -> Result<(), ConfigError> {
         for (name, default, handling) in all() {
             let Some((value, place)) = self.given.get_mut(name) else { continue };
-            if ["true", "false"].contains(&default) {
+            if marks_switch(default) {
                 *value = switch(value)
                     .ok_or_else(|| ConfigError::new(&*place, format!("{value:?} is not true or false")))?
                     .to_string();

@@ -374,8 +374,8 @@ impl Flags {
         };
         if let Some(advertised) = advertised.filter(|url| url.address != *own) {
             self.warnings.push(format!(
-                "the advertised peer URL {advertised} differs from {own} in --initial-cluster; the first start uses the latter, and later \
-                 starts use neither"
+                "--initial-advertise-peer-urls {advertised} is ignored, because --initial-cluster lists this member at {own}; to move a \
+                 member, run `etcdctl member update`"
             ));
         }
         let joins = self.get(

@@ -146,12 +146,16 @@ impl Member {
     }
 
     /// Runs a client's request once the member is ready, with etcd's timeout.
-    pub async fn in_time<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
-        let request = async {
-            self.ready.wait().await;
-            request.await
-        };
-        tokio::time::timeout(self.request_timeout(), request).await.unwrap_or(Err(Error::Timeout))
+    pub fn in_time<T>(&self, request: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
+        // Without the box, each future around this one would hold and move another copy of it.
+        let request = Box::pin(request);
+        async move {
+            let request = async {
+                self.ready.wait().await;
+                request.await
+            };
+            tokio::time::timeout(self.request_timeout(), request).await.unwrap_or(Err(Error::Timeout))
+        }
     }
 
     fn request_timeout(&self) -> Duration {

@@ -43,6 +43,11 @@ impl Member {
         if self.local.leadership().leader.is_some() {
             let _ = tokio::time::timeout(2 * self.config.heartbeat, self.read_index()).await;
         }
+        self.was_full()
+    }
+
+    /// Like [`Self::is_full`], as of the last barrier.
+    pub fn was_full(&self) -> bool {
         self.was_full.load(Relaxed)
     }
 
@@ -113,7 +118,7 @@ impl Member {
             return Ok(result);
         }
         let permit = self.large_reads.clone().acquire_owned().await;
-        let state = self.copy_state().await?;
+        let state = Box::pin(self.copy_state()).await?;
         let result = tokio::task::spawn_blocking(move || (read(&state), permit).0).await;
         self.checked(result.map_err(|_| Error::Stopped)?).await
     }

@@ -228,6 +228,11 @@ impl StateMachine for Machine {
         let is_current = self.0.applied.load(Relaxed) == self.0.highest_applied.load(Relaxed);
         Ok(query.as_ref().filter(|_| is_current).map(|query| query(view)))
     }
+
+    fn is_write_once(key: &[u8]) -> bool {
+        // That mutant repeats revisions. Its users should notice, not the checksum.
+        mutate!(Mutants::of_process(), mvcc::layout::is_write_once(key), EtcdRevisionFromLiveKeys => false)
+    }
 }
 
 fn not_served() -> Refusal {

@@ -124,13 +124,12 @@ impl Member {
         while !meta.is_loaded {
             let offset = meta.loaded_offset;
             let (mut chunk, next_offset) = reader.chunk(offset).map_err(failed)?;
-            let time_ms = self.env.clock.wall_ms();
             if chunk.revision != 0 && !chunk.is_final {
-                chunk.revision = after_lost_writes(chunk.revision, time_ms);
+                chunk.revision = after_lost_writes(chunk.revision, self.env.clock.wall_ms());
                 chunk.is_final = true;
             }
             meta = self
-                .execute(Operation::Load(Load { offset, next_offset, chunk: Some(chunk), time_ms }))
+                .execute(Operation::Load(Load { offset, next_offset, chunk: Some(chunk), ..Load::default() }))
                 .await?
                 .0;
         }

@@ -103,7 +103,7 @@ impl Member {
                     }
                 },
                 _ = self.local.leader_after(term) => {
-                    mutate!(Mutants::of_process(), self.barrier().await?, EtcdWriteRepeatedBlindly => ());
+                    mutate!(Mutants::of_process(), Box::pin(self.barrier()).await?, EtcdWriteRepeatedBlindly => ());
                     // A snapshot may have hidden the command.
                     let is_unknown = self.local.replacements.load(Relaxed) != replacements && !is_repeatable;
                     reply.try_recv().ok().or(is_unknown.then_some(Err(Error::LeaderChanged)))

@@ -67,7 +67,10 @@ impl Edit<'_> {
             (visited, bytes) = (visited + 1, bytes + value.len());
             let (kv, is_transient) = layout::record(&stored, value)?;
             let replaced = layout::history(&kv.key, id.revision);
-            if let Some(stamp) = layout::get::<Stamp>(view, &replaced)? {
+            // A first version replaces none. If its Txn has deleted one before, that event removes it.
+            if kv.version != 1
+                && let Some(stamp) = layout::get::<Stamp>(view, &replaced)?
+            {
                 self.view.delete(replaced);
                 self.view.delete(layout::event(stamp.event()));
             }

@@ -67,6 +67,11 @@ pub fn events_from(first: EventId) -> KeyRange {
     KeyRange { start: event(first), ..KeyRange::prefix(b"e") }
 }
 
+/// The keys of events and of the history contain the revision that creates them, so no later entry puts them again.
+pub fn is_write_once(stored: &[u8]) -> bool {
+    matches!(stored, [b'e' | b'h', ..])
+}
+
 pub fn lease(id: i64) -> Vec<u8> {
     [LEASES, &id.to_be_bytes()].concat()
 }

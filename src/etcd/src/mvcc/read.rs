@@ -111,6 +111,30 @@ impl<'a> Versions<'a> {
             _ => self.next_live.take().or_else(|| self.next_replaced.take()),
         })
     }
+
+    /// Counts the remaining keys. Every page of a list needs that number, so current versions are not copied for it.
+    fn count(mut self) -> Result<i64> {
+        let mut count = 0;
+        let mut decoded = Ok(());
+        if let Some(live) = self.live.take() {
+            let is_latest = self.history.is_none();
+            live.visit_rest(&mut |stored, value| {
+                if is_latest {
+                    count += 1;
+                    return;
+                }
+                match layout::decode::<Stamp>(stored, value) {
+                    Ok(stamp) => count += i64::from(stamp.mod_revision <= self.revision),
+                    Err(error) => decoded = Err(error),
+                }
+            })?;
+        }
+        decoded?;
+        while self.next()?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
 }
 
 /// Executes a Range request, and subtracts the size of the result from `room`.
@@ -144,15 +168,18 @@ pub fn range(
     let mut take =
         |bytes: usize| room.checked_sub(bytes).map(|left| *room = left).ok_or(Error::ResponseTooLarge);
     let (mut found, mut count) = (Vec::new(), 0);
-    while let Some((key, stamp)) = versions.next()? {
+    while found.len() < wanted
+        && let Some((key, stamp)) = versions.next()?
+    {
         count += 1;
         let mut revisions = [stamp.mod_revision, stamp.create_revision].into_iter().zip(filters);
-        if found.len() < wanted && revisions.all(|(revision, (min, max))| is_within(revision, min, max)) {
+        if revisions.all(|(revision, (min, max))| is_within(revision, min, max)) {
             let value = if target == SortTarget::Value { stamp.load(view)?.value } else { Bytes::new() };
             take(key.len() + value.len())?;
             found.push((key, stamp, value));
         }
     }
+    count += versions.count()?;
     found.sort_by(|(key, stamp, value), (other_key, other, other_value)| {
         let ascending = match target {
             SortTarget::Key => key.cmp(other_key),

@@ -9,6 +9,7 @@ use super::*;
 use crate::proto::internal::{Chunk, Load};
 use crate::proto::pb::request_op::Request;
 use eraft_base::types::{Index, Term};
+use eraft_machine::{split_deltas, split_deltas_with};
 
 const ORIGIN: u64 = 7;
 
@@ -27,6 +28,11 @@ impl Store {
             applied.batch,
             apply(&self.pairs, at, entry, ORIGIN + 1).unwrap().batch,
             "replicas differ"
+        );
+        assert_eq!(
+            split_deltas_with(&self.pairs, &applied.batch, |_| false, layout::is_write_once),
+            split_deltas(&self.pairs, &applied.batch, |_| false),
+            "a write-once key was overwritten"
         );
         for (key, value) in applied.batch.writes.clone() {
             drop(match value {
@@ -48,7 +54,15 @@ impl Store {
     fn range(&self, key: &[u8], range_end: &[u8], revision: i64) -> Result<Vec<KeyValue>> {
         let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
         let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
-        Ok(read::range(&self.pairs, &self.meta(), &request, &mut { usize::MAX })?.kvs)
+        let read = |request| read::range(&self.pairs, &self.meta(), &request, &mut { usize::MAX });
+        let kvs = read(request.clone())?.kvs;
+        for count_only in [false, true] {
+            assert_eq!(
+                read(pb::RangeRequest { limit: 1, count_only, ..request.clone() })?.count,
+                kvs.len() as i64
+            );
+        }
+        Ok(kvs)
     }
 
     fn records(&self, kind: u8) -> usize {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
-use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError, Visitor};
 
 const FIRST_PAGE: PageLimit = PageLimit { pairs_max: 32, bytes_max: 256 << 10 };
 const PAGE_PAIRS_MAX: usize = 2048;
@@ -31,6 +31,15 @@ impl<'a> Cursor<'a> {
             self.limit.pairs_max = PAGE_PAIRS_MAX.min(2 * self.limit.pairs_max);
         }
         Ok(self.page.pop_front())
+    }
+
+    /// Passes the remaining pairs to `visit`, in no particular order.
+    pub fn visit_rest(self, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.page.iter().for_each(|(key, value)| visit(key, value));
+        match self.rest.filter(|rest| rest.bounds().is_some()) {
+            Some(rest) => self.view.visit_unordered(&rest, visit),
+            None => Ok(()),
+        }
     }
 
     /// Skips the pairs before `key`.

@@ -171,6 +171,8 @@ async fn only_member_moves_and_the_cluster_grows() {
     let mut members = ClusterClient::new(cluster.channel(0));
     let update = |id| pb::MemberUpdateRequest { id, peer_ur_ls: vec![cluster.peer_url(0)] };
     assert_eq!(members.member_update(update(9)).await.unwrap_err().code(), Code::NotFound);
+    let with_tls = pb::MemberUpdateRequest { id: 1, peer_ur_ls: vec!["https://localhost:1".to_owned()] };
+    assert!(members.member_update(with_tls).await.unwrap_err().message().contains("differ in their scheme"));
     let listed = members.member_update(update(1)).await.unwrap().into_inner().members;
     assert_eq!(listed[0].peer_ur_ls, [cluster.peer_url(0)]);
     cluster.ports.push((free_port(), free_port()));

@@ -3,6 +3,8 @@
 //! [`NodeBuilder`] runs a persistent node inside an application, and [`serve_in_memory`] starts a group for getting started.
 
 pub mod admin;
+#[doc(hidden)]
+pub mod allocator;
 mod builder;
 mod drain_state;
 mod in_memory;

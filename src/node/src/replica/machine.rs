@@ -45,6 +45,7 @@ pub(crate) trait DynMachine: Send + Sync {
     ) -> Result<Option<(Batch, AnyReply)>, ViewError>;
     fn read(&self, view: &dyn View, query: &AnyQuery) -> Result<AnyAnswer, ViewError>;
     fn is_own(&self) -> fn(&[u8]) -> bool;
+    fn is_write_once(&self) -> fn(&[u8]) -> bool;
     fn own_prefixes_in(&self, view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError>;
 }
 
@@ -83,6 +84,10 @@ impl<M: StateMachine> DynMachine for Typed<M> {
 
     fn is_own(&self) -> fn(&[u8]) -> bool {
         M::is_own
+    }
+
+    fn is_write_once(&self) -> fn(&[u8]) -> bool {
+        M::is_write_once
     }
 
     fn own_prefixes_in(&self, view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {

@@ -50,7 +50,7 @@ pub use volume::LevelDbVolume;
 pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};
 
 use super::{BoxFuture, StorageError, Store};
-use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
 use handle::{Database, Snapshot};
 use values::{Pins, Values};
 use writer::Writer;
@@ -115,6 +115,10 @@ impl View for SnapshotView {
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
         self.values.page(range, limit, Some(&self.snapshot)).map_err(read_error)
+    }
+
+    fn visit_unordered(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.values.visit(range, &self.snapshot, visit).map_err(read_error)
     }
 }
 

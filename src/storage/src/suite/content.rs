@@ -162,6 +162,10 @@ pub(super) async fn a_snapshot_is_untouched_by_later_writes<H: Harness>(harness:
     write(&store, batch).await;
     let expected = [("a", "1"), ("b", "1")].map(|(k, v)| (k.into(), v.into()));
     assert_eq!(all(&*snapshot), expected, "a snapshot returns the pairs that existed when it was taken");
+    let mut visited = Vec::new();
+    let mut visit = |key: &[u8], value: &[u8]| visited.push((key.to_vec(), value.to_vec()));
+    assert_eq!(snapshot.visit_unordered(&KeyRange::prefix(b"a"), &mut visit), Ok(()));
+    assert_eq!(visited, expected[..1], "a visit of a snapshot keeps to its range");
     assert_eq!(get(&*snapshot, "b").as_deref(), Some(&b"1"[..]), "a snapshot still has a key deleted since");
     assert_eq!(get(&*snapshot, "c"), None, "a snapshot lacks a key written since");
     assert_eq!(get(&*store, "b"), None, "the store reflects writes made after the snapshot");

@@ -47,7 +47,7 @@ impl Filter {
 }
 
 /// A map from filters to values, by the length and the bytes of their prefixes.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Index<T>(BTreeMap<usize, BTreeMap<Bytes, BTreeMap<Filter, T>>>);
 
 impl<T: Default> Index<T> {

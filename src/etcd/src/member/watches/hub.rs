@@ -26,8 +26,8 @@ const SMALL_REVISION_BYTES_MAX: usize = 4 << 20;
 type Watchers = Index<BTreeSet<(StreamId, i64)>>;
 
 /// Builds the events of an entry, unless they exceed `bytes_max` before its last change. `view` is the state before the entry.
-fn collect(
-    index: &Watchers,
+fn collect<T: Default>(
+    index: &Index<T>,
     view: &dyn View,
     applied: &Applied,
     bytes_max: usize,
@@ -45,14 +45,18 @@ fn collect(
 /// The events of a large entry, for the filters that existed when their building began.
 #[derive(Default)]
 pub struct LargeRevision {
-    index: Watchers,
+    index: Index<()>,
     events: Vec<(Filter, Events)>,
 }
 
 impl LargeRevision {
     /// `view` is the state before the entry. `hub` is locked only briefly.
     pub fn new(hub: &Mutex<Hub>, view: &dyn View, applied: &Applied) -> Self {
-        let index = lock(hub).index.clone();
+        let filters: Vec<Filter> = lock(hub).index.iter().map(|(filter, _)| filter.clone()).collect();
+        let mut index = Index::default();
+        for filter in &filters {
+            index.entry(filter);
+        }
         match collect(&index, view, applied, usize::MAX) {
             Ok(Some(events)) => Self { index, events },
             // Without filters, all watches fall behind, and the replay reports the read error.
@@ -292,7 +296,12 @@ impl Hub {
                 }
             }));
         }
-        Backlog { watches, generation: self.generation, queue_bytes_max: self.queue_bytes_max }
+        Backlog {
+            watches,
+            generation: self.generation,
+            queue_bytes_max: self.queue_bytes_max,
+            revision: self.revision,
+        }
     }
 
     /// Queues the events of a replay, which may have read a copy of an earlier state.

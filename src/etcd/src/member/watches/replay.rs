@@ -22,8 +22,8 @@ pub struct Lagging {
     pub filter: Filter,
 }
 
-/// Where a step begins. Steps alternate, so that a long replay does not delay a watch that is nearly in sync, or the reverse.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Where a step begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Oldest,
     Newest,
@@ -35,6 +35,22 @@ pub struct Backlog {
     /// The number of times that the state had been replaced.
     pub generation: u64,
     pub queue_bytes_max: usize,
+    /// The last revision that the watches in sync have received.
+    pub revision: i64,
+}
+
+/// The newest watches get at least one in this many steps, so that a series of new long replays cannot starve them.
+const STEPS_PER_NEWEST_MAX: u64 = 16;
+
+impl Backlog {
+    /// Chooses the start of the step with that `number`. Watches that are nearly in sync get every other step. Those that are nearer to
+    /// the oldest watch mostly wait for it, because they would otherwise scan the same events separately.
+    pub fn start_of(&self, number: u64) -> Start {
+        let nexts = self.watches.iter().map(|watch| watch.next.max(0));
+        let Some((oldest, newest)) = nexts.clone().min().zip(nexts.max()) else { return Start::Oldest };
+        let period = if self.revision - newest < newest - oldest { 2 } else { STEPS_PER_NEWEST_MAX };
+        if number.is_multiple_of(period) { Start::Newest } else { Start::Oldest }
+    }
 }
 
 /// One step of the scan.

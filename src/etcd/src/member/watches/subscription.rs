@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::events::Queued;
-use super::replay::{Start, Step, StreamId};
+use super::replay::{Step, StreamId};
 use crate::error::Result;
 use crate::member::{Member, lock};
 use crate::proto::pb;
@@ -50,12 +50,13 @@ impl Member {
     /// Brings the watches that are behind in sync. It never returns.
     pub(in crate::member) async fn replay(self: Arc<Self>) {
         let has_backlog = lock(&self.local.watches).has_backlog.clone();
-        for start in [Start::Oldest, Start::Newest].into_iter().cycle() {
+        for number in 1.. {
             let backlog = lock(&self.local.watches).backlog();
             if backlog.watches.is_empty() {
                 has_backlog.notified().await;
                 continue;
             }
+            let start = backlog.start_of(number);
             let step = Step::new(backlog, start);
             let local = self.local.clone();
             // A short last step runs in the event loop, where no write can slip in between the scan and the delivery.

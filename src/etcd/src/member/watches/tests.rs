@@ -56,6 +56,21 @@ fn one_scan_serves_the_watches_of_all_streams() {
 }
 
 #[test]
+fn replay_scans_separately_only_for_a_watch_that_is_nearly_in_sync() {
+    let mut state = State::new();
+    (0..100).for_each(|key| drop(put(&mut state, key)));
+    for (newest, own_steps) in [(10, 1), (90, 8)] {
+        let mut hub = Hub::new(1 << 20);
+        let (stream, _) = hub.open();
+        for start_revision in [1, newest] {
+            hub.create(&state, stream, pb::WatchCreateRequest { start_revision, ..Default::default() })
+                .unwrap();
+        }
+        assert_eq!((1..=16).filter(|step| hub.backlog().start_of(*step) == Start::Newest).count(), own_steps);
+    }
+}
+
+#[test]
 fn replay_on_a_copy_survives_a_write_a_snapshot_and_a_reused_id() {
     for (meanwhile, expected) in [("write", &[2, 4][..]), ("snapshot", &[2, 4]), ("reused ID", &[3])] {
         let mut hub = Hub::new(1 << 20);

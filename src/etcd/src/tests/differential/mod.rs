@@ -51,7 +51,7 @@ async fn run_on_eraft(seed: u64) -> Vec<Exchange> {
 }
 
 async fn run_on_etcd(seed: u64) -> Vec<Exchange> {
-    let etcd = Etcd::start(&flags()).await;
+    let etcd = Etcd::start(&flags(), seed).await;
     session::run(seed, vec![etcd.url.clone()]).await
 }
 

@@ -25,11 +25,12 @@ pub fn installed_version() -> Option<String> {
 pub struct Etcd {
     pub url: String,
     process: Child,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
+    seed: u64,
 }
 
 impl Etcd {
-    pub async fn start(flags: &str) -> Self {
+    pub async fn start(flags: &str, seed: u64) -> Self {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
         let (url, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", free_port()));
         let flags = format!(
@@ -40,7 +41,7 @@ impl Etcd {
         command.args(flags.split_whitespace()).current_dir(directory.path()).stdin(Stdio::null());
         let log = directory.path().join("log");
         command.stderr(std::fs::File::create(&log).expect("a file"));
-        let mut etcd = Self { url, process: command.spawn().expect("etcd starts"), _directory: directory };
+        let mut etcd = Self { url, process: command.spawn().expect("etcd starts"), directory, seed };
         soon(async {
             while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
                 let has_exited = etcd.process.try_wait().expect("a status").is_some();
@@ -59,6 +60,10 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
+        if let Ok(Some(status)) = self.process.try_wait() {
+            let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+            eprintln!("seed {}: etcd has exited ({status}):\n{log}", self.seed);
+        }
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -10,6 +10,7 @@
 //! be read again soon.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -21,8 +22,8 @@ use crate::replica::wire::{Malformed, position};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
-use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft_machine::{Content, ContentDelta, DRIVER_PREFIX, split_deltas};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
+use eraft_machine::{Content, ContentDelta, DRIVER_PREFIX, split_deltas_with};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};
 use eraft_storage::{BoxFuture, StorageError, Store};
@@ -93,6 +94,7 @@ pub struct State {
     is_own: fn(&[u8]) -> bool,
     /// The digest of those records. It is not stored, because then all replicas would have to agree on it.
     own: Content,
+    is_write_once: fn(&[u8]) -> bool,
     mutants: Mutants,
 }
 
@@ -125,6 +127,7 @@ impl State {
             now: summary,
             named_at: None,
             is_own: |_| false,
+            is_write_once: |_| false,
             own: Content::default(),
             mutants,
         })
@@ -139,6 +142,7 @@ impl State {
     /// Excludes the records of `machine` from [`State::user_keys`] and [`State::user_bytes`]. Reads all of them.
     pub fn set_apart(&mut self, machine: &dyn DynMachine) -> Result<(), ViewError> {
         self.is_own = machine.is_own();
+        self.is_write_once = machine.is_write_once();
         self.own = Content::default();
         for prefix in machine.own_prefixes_in(self)? {
             let mut range = KeyRange::prefix(&prefix);
@@ -224,7 +228,7 @@ impl State {
         named: &(Index, Membership),
         batch: &Batch,
     ) -> Result<(), ViewError> {
-        let (delta, own_delta) = split_deltas(self, batch, self.is_own)?;
+        let (delta, own_delta) = split_deltas_with(self, batch, self.is_own, self.is_write_once)?;
         self.advance_by(position, named, delta, own_delta);
         Ok(())
     }
@@ -447,6 +451,24 @@ impl View for StateCopy {
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
         merged_page(&*self.store, [&self.flushing, &self.recent], range, limit)
     }
+
+    fn visit_unordered(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let Some(bounds) = range.bounds() else { return Ok(()) };
+        // The newer layer comes last, so its writes win.
+        let writes =
+            [&*self.flushing, &self.recent].into_iter().flat_map(|layer| layer.range::<[u8], _>(bounds));
+        let changed: BTreeMap<&[u8], _> = writes.map(|(key, value)| (&key[..], value)).collect();
+        for (key, value) in &changed {
+            if let Some(value) = value {
+                visit(key, value);
+            }
+        }
+        self.store.visit_unordered(range, &mut |key, value| {
+            if !changed.contains_key(key) {
+                visit(key, value);
+            }
+        })
+    }
 }
 
 /// The incorrect code of this file's mutants.
@@ -480,8 +502,6 @@ pub(crate) struct Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use futures_util::FutureExt as _;
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -599,6 +619,11 @@ mod tests {
             apply(&mut state, 3, &later);
             let (_, write) = state.flush();
             prop_assert_eq!(write.now_or_never(), Some(Ok(())));
+            let mut visited = Vec::new();
+            let mut visit = |key: &[u8], value: &[u8]| visited.push((key.to_vec(), value.to_vec()));
+            copy.visit_unordered(&KeyRange { start: vec![1], end: None }, &mut visit).unwrap();
+            visited.sort();
+            prop_assert_eq!(&visited, &then);
             prop_assert_eq!(all(&copy), then);
         }
     }

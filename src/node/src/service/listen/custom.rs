@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{Request, Version};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Notify;
 
@@ -107,10 +107,13 @@ impl CustomService {
             Ok(()) => {
                 let limit = ResponseLimit { unsent: unsent.clone(), close: connection.close.clone() };
                 request.extensions_mut().insert(limit);
+                if request.version() == Version::HTTP_2 {
+                    return (self.handler)(request);
+                }
                 let response = (self.handler)(request);
                 return Box::pin(async move {
                     let mut response = response.await;
-                    // An error status does not close the connection. hyper does, if the request's body is unread.
+                    // An error status does not close an HTTP/1 connection. hyper does, if the request's body is unread.
                     response.extensions_mut().insert(BodyRead);
                     response
                 });

@@ -36,7 +36,7 @@ use self::encoding::{Location, Stored, is_encoded};
 use super::error::{MISSING, corrupt, from_io, from_leveldb};
 use super::handle::{Database, Snapshot};
 use crate::StorageError;
-use eraft_machine::view::{KeyRange, PageLimit, Pair};
+use eraft_machine::view::{KeyRange, PageLimit, Pair, Visitor};
 
 /// The end of the name of a value file. LevelDB ignores such files.
 pub(super) const SUFFIX: &str = ".values";
@@ -109,6 +109,29 @@ impl Values {
             Some(_) => self.scan(&range.start, snapshot, |key, stored| visit(key, Some(stored)))?,
         }
         result.map(|()| page)
+    }
+
+    /// Passes all pairs of `range` to `visit`. Only encoded values are copied.
+    pub(super) fn visit(
+        &self,
+        range: &KeyRange,
+        snapshot: &Snapshot,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        let mut open = None;
+        let mut result = Ok(());
+        self.scan(&range.start, Some(snapshot), |key, stored| {
+            if result.is_err() || range.end.as_ref().is_some_and(|end| key >= &end[..]) {
+                return ControlFlow::Break(());
+            }
+            if is_encoded(stored) {
+                result = self.decode(stored, &mut open).map(|value| visit(key, &value));
+            } else {
+                visit(key, stored);
+            }
+            ControlFlow::Continue(())
+        })?;
+        result
     }
 
     fn stored(&self, key: &[u8], snapshot: Option<&Snapshot>) -> Result<Option<Vec<u8>>, StorageError> {
