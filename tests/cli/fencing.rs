@@ -252,6 +252,20 @@ fn copy_of_a_sole_voter_warns_beside_its_original() {
 }
 
 #[test]
+fn leave_warns_of_a_group_that_never_ran() {
+    let db = tempfile::tempdir().unwrap();
+    let controllers = Group::started("ctrler", 1, db.path(), &[]);
+    let ctrlers = &controllers.cluster();
+    let group = Group::started("shard", 1, db.path(), &["--gid", "100", "--ctrlers", ctrlers]);
+    ask(&["join", &format!("100={}", group.cluster())], "--ctrlers", ctrlers).printed("OK: config 1\n");
+    await_status(ctrlers, are_identified);
+    ask(&["join", "--force", &format!("101={}", addresses(free_ports(1), 1))], "--ctrlers", ctrlers)
+        .printed("OK: config 2\n");
+    let said = ask(&["leave", "101"], "--ctrlers", ctrlers);
+    assert!(said.code == Some(0) && said.err.contains("group 101 has never contacted"), "{said:?}");
+}
+
+#[test]
 fn sharded_cluster_keeps_acknowledged_writes_through_recovery_returning_members_and_a_second_cluster() {
     let (db, other_db) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let controllers = Group::started("ctrler", 1, db.path(), &[]);

@@ -217,14 +217,14 @@ impl PlacementCommand {
             Some((command, groups)) => visit::visit(command, &groups, &ctrlers).await?,
             None => Vec::new(),
         };
-        let may_be_the_last = matches!(change, Change::Leave(_) | Change::Rollback(_));
+        let may_remove_groups = matches!(change, Change::Leave(_) | Change::Rollback(_));
         let client = ctrlers.client()?;
         if overrides_stops {
             override_stops(&client, &change).await;
         }
         let num = make(&client, &what, change).await?;
-        if may_be_the_last {
-            notes.extend(nobody_is_left(&ctrlers, num).await);
+        if may_remove_groups {
+            notes.extend(warn_after_removal(&ctrlers, num).await);
         }
         notes.iter().for_each(|words| note(words));
         match output.is_json() {
@@ -256,17 +256,29 @@ async fn override_stops(client: &Client, change: &Change) {
     }
 }
 
-/// Says so if no group is joined in config `num`, which an operator has just made.
-async fn nobody_is_left(ctrlers: &Ctrlers, num: ConfigNum) -> Option<String> {
+/// Returns a warning about config `num`, in which an operator has just removed groups.
+async fn warn_after_removal(ctrlers: &Ctrlers, num: ConfigNum) -> Option<String> {
     let client = ctrlers.client().ok()?;
-    let Outcome::Ok(found) = client.query(Which::Num(num)).await else { return None };
-    let before = num.0.saturating_sub(1);
-    found.config?.groups.is_empty().then(|| {
-        format!(
+    let config = client.query(Which::Num(num)).await.into_result().ok()?.config?;
+    if config.groups.is_empty() {
+        return Some(format!(
             "warning: the last group has left, so no key can be read or written. The groups still have their \
-             data. To undo this, run: eraft rollback {before}"
-        )
-    })
+             data. To undo this, run: eraft rollback {}",
+            num.0.saturating_sub(1)
+        ));
+    }
+    let groups: Vec<GroupId> = config.groups.keys().take(1).chain(config.left.keys()).copied().collect();
+    let (registry, _) = client.registry(Default::default(), &groups).await.ok()?;
+    // In a cluster of an earlier release, no group has a record.
+    registry.of(groups[0]).identity?;
+    let absent = config
+        .left
+        .keys()
+        .find(|group| registry.of(**group).active && registry.of(**group).identity.is_none())?;
+    Some(format!(
+        "warning: group {absent} has never contacted the controllers, and the migrations of its shards will wait for it. Start the \
+         group, run `eraft join {absent}=HOST:PORT,…` with its correct addresses, and let it leave again"
+    ))
 }
 
 /// Has the controllers make a config. `what` names the change for messages.

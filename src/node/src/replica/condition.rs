@@ -48,6 +48,8 @@ pub(super) struct Condition {
     concern: Mutex<String>,
     /// Whether the replica may still be replaying old shard configs after a loss of data.
     pub is_replaying: AtomicBool,
+    /// Whether the replica has restarted, and may lack shard configs that its group has reported.
+    pub may_lack_configs: AtomicBool,
     /// Whether the controllers have recorded this group's identity, if this node has asked them.
     pub is_registered: Mutex<Option<bool>>,
     /// Whether a leader tells its followers of each commit immediately.

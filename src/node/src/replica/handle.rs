@@ -373,6 +373,16 @@ impl<M> Handle<M> {
         self.context.condition.is_replaying.load(Ordering::Acquire)
     }
 
+    /// Records whether this replica may have started on a disk from before a handover. It must not serve clients until that is ruled out.
+    pub(crate) fn set_may_lack_configs(&self, may_lack: bool) {
+        self.context.condition.may_lack_configs.store(may_lack, Ordering::Release);
+    }
+
+    /// See [`Self::set_may_lack_configs`].
+    pub(crate) fn may_lack_configs(&self) -> bool {
+        self.context.condition.may_lack_configs.load(Ordering::Acquire)
+    }
+
     /// The reason why the group rejects writes that grow its state, if this replica is the leader and rejects them.
     pub fn full(&self) -> Option<Full> {
         self.leadership.term().and_then(|_| self.context.condition.full())

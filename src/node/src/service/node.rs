@@ -263,6 +263,7 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
     let claims_until = replica.grace_period().map(|period| surroundings.clock.sleep(period));
     let handle = replica.handle();
     handle.set_replaying(asked.data_lost && ctrlers.is_some());
+    handle.set_may_lack_configs(ctrlers.is_some());
     let (stop, stopped) = oneshot::channel::<()>();
     let raft_server = RaftServer::new(handle.raft_service())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)

@@ -43,7 +43,7 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
     found.extend(frequent_elections(group));
     found.extend(drained(group));
     found.extend(diverged(group));
-    found.extend(notices(group));
+    found.extend(notices(group, |_| true));
     found
 }
 
@@ -59,7 +59,7 @@ pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
         let remedy = "run `eraft inspect` to diagnose its group";
         found.push(Finding::new(Critical, "leader", what, why, remedy));
     }
-    found.extend(notices(group));
+    found.extend(notices(group, |_| true));
     found
 }
 
@@ -320,7 +320,7 @@ fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
 }
 
 /// Reports the notices of the nodes.
-fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
+fn notices(group: &RaftGroup<'_>, is_wanted: fn(Cause) -> bool) -> Vec<Finding> {
     let is_bootstrapped = group.answers().next().is_some();
     let nodes = group.nodes.iter().filter_map(|node| Some((node.id, node.status()?)));
     let mut reporters: BTreeMap<(Cause, &str), Vec<u64>> = BTreeMap::new();
@@ -344,7 +344,12 @@ fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
             remedy(cause, group),
         )
     };
-    reporters.into_iter().map(finding).collect()
+    reporters.into_iter().filter(|((cause, _), _)| is_wanted(*cause)).map(finding).collect()
+}
+
+/// Reports why a group does not hand over its shards, which also matters after it has left.
+pub(super) fn migration_notices(group: &RaftGroup<'_>) -> Vec<Finding> {
+    notices(group, |cause| cause == Cause::Migration)
 }
 
 fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {

@@ -95,6 +95,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     // A group that has left may be stopped. If its data is still needed, the shard checks report that.
     let mut all: Vec<Finding> =
         groups.iter().filter(|group| !group.has_left).flat_map(members::check).collect();
+    all.extend(groups.iter().filter(|group| group.has_left).flat_map(members::migration_notices));
     all.extend(shards::check(found, &groups));
     all.extend(groups.iter().flat_map(transactions::check));
     all.extend(settings::check(found, &groups));

@@ -26,6 +26,10 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
     let Some(config) = &found.config else { return Vec::new() };
     if config.groups.is_empty() {
         let (what, why) = ("no group has joined", "no key can be read or written");
+        if !config.left.is_empty() {
+            let remedy = "join a group, or restore an earlier config with `eraft rollback`; the groups that have left keep their data";
+            return vec![Finding::new(Warning, "joined", "all groups have left", why, remedy)];
+        }
         let remedy = "in a new cluster, add groups with `eraft join GID=HOST:PORT,HOST:PORT,HOST:PORT`; if the cluster had \
                       groups before, the controllers have lost their data: see docs/operate/TROUBLESHOOTING.md";
         return vec![Finding::new(Warning, "joined", what, why, remedy)];
@@ -36,13 +40,17 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
         let Some((id, leader)) = group.id.zip(group.leader()) else { continue };
         all.extend(cluster.migrations(id, group, leader));
         all.extend(cluster.old_copies(id, leader));
+        all.extend(cluster.missing(id, leader));
         if group.has_left && leader.shards.is_empty() && !cluster.waits_for(id) {
             let what = format!("group {id} has left and holds no shards");
             all.push(Finding::new(Advice, "left", what, "the cluster no longer needs it", "stop its nodes"));
         } else if !group.has_left && leader.config < config.num.0 {
             let what = format!("group {id} is at config {}, but the latest is {}", leader.config, config.num);
             let why = "the group does not know yet which shards to serve or hand over";
-            let remedy = "check that its leader can reach the controllers, and read the leader's log";
+            let remedy = format!(
+                "check that its leader can reach the controllers; if all of them have moved, restart its nodes with --ctrlers {}",
+                group.ctrlers
+            );
             let progress = format!("{id} {}", leader.config);
             all.push(Finding::new(Warning, "config", what, why, remedy).if_lasting(progress));
         }
@@ -248,6 +256,18 @@ impl<'a> Shards<'a> {
             finding.if_lasting(format!("{id} {wait:?} {source:?} {which} {bytes}"))
         };
         waiting.into_iter().map(finding).collect()
+    }
+
+    /// Reports the shards of group `id` of which it knows nothing, although it has a config with the latest number.
+    fn missing(&self, id: GroupId, leader: &Status) -> Option<Finding> {
+        let is_missing = |shard: &ShardId| self.tenures_of(shard.0).all(|(group, _)| group != id);
+        let missing: BTreeSet<ShardId> = self.config.shards_of(id).filter(is_missing).collect();
+        (leader.config == self.config.num.0 && !missing.is_empty()).then(|| {
+            let what = format!("group {id} does not hold shards that config {} assigns to it: {}", self.config.num, ranges(missing));
+            let why = "the controllers have lost a config and reused its number, so clients do not find these shards";
+            let remedy = "make no further change; see docs/operate/TROUBLESHOOTING.md#recovered-controllers";
+            Finding::new(Critical, "config", what, why, remedy).if_lasting(format!("{id} missing"))
+        })
     }
 
     /// Describes how much of `shards` has been copied. The copy at the source gives the total.

@@ -69,6 +69,17 @@ pub(crate) fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> Cluster
         all.extend(nodes(Service::Shard(GroupId(group)), 3, |id, status| {
             status.as_mut().unwrap().config = config.num.0;
             change(group, id, status);
+            if let Some(status) = status {
+                for ShardId(shard) in config.shards_of(GroupId(group)) {
+                    if status.shards.iter().all(|held| held.shard != shard) {
+                        status.shards.push(ShardStatus {
+                            shard,
+                            state: "Serving".to_owned(),
+                            ..ShardStatus::default()
+                        });
+                    }
+                }
+            }
             // Unless a test says otherwise, group 100 got its shards in config 1 and group 101 in config 2.
             let shards = status.iter_mut().flat_map(|status| &mut status.shards);
             shards.filter(|shard| shard.epoch == 0).for_each(|shard| shard.epoch = group - 99);
@@ -331,6 +342,30 @@ fn states(there: &[&str], here: &[&str]) -> ClusterStatus {
             status.shards = states.iter().map(shard).collect();
         }
     })
+}
+
+#[test]
+fn inspect_finds_a_reused_config_number() {
+    let mut found = sharded(|_, _, _| {});
+    let config = found.config.as_mut().unwrap();
+    *config = Config {
+        num: config.num,
+        ..Change::Move { shard: ShardId(0), group: GroupId(100) }.apply(config).unwrap()
+    };
+    assert_eq!(only(&found).what, "group 100 does not hold shards that config 2 assigns to it: 0");
+}
+
+#[test]
+fn inspect_shows_only_the_migration_notices_of_a_group_that_has_left() {
+    for (cause, is_shown) in [(Cause::Migration, true), (Cause::NodeList, false)] {
+        let mut found = sharded(|group, _, status| {
+            let notice = Notice { cause: cause.into(), text: "no data".to_owned() };
+            status.as_mut().unwrap().notices.extend((group == 101).then_some(notice));
+        });
+        found.config =
+            found.config.map(|config| Change::Leave([GroupId(101)].into()).apply(&config).unwrap());
+        assert_eq!(names(&found).contains(&"notice"), is_shown);
+    }
 }
 
 #[test]

@@ -58,6 +58,7 @@ drills! {
     shard_node_finds_replaced_controllers_after_a_restart: unchanged_flags::replaced_controller,
     only_voter_on_an_old_copy_is_fenced_by_its_learner: unchanged_flags::copy_behind_learner,
     only_voter_at_a_new_address_gets_no_clients_until_it_is_confirmed: unchanged_flags::moved_only_voter,
+    group_on_an_old_copy_takes_no_write_for_a_shard_that_has_moved: unchanged_flags::old_owner,
     group_corrects_its_address_after_a_rollback: unchanged_flags::rollback_to_old_address,
     large_value_on_slow_links_causes_no_election: leadership::slow_links,
     controllers_learn_the_addresses_of_new_members: announce::run,

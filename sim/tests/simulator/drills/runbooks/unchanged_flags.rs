@@ -177,6 +177,28 @@ pub(super) async fn moved_only_voter(sandbox: &Sandbox) -> Checked {
     expect_contents("after the confirmation", &cluster.connection, &pairs).await
 }
 
+pub(super) async fn old_owner(sandbox: &Sandbox) -> Checked {
+    let mut cluster = Sharded::new(sandbox, 100).await?;
+    cluster.add_groups(&[100]).await?;
+    let idle = cluster.connection.client(None);
+    idle.put("key", "old").await.into_result().succeeds("the first put")?;
+    sleep_ms(SETTLES_MS).await;
+    let copy = cluster.groups[&100].copy_disk(1).await?;
+    cluster.add_groups(&[101]).await?;
+    cluster.leave(&[100]).await?;
+    cluster.settle().await?;
+    sleep_ms(1_000).await;
+    cluster.ctrlers.stop(1).await;
+    cluster.groups[&100].restart_on(1, copy).await?;
+    let restart_controller = async {
+        sleep_ms(1_500).await;
+        cluster.ctrlers.start(1);
+    };
+    join(idle.put("key", "new"), restart_controller).await.0.into_result().succeeds("the second put")?;
+    sleep_ms(SETTLES_MS).await;
+    expect_contents("at the new owner", &cluster.connection, &[("key".into(), "new".into())].into()).await
+}
+
 pub(super) async fn rollback_to_old_address(sandbox: &Sandbox) -> Checked {
     let mut cluster = Sharded::new(sandbox, 100).await?;
     cluster.add_groups(&[100]).await?;

@@ -20,6 +20,21 @@ use eraft_proto::ctrler::Claim;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{RefusedReason, command, reply, request};
 
+/// An outdated config would make the node serve shards that its group has handed over.
+fn reason_not_to_serve(pipeline: &NodePipeline) -> Option<&'static str> {
+    if pipeline.handle.is_replaying() {
+        Some(
+            "this node was started with --data-lost, and serves keys only as the leader of a group that has reached the latest shard config",
+        )
+    } else if pipeline.handle.may_lack_configs() {
+        Some(
+            "this node has restarted, and serves keys once it has the shard configs that its group has reported to the controllers",
+        )
+    } else {
+        None
+    }
+}
+
 impl Services for MachineServices {
     fn admit(pipeline: &NodePipeline, request: &mut pb::Request, caller: &Caller) -> Result<(), Refusal> {
         let Some(asked) = &mut request.operation else { return Ok(()) };
@@ -40,16 +55,14 @@ impl Services for MachineServices {
             }
             _ => {}
         }
-        if pipeline.handle.is_replaying()
+        if let Some(detail) = reason_not_to_serve(pipeline)
             && request.shard.is_some()
             && !matches!(asked, request::Operation::Pull(_) | request::Operation::Arrived(_))
         {
-            // Only a leader learns that its group has caught up, so a follower sends its clients on.
+            // The leader may have caught up already, so a follower sends its clients on.
             let is_leader = pipeline.handle.leadership().term().is_some();
             let reason =
                 if is_leader { RefusedReason::RefusedOverloaded } else { RefusedReason::RefusedNotLeader };
-            let detail = "this node was started with --data-lost, and serves keys only as the leader of a \
-                          group that has reached the latest shard config";
             return Err(Refusal::new(reason, detail));
         }
         writes::scope_idempotency(asked, caller, &pipeline.handle);

@@ -56,13 +56,17 @@ impl Worker {
 
     /// Asks the controllers once whether the group was force-recovered while this node was down. The response normally
     /// arrives before an election completes, so a majority of old members never starts serving.
+    ///
+    /// Without a response the node serves anyway, because groups must survive an outage of the controllers.
     pub(super) async fn check_at_start(&self) {
         let own = self.handle.identities();
         if own.cluster.is_some()
-            && let Ok((registry, _)) = self.ctrlers.registry(own, &[self.group]).await
+            && let Ok((registry, latest)) = self.ctrlers.registry(own, &[self.group]).await
         {
             self.fence_if_superseded(&registry.of(self.group));
+            self.await_reported_config(latest).await;
         }
+        self.handle.set_may_lack_configs(false);
     }
 
     fn fence_if_superseded(&self, registration: &Registration) {
