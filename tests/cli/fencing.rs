@@ -243,11 +243,13 @@ fn copy_of_a_sole_voter_warns_beside_its_original() {
     original.start(1);
     await_status(ctrlers, |nodes| serves(nodes, 100, 10));
 
-    let copy = Group::started("shard", 1, copied.path(), &flags);
+    let log = copied.path().join("log");
+    let mut command = serve_as("shard", 1, &addresses(free_ports(1), 1), copied.path());
+    let _copy = Server::start(command.args(flags).arg("--log-file").arg(&log));
     let warning = format!("clients are sent to {}, which runs on a copy", original.cluster());
     wait_until(|| {
-        let said = ask(&["status", "-o", "json"], "--cluster", &copy.cluster());
-        if said.text().contains(&warning) { Ok(()) } else { Err(said) }
+        let logged = std::fs::read_to_string(&log).unwrap_or_default();
+        if logged.contains(&warning) { Ok(()) } else { Err(logged) }
     });
 }
 

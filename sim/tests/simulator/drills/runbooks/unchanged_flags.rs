@@ -181,7 +181,7 @@ pub(super) async fn old_owner(sandbox: &Sandbox) -> Checked {
     let mut cluster = Sharded::new(sandbox, 100).await?;
     cluster.add_groups(&[100]).await?;
     let idle = cluster.connection.client(None);
-    idle.put("key", "old").await.into_result().succeeds("the first put")?;
+    idle.put("key".into(), "old".into()).await.into_result().succeeds("the first put")?;
     sleep_ms(SETTLES_MS).await;
     let copy = cluster.groups[&100].copy_disk(1).await?;
     cluster.add_groups(&[101]).await?;
@@ -194,7 +194,11 @@ pub(super) async fn old_owner(sandbox: &Sandbox) -> Checked {
         sleep_ms(1_500).await;
         cluster.ctrlers.start(1);
     };
-    join(idle.put("key", "new"), restart_controller).await.0.into_result().succeeds("the second put")?;
+    join(idle.put("key".into(), "new".into()), restart_controller)
+        .await
+        .0
+        .into_result()
+        .succeeds("the second put")?;
     sleep_ms(SETTLES_MS).await;
     expect_contents("at the new owner", &cluster.connection, &[("key".into(), "new".into())].into()).await
 }
