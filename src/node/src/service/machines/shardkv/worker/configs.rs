@@ -84,23 +84,8 @@ impl Worker {
         }
     }
 
-    /// Waits until this node has adopted the last config that its group has reported, if the controllers name one.
-    pub(super) async fn await_reported_config(&self, latest: ConfigNum) {
-        let follower = self.follower_from(ConfigNum(0)).await;
-        if follower.adopted() >= latest {
-            return;
-        }
-        let answer =
-            self.ctrlers.next_config(follower.adopted(), (self.group, self.handle.identities()), false).await;
-        if let Ok((_, past)) = answer.into_result()
-            && let Some(reached) = follower.was_further(past)
-        {
-            self.follower_from(reached).await;
-        }
-    }
-
     /// Waits until the applied state is readable and has adopted at least `config`.
-    async fn follower_from(&self, config: ConfigNum) -> Follower {
+    pub(super) async fn follower_from(&self, config: ConfigNum) -> Follower {
         loop {
             match self.follower().await {
                 Ok(follower) if follower.adopted() >= config => return follower,
