@@ -60,7 +60,7 @@ pub(crate) fn unsimulated<T>(body: impl FnOnce() -> T) -> T {
 impl Usage {
     fn now() -> Option<Self> {
         #[cfg(feature = "kernel")]
-        let programs = crate::kernel::total_cpu_time()? / 1_000;
+        let programs = crate::kernel::total_cpu_time().filter(|_| !crate::kernel::is_noting_call())? / 1_000;
         #[cfg(not(feature = "kernel"))]
         let programs = 0;
         // SAFETY: Zero is valid for the integers of `rusage`, and the pointer refers to a local variable.
@@ -170,7 +170,12 @@ unsafe extern "C" fn handle(_signal: c_int, _info: *mut libc::siginfo_t, _contex
         libc::signal(libc::SIGALRM, libc::SIG_DFL);
         libc::alarm(REPORT_SECONDS);
     }
-    let backtrace = Backtrace::force_capture().to_string();
+    // Programs have their own stacks, and that of this process would only show the simulator.
+    #[cfg(feature = "kernel")]
+    let has_programs = crate::kernel::last_activity().is_some();
+    #[cfg(not(feature = "kernel"))]
+    let has_programs = false;
+    let backtrace = if has_programs { String::new() } else { Backtrace::force_capture().to_string() };
     // The interrupted code may have borrowed `std::io::stderr`.
     // SAFETY: The arguments describe the string.
     unsafe { libc::write(libc::STDERR_FILENO, backtrace.as_ptr().cast(), backtrace.len()) };

@@ -100,7 +100,9 @@ impl<'a> Corpus<'a> {
         let mut ranked = Vec::new();
         for file in self.files("jsonl") {
             let cases = self.read_plans(&file).map_err(|error| warn(format_args!("skipped {error}")));
-            ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, case)| {
+            ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, mut case)| {
+                // These plans have no digests to keep, and their continuations must not starve threads as release 0.1.5 did.
+                case.plan.refines_programs = self.test.config.kind.programs().is_some();
                 let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
                 (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })
             }));
@@ -150,7 +152,8 @@ impl<'a> Corpus<'a> {
 /// Names something in a plan that the test does not have, or does not promise to survive.
 fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
     let with_simpler = |kind| std::iter::successors(Some(kind), |kind| shrink::simpler_kind(*kind));
-    let kinds: Vec<_> = config.fault_kinds().into_iter().flat_map(with_simpler).collect();
+    let scripted = config.scripted_faults.iter().map(|fault| fault.kind);
+    let kinds: Vec<_> = config.fault_kinds().into_iter().chain(scripted).flat_map(with_simpler).collect();
     let mut targets = plan.faults.iter().filter(|fault| !fault.is_lasting).flat_map(|fault| &fault.nodes);
     let settings = config.kind.programs();
     // A singleton command does not count towards the limit.

@@ -59,13 +59,18 @@ pub(super) struct Tally {
     /// For each kind of operation, the numbers that have started and succeeded.
     operation_kinds: BTreeMap<String, (u64, u64)>,
     fails_on_warnings: bool,
+    /// The faults that have taken effect.
     faults: BTreeMap<String, u64>,
+    /// The kinds of the others.
+    idle_faults: BTreeSet<String>,
     assertions: Vec<Assertion>,
     properties: BTreeMap<String, Property>,
     /// The number of runs with each remark, and the seed of the first one.
     remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
     /// The number of runs that have continued from a snapshot.
     from_snapshots: u64,
+    /// The programs that have prevented snapshots.
+    uncopyable: BTreeSet<String>,
     /// The numbers of switches after system calls and of holds at instructions.
     held: [u64; 2],
     /// The seeds of the start-ups.
@@ -193,6 +198,8 @@ impl Tally {
             properties: BTreeMap::new(),
             remarks: BTreeMap::new(),
             from_snapshots: 0,
+            uncopyable: BTreeSet::new(),
+            idle_faults: BTreeSet::new(),
             held: [0; 2],
             start_ups: BTreeSet::new(),
             uses_sdk: false,
@@ -235,13 +242,16 @@ impl Tally {
         self.from_snapshots += u64::from(outcome.is_from_snapshot);
         self.held = [0, 1].map(|kind| self.held[kind] + outcome.held[kind]);
         self.start_ups.extend(plan.start_up.map(|it| it.seed));
+        self.uncopyable.extend(outcome.uncopyable.clone());
+        self.idle_faults
+            .extend(outcome.hits.values().filter(|hit| hit.is_idle).map(|hit| hit.kind.id().to_owned()));
         self.uses_sdk |= outcome.uses_sdk;
         self.add_digest(outcome.digest());
         self.add_totals(outcome.events.records, outcome.operations, &outcome.operation_kinds);
         self.fails_on_warnings |= outcome.fails_on_warnings;
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
-        for fault in outcome.hits.keys().filter_map(|place| plan.faults.get(*place)) {
+        for fault in outcome.effective_faults(plan) {
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
         outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));
@@ -351,6 +361,8 @@ impl Tally {
         self.from_snapshots = self.from_snapshots.saturating_add(other.from_snapshots);
         self.held = [0, 1].map(|kind| self.held[kind].saturating_add(other.held[kind]));
         self.start_ups.extend(other.start_ups);
+        self.uncopyable.extend(other.uncopyable);
+        self.idle_faults.extend(other.idle_faults);
         self.uses_sdk |= other.uses_sdk;
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
@@ -478,9 +490,11 @@ impl Tally {
     /// The lines of the summary, without the properties that were missed.
     pub fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
         let ((started, succeeded), mut failures) = (self.operations, BTreeMap::<String, u64>::new());
-        self.failures
-            .iter()
-            .for_each(|it| *failures.entry(it.violation.fingerprint.clone()).or_default() += 1);
+        for Failed { violation: Violation { oracle, fingerprint, .. }, .. } in &self.failures {
+            // The count must not look like an argument of a command.
+            let kind = if fingerprint == oracle { oracle.clone() } else { format!("`{fingerprint}`") };
+            *failures.entry(kind).or_default() += 1;
+        }
         let from_corpus = Some(self.runs - self.seeds()).filter(|runs| *runs > 0);
         let from_corpus = from_corpus.map_or(String::new(), |runs| format!(", and {runs} from the corpus"));
         let mut facts = vec![
@@ -499,6 +513,11 @@ impl Tally {
             ("events", format!("{}, digest {}", self.events, hex::text(self.digest))),
             ("faults", output::top_counts(&self.faults, details)),
         ]);
+        let idle: Vec<_> =
+            self.idle_faults.iter().filter(|kind| !self.faults.contains_key(*kind)).cloned().collect();
+        if !idle.is_empty() {
+            facts.push(("idle", format!("{} never took effect", idle.join(", "))));
+        }
         if self.held != [0; 2] {
             let [calls, instructions] = self.held;
             facts.push(("switches", format!("{calls} after system calls, {instructions} at instructions")));
@@ -511,6 +530,15 @@ impl Tally {
             facts.push((
                 "start-up",
                 format!("{} continued from a snapshot", count(self.from_snapshots, "run")),
+            ));
+        }
+        for program in self.uncopyable.iter().filter(|_| self.from_snapshots == 0 && self.checked.is_none()) {
+            let program = eraft_checker::text::message(program);
+            facts.push((
+                "snapshots",
+                format!(
+                    "none, because a fork would not copy the memory of {program}; see docs/testbed/SPEED.md"
+                ),
             ));
         }
         if let (runs @ 1.., states) = self.guided {

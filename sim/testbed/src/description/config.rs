@@ -8,7 +8,7 @@ use super::commands::Command;
 use super::nodes::Nodes;
 use super::oracles::Checks;
 use super::workload::Generate;
-use crate::plan::{DURATION_MAX, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
+use crate::plan::{DURATION_MAX, Fault, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
 use crate::rng::Rng;
 
 /// The guarantees that a sans-IO protocol expects from its transport.
@@ -32,6 +32,8 @@ pub(crate) struct Config {
     pub has_script: bool,
     /// The patterns of the enabled faults, or `None` for the default ones.
     pub fault_patterns: Option<Vec<String>>,
+    /// The faults that every plan has.
+    pub scripted_faults: Vec<Fault>,
     pub leader_label: String,
     /// The label of the node that performs actions, if it is not the leader.
     pub action_label: Option<String>,
@@ -145,6 +147,7 @@ impl Config {
             checks: Checks::default(),
             has_script: false,
             fault_patterns: None,
+            scripted_faults: Vec::new(),
             leader_label: "leader".to_owned(),
             action_label: None,
             actions: Vec::new(),
@@ -182,6 +185,11 @@ impl Config {
             ),
         };
         self.supported().filter(is_selected).collect()
+    }
+
+    /// The shortest fault phase in which all scripted faults can end.
+    pub fn scripted_ms(&self) -> u64 {
+        self.scripted_faults.iter().map(|fault| fault.at_ms + fault.duration_ms).max().unwrap_or(0)
     }
 
     /// Whether a fault may stop a thread inside a disk operation. A test that allows a crash inside a sync has no global locks

@@ -69,20 +69,22 @@ impl Words {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Time(pub Duration);
+pub(crate) struct Time<const MIN_MS: u64 = 1>(pub Duration);
 
-impl<'de> Deserialize<'de> for Time {
+impl<'de, const MIN_MS: u64> Deserialize<'de> for Time<MIN_MS> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let time =
             String::deserialize(deserializer).ok().and_then(|text| humantime::parse_duration(&text).ok());
-        let time = time.filter(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(time));
+        let time = time.filter(|time| (Duration::from_millis(MIN_MS)..=DURATION_MAX).contains(time));
         time.map(Self).ok_or_else(|| {
-            D::Error::custom(r#"expected a duration from 1 ms to one day, such as "5s" or "200ms""#)
+            D::Error::custom(format!(
+                r#"expected a duration from {MIN_MS} ms to one day, such as "5s" or "200ms""#
+            ))
         })
     }
 }
 
-impl Serialize for Time {
+impl<const MIN_MS: u64> Serialize for Time<MIN_MS> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&humantime::format_duration(self.0))
     }

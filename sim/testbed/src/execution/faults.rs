@@ -158,10 +158,22 @@ impl<'a> Faults<'a> {
             return None;
         }
         fault.until.iter().for_each(|event| observer.triggers.watch(event, 0, Purpose::End(place)));
-        observer.fault_began(place, &fault, &nodes, &story::fault(self.plan, &fault, &nodes, source));
+        let text = story::fault(self.plan, &fault, &nodes, source);
+        observer.fault_began(place, &fault, &nodes, &text, self.needs_occasion(&fault));
         let Fault { kind, amount, messages, in_write, .. } = fault;
         self.active.push(Active { place, kind, amount, nodes, messages, in_write, struck: Vec::new() });
         Some(kind)
+    }
+
+    /// Whether a fault has no effect unless its nodes do something in particular.
+    fn needs_occasion(&self, fault: &Fault) -> bool {
+        use FaultKind::*;
+        match fault.kind {
+            CrashAtSync | ProcessKill | DiskSlow | DiskFull | DiskError | DnsSlow => true,
+            // A sans-IO protocol has this fault only if all its messages are datagrams.
+            Duplicate => self.config.kind.disks().is_some(),
+            _ => fault.in_write.is_some(),
+        }
     }
 
     /// The nodes that a fault hits if it begins now.
@@ -215,7 +227,8 @@ impl<'a> Faults<'a> {
     }
 
     /// Records that `node` has reached the sync at which it loses power.
-    pub fn crash_at_sync(&mut self, node: NodeId) {
+    pub fn crash_at_sync(&mut self, node: NodeId, observer: &mut Observer) {
+        observer.fault_took_effect(FaultKind::CrashAtSync, node, 0);
         let is_armed =
             |active: &&mut Active| active.kind == FaultKind::CrashAtSync && active.nodes.contains(&node);
         self.active.iter_mut().filter(is_armed).for_each(|active| active.struck.push(node));
@@ -239,7 +252,8 @@ impl<'a> Faults<'a> {
 
     /// Records that the fault at a position has found what it has waited for.
     #[cfg(feature = "tokio")]
-    pub fn strike(&mut self, place: usize, node: NodeId) {
+    pub fn strike(&mut self, place: usize, node: NodeId, observer: &mut Observer) {
+        observer.outcome.hits.entry(place).and_modify(|hit| hit.is_idle = false);
         self.active
             .iter_mut()
             .filter(|active| active.place == place)

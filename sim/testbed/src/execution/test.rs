@@ -1,5 +1,6 @@
 //! Executes the runs of a test, each in its own process.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -36,9 +37,8 @@ const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
 /// The CPU time after which a run counts as stuck.
 const RUN_SECONDS_MAX: u32 = 60;
 
-/// Names the host that is running, for a run that is stuck. If the nodes run in this process, also returns a hint or an empty
-/// string.
-type Running = fn() -> Option<(String, Option<&'static str>)>;
+/// Says who is running in a run that is stuck, and where. It gets the backtrace of this process.
+type Running = fn(&str) -> Option<String>;
 pub(crate) static RUNNING: OnceLock<Running> = OnceLock::new();
 
 /// Runs a case in the current process. An error is a failure of the testbed, not of the tested code.
@@ -60,6 +60,8 @@ pub struct Test {
     /// Whether the tested code's standard output and error are shown.
     shows_output: AtomicBool,
     prepared: OnceLock<Result<Preparation, RunError>>,
+    /// The hashes of the candidates of shrinking that have passed. Later passes and rounds propose many of them again.
+    passed: Mutex<BTreeSet<u128>>,
 }
 
 impl Test {
@@ -79,6 +81,7 @@ impl Test {
             workers: Mutex::default(),
             shows_output: AtomicBool::new(false),
             prepared: OnceLock::new(),
+            passed: Mutex::default(),
         }
     }
 
@@ -290,11 +293,9 @@ fn timed_out(overrun: Option<Overrun>, place: &str) -> Outcome {
 
 /// The response of a run that has reached its time limit.
 fn report_timeout(overrun: Overrun, backtrace: &str) -> Vec<u8> {
-    let (who, hint) = RUNNING.get().and_then(|running| running()).unwrap_or(("the run".to_owned(), Some("")));
-    // This process has no backtrace of a host that runs in another one.
-    let place = hint
-        .map_or_else(|| "running".to_owned(), |hint| format!("in {}{hint}", backtrace::callers(backtrace)));
-    let outcome = timed_out(Some(overrun), &format!("; {who} was {place}"));
+    let place = RUNNING.get().and_then(|running| running(backtrace));
+    let place = place.unwrap_or_else(|| format!("the run was in {}", backtrace::callers(backtrace)));
+    let outcome = timed_out(Some(overrun), &format!("; {place}"));
     bincode::serialize(&Ok::<_, String>(outcome)).unwrap_or_default()
 }
 
@@ -325,6 +326,19 @@ impl Subject for AsSubject<'_> {
 
     fn run(&self, case: &Case<Plan>) -> Result<Outcome, RunError> {
         self.0.execute(case, &Attachment::None)
+    }
+
+    fn run_candidate(&self, case: &Case<Plan>, _: &Outcome) -> Result<Outcome, RunError> {
+        let bytes = serde_json::to_vec(case).map_err(|error| RunError::Internal(error.to_string()))?;
+        let hash = xxhash_rust::xxh3::xxh3_128(&bytes);
+        if lock(&self.0.passed).contains(&hash) {
+            return Ok(Outcome::default());
+        }
+        let outcome = self.run(case)?;
+        if outcome.violation.is_none() {
+            lock(&self.0.passed).insert(hash);
+        }
+        Ok(outcome)
     }
 }
 

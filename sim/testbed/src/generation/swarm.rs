@@ -47,13 +47,14 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         refines_disk: programs.is_some(),
         refines_threads: programs.is_some(),
         refines_root: programs.is_some(),
+        refines_programs: programs.is_some(),
         crash: None,
         members,
         spares,
         others: Vec::new(),
         roles: Default::default(),
         latency_us: latency_us(config, &mut rng),
-        fault_phase_ms: rng.spread(phase_ms / 4, phase_ms),
+        fault_phase_ms: rng.spread(phase_ms / 4, phase_ms).max(config.scripted_ms()),
         settings_seed: seed,
         settings: Default::default(),
         faults: Vec::new(),
@@ -77,7 +78,17 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         start_up::add(config, settings, &mut plan, seed);
     }
     writes::interrupt(config, &mut plan, seed);
+    add_scripted(config, &mut plan);
     plan
+}
+
+/// Adds the scripted faults that `plan` lacks. This comes last, so that nothing ties them to an event.
+pub(crate) fn add_scripted(config: &Config, plan: &mut Plan) {
+    for fault in &config.scripted_faults {
+        if !plan.faults.contains(fault) {
+            plan.faults.push(fault.clone());
+        }
+    }
 }
 
 pub(crate) fn latency_us(config: &Config, rng: &mut Rng) -> u64 {
@@ -108,6 +119,7 @@ pub(crate) fn dense_plan(config: &Config, generate: Generate, seed: u64) -> Plan
     plan.operations = operations(&config, &plan, generate, config.operations_max, &mut rng);
     plan.actions = actions(&config, &plan, DENSE_ACTIONS_MAX, &mut rng);
     writes::interrupt(&config, &mut plan, seed);
+    add_scripted(&config, &mut plan);
     plan
 }
 

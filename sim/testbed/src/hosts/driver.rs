@@ -150,6 +150,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
             timer_tick: self.plan.timer_tick_us * 1_000,
             refines_tcp: self.plan.refines_tcp,
             refines_threads: self.plan.refines_threads,
+            waits_fairly: self.plan.refines_programs,
         });
     }
 
@@ -272,7 +273,9 @@ impl<'a, S: Supervisor> Driver<'a, S> {
         }
         match halt {
             Halt::Interrupted => {}
-            Halt::AtSync(host) => self.faults.crash_at_sync(self.shared.node(host)),
+            Halt::AtSync(host) => {
+                self.shared.observe(|observer| self.faults.crash_at_sync(self.shared.node(host), observer))
+            }
             Halt::Exited(host, status) => match self.shared.excuse_of(host) {
                 Some(excuse) => {
                     self.supervisor.excuse(&self.shared, host, status, excuse);

@@ -78,7 +78,7 @@ impl<S: Supervisor> Driver<'_, S> {
     pub(super) fn kill_in_write(&mut self, TornWrite { id, host, path, stored, wanted }: TornWrite) {
         let (node, text) =
             (self.shared.node(host), format!("has written only {stored} of {wanted} bytes to {path}"));
-        self.faults.strike(id, node);
+        self.shared.observe(|observer| self.faults.strike(id, node, observer));
         self.shared.observe(|observer| observer.note(node, "lost", &text));
     }
 
@@ -87,7 +87,7 @@ impl<S: Supervisor> Driver<'_, S> {
         if let Some(place) = self.faults.awaits_child(node)
             && let Some(child) = self.supervisor.kill_child(&mut self.kernel, host)
         {
-            self.faults.strike(place, node);
+            self.shared.observe(|observer| self.faults.strike(place, node, observer));
             self.shared
                 .observe(|observer| observer.note(node, "fault", &format!("loses {child}, to SIGKILL")));
         }

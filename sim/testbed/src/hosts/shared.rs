@@ -16,6 +16,7 @@ use crate::execution::test::RUNNING;
 use crate::lock::lock;
 use crate::plan::events::Class;
 use crate::plan::{NodeId, Plan};
+use crate::recording::backtrace::callers;
 use crate::recording::observer::{Observer, WORLD};
 
 pub(crate) const STATICS_HINT: &str = "; if something is already initialized or locked, or hangs, the cause may be that statics \
@@ -25,10 +26,22 @@ pub(crate) const STATICS_HINT: &str = "; if something is already initialized or 
 /// The run of this process.
 static RUN: OnceLock<Arc<Shared>> = OnceLock::new();
 
-fn running() -> Option<(String, Option<&'static str>)> {
+/// The message about a stuck run names this many kinds of system call.
+const CALLS_LISTED_MAX: usize = 5;
+
+fn running(backtrace: &str) -> Option<String> {
     let shared = RUN.get()?;
-    let hint = if shared.has_restarted.load(Ordering::Relaxed) { STATICS_HINT } else { "" };
-    Some((shared.lane(kernel::running_host()?), shared.shares_statics.then_some(hint)))
+    if let Some(kernel::Activity { host, program, mut calls }) = kernel::last_activity() {
+        calls.truncate(CALLS_LISTED_MAX);
+        return Some(format!(
+            "{program} on {} was running, and mostly calling {}",
+            shared.lane(host),
+            calls.join(", ")
+        ));
+    }
+    let hint =
+        if shared.shares_statics && shared.has_restarted.load(Ordering::Relaxed) { STATICS_HINT } else { "" };
+    Some(format!("{} was in {}{hint}", shared.lane(kernel::running_host()?), callers(backtrace)))
 }
 
 registry::submit!(Listener::new(assertion_held));

@@ -1,5 +1,6 @@
 //! Passes the kernel's events to the observer.
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
 use eraft_testbed_os::kernel::{Event, Host, LastCall, Place};
@@ -7,6 +8,7 @@ use eraft_testbed_os::kernel::{Event, Host, LastCall, Place};
 use super::shared::Shared;
 use super::{inspection, processes, wire};
 use crate::lock::lock;
+use crate::plan::FaultKind;
 use crate::plan::events::Class;
 use crate::recording::observer::Observer;
 use crate::recording::outcome::{Remark, Taken};
@@ -77,7 +79,16 @@ impl Shared {
                 self.note_packet(observer, (from, to), age, is_delivered, data, ports)
             }
             Event::Synced(host, duration) => self.note_sync(observer, host, duration),
+            Event::Duplicated(from, to) => {
+                observer.fault_took_effect(FaultKind::Duplicate, self.node(from), 0);
+                observer.fault_took_effect(FaultKind::Duplicate, self.node(to), 0);
+            }
+            Event::LookedUp(host) => observer.fault_took_effect(FaultKind::DnsSlow, self.node(host), 0),
+            Event::CannotCopy(ref program) => observer.outcome.uncopyable = Some(program.clone()),
             Event::DiskError(host, kind) => {
+                let fault =
+                    if kind == ErrorKind::StorageFull { FaultKind::DiskFull } else { FaultKind::DiskError };
+                observer.fault_took_effect(fault, self.node(host), 0);
                 self.has_disk_error.fetch_or(1 << host, Ordering::Relaxed);
                 observer.event(self.node(host), "disk", format_args!("disk error: {kind}"));
             }
@@ -130,6 +141,7 @@ impl Shared {
 
     fn note_sync(&self, observer: &mut Observer, host: Host, duration: u64) {
         observer.record(self.node(host), "sync", &[]);
+        observer.fault_took_effect(FaultKind::DiskSlow, self.node(host), duration);
         self.note_disk_operation(observer, host, "sync");
         if let Some(drawing) = &mut observer.drawing {
             let began = observer.now.saturating_sub(duration) / 1_000;

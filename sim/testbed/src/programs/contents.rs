@@ -40,6 +40,8 @@ pub(super) struct Contents {
     pub container: Option<Container>,
     /// The working directory of the programs, in which relative paths begin.
     pub directory: PathBuf,
+    /// The absolute path of the test's directory on the real machine.
+    real_directory: PathBuf,
     /// Whether its texts have no placeholders.
     is_literal: bool,
     pub environment: Vec<(String, String)>,
@@ -58,7 +60,12 @@ impl Contents {
         let number = host
             .checked_sub(shared.nodes.len())
             .map_or_else(|| shared.plan.number(shared.node(host)), |it| it + 1);
-        let values = [shared.lane(host), number.to_string(), kernel::address(host).to_string()];
+        let values = [
+            shared.lane(host),
+            number.to_string(),
+            kernel::address(host).to_string(),
+            self.real_directory.display().to_string(),
+        ];
         let placeholders = if self.is_literal { &[][..] } else { &PLACEHOLDERS };
         move |text| {
             placeholders.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
@@ -69,7 +76,10 @@ impl Contents {
     pub fn new(hosts: &Hosts, place: &Place, directory: &Path) -> Result<Self, Invalid> {
         let container = Container::new(hosts, place, directory)?;
         let working = container.as_ref().map_or_else(|| "/data".into(), |it| it.directory.clone());
+        // The parent of a bare file name is empty.
+        let real_directory = directory.join(".").canonicalize().unwrap_or_else(|_| directory.to_owned());
         let mut contents = Self {
+            real_directory,
             container,
             directory: working.clone(),
             is_literal: hosts.service.is_some(),

@@ -203,7 +203,7 @@ impl Driver<'_, Programs<'_>> {
             }
         };
         self.kernel.add_disk_fault(DiskFault { id: 0, host: HOST, skipped: 0, effect });
-        self.shared.observe(|observer| observer.fault_began(0, fault, &[node], &text));
+        self.shared.observe(|observer| observer.fault_began(0, fault, &[node], &text, false));
     }
 
     fn note_error(&mut self, point: &Point, crash: &Crash, shortage: &mut Shortage) {

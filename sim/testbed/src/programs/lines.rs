@@ -52,6 +52,19 @@ impl Tail {
         lines.into_iter().map(|line| line.trim().chars().take(COMMAND_QUOTE.1).collect()).collect()
     }
 
+    /// Names the function in which a Go program has panicked, if it has.
+    pub fn go_panic(&self) -> Option<String> {
+        let text = String::from_utf8_lossy(&self.0);
+        let stack =
+            text.lines().skip_while(|line| !(line.starts_with("goroutine ") && line.ends_with("[running]:")));
+        // Each function is followed by an indented line with its file.
+        let calls = stack.skip(1).filter(|line| !line.starts_with('\t'));
+        let mut functions = calls.map_while(|line| Some(line.rsplit_once('(')?.0));
+        let is_runtime =
+            |name: &str| name == "panic" || name.starts_with("runtime.") || name.starts_with("internal/");
+        functions.find(|name| !is_runtime(name)).map(|name| format!(" | in {name}"))
+    }
+
     /// Ends a message about a command with its last lines.
     pub fn quote(&self, skips_stacks: bool) -> String {
         let lines = self.lines(skips_stacks);
@@ -70,7 +83,7 @@ pub(super) struct Lines {
     partial: [Vec<u8>; 2],
     /// The start of the last line that is not blank.
     last: Vec<u8>,
-    errors: Tail,
+    pub errors: Tail,
 }
 
 impl Lines {
@@ -109,6 +122,15 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn go_panic_names_the_first_function_outside_the_runtime() {
+        let mut tail = Tail::default();
+        tail.add(b"panic: nil map\n");
+        assert_eq!(tail.go_panic(), None);
+        tail.add(b"\ngoroutine 7 [running]:\npanic({0x4, 0x5})\n\t/go/panic.go:1\nmain.(*Store).Put(0xc0)\n\t/src/a.go:4 +0x25\n");
+        assert_eq!(tail.go_panic().unwrap(), " | in main.(*Store).Put");
+    }
 
     #[test]
     fn quote_ends_with_the_error_above_a_stack_trace() {

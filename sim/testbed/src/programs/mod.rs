@@ -6,6 +6,7 @@ mod contents;
 mod crash_points;
 mod crash_watch;
 mod engine;
+mod hangs;
 mod inbox;
 mod installation;
 mod launch;

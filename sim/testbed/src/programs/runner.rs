@@ -5,6 +5,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::hangs;
 use super::inbox::FIRST_LABEL;
 use super::lines::Tail;
 use super::run::Run;
@@ -21,7 +22,6 @@ use crate::recording::property::{Claim, Property};
 use crate::rng::Rng;
 use eraft_testbed_os::kernel::{self, Host, Kernel};
 
-const THREADS_LISTED_MAX: usize = 6;
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
 const PREPARED_BYTES_MAX: usize = 1 << 30;
@@ -291,14 +291,11 @@ impl<'a> Runner<'a> {
         if let Some((label, late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since)) {
             let (tail, is_first) = (self.take_tail(*label), !self.shared.has_failed());
             self.fail(late, " does not finish", &format!("has not finished {}{tail}", self.limit()));
-            // The digest must not depend on a program's symbols. The shell comes first, and matters least.
-            let threads = kernel.describe_threads(late.host, *label);
-            let last = &threads[threads.len().saturating_sub(THREADS_LISTED_MAX)..];
-            let places =
-                (is_first && !last.is_empty()).then(|| format!("; its threads are {}", last.join("; ")));
-            self.shared.observe(|it| {
-                it.outcome.violation.iter_mut().for_each(|it| it.message.extend(places.clone()))
-            });
+            if is_first {
+                // The digest must not depend on a program's symbols.
+                let waits = hangs::describe(kernel, &self.shared, late.host, *label);
+                self.shared.observe(|it| it.outcome.violation.iter_mut().for_each(|it| it.message += &waits));
+            }
         }
         if self.shared.has_failed() {
             return Ok(());
@@ -505,11 +502,9 @@ impl<'a> Runner<'a> {
 
     /// Ends a message about a command with its last output.
     fn take_tail(&self, label: u32) -> String {
-        lock(&self.run.inbox)
-            .tails
-            .remove(&label)
-            .unwrap_or_default()
-            .quote(self.shared.plan.follows_conventions)
+        let tail = lock(&self.run.inbox).tails.remove(&label).unwrap_or_default();
+        let function = tail.go_panic().filter(|_| self.shared.plan.refines_programs);
+        tail.quote(self.shared.plan.follows_conventions) + &function.unwrap_or_default()
     }
 
     fn limit(&self) -> String {

@@ -323,7 +323,7 @@ impl<P: Protocol> Engine<'_, P> {
         let (node, now) = (&mut self.nodes[position], self.observer.now);
         let id = node.id;
         if node.process.is_some() && node.device.has_failed() {
-            self.faults.crash_at_sync(id);
+            self.faults.crash_at_sync(id, &mut self.observer);
         }
         let (percent, offset) = self.faults.clock(id);
         node.clock.adjust(now, percent, offset);

@@ -10,7 +10,7 @@ use eraft_testbed_os::stored::Place;
 use serde::{Deserialize, Serialize};
 
 use super::crash::CrashReport;
-use crate::plan::{NodeId, Switch};
+use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
 
@@ -58,6 +58,8 @@ pub(crate) struct Outcome {
     pub fails_on_warnings: bool,
     /// Whether the run has continued from a snapshot, which its worker then holds.
     pub is_from_snapshot: bool,
+    /// The program that has prevented a snapshot.
+    pub uncopyable: Option<String>,
     pub sim_seconds: f64,
     pub core_seconds: f64,
     /// The whole trace or the HTML timeline, if one was requested.
@@ -93,6 +95,9 @@ impl Remark {
 /// A fault as it has happened. Times are in microseconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hit {
+    pub kind: FaultKind,
+    /// Whether the fault needs an occasion, such as a sync, and has not had one.
+    pub is_idle: bool,
     pub nodes: Vec<NodeId>,
     pub text: String,
     pub began: u64,
@@ -150,6 +155,11 @@ pub(crate) fn can_repeat(fingerprint: &str) -> bool {
 }
 
 impl Outcome {
+    /// The faults of `plan` that have taken effect.
+    pub fn effective_faults<'a>(&self, plan: &'a Plan) -> impl Iterator<Item = &'a Fault> {
+        self.hits.iter().filter(|(_, hit)| !hit.is_idle).filter_map(|(place, _)| plan.faults.get(*place))
+    }
+
     pub fn is_cut_short(&self) -> bool {
         is_cut_short(self.violation.as_ref(), &self.events)
     }

@@ -97,7 +97,8 @@ pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
             }
             _ => "to the end".to_owned(),
         };
-        events.push((hit.began, format!("{}, {length}", hit.text)));
+        let remark = if hit.is_idle { " (no effect)" } else { "" };
+        events.push((hit.began, format!("{}, {length}{remark}", hit.text)));
     }
     // A run whose process has died reports nothing.
     for planned in plan.faults.iter().filter(|_| outcome.events.records == 0) {

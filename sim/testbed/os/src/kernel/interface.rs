@@ -223,6 +223,8 @@ pub struct Options {
     pub refines_tcp: bool,
     /// A thread of a program yields while it spins, and time passes between its readings of a clock.
     pub refines_threads: bool,
+    /// A system call waits only for the readings of a clock that have preceded it, so that later ones cannot starve it.
+    pub waits_fairly: bool,
 }
 
 /// A packet with its addresses. A host's own address stands for its loopback address.
@@ -319,6 +321,12 @@ pub enum Event<'a> {
     },
     /// A packet has been delivered, under [`Options::captures`].
     Captured(Frame<'a>),
+    /// A datagram from the first host to the second has been duplicated.
+    Duplicated(Host, Host),
+    /// A host has asked the simulated resolver for a name. Programs find the hosts in a file instead.
+    LookedUp(Host),
+    /// No snapshot was taken, because a fork would not copy the program with this name.
+    CannotCopy(String),
     /// A sync has completed after this many nanoseconds.
     Synced(Host, u64),
     /// A host's disk has changed, by a `write`, `resize`, `create`, `rename`, `link` or `remove`.

@@ -52,6 +52,7 @@ mod supervisor;
 mod trap;
 mod waiting;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::marker::PhantomData;
 use std::net::Ipv4Addr;
@@ -59,6 +60,8 @@ use std::os::fd::{FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
+pub(crate) use calls::recent::is_changing as is_noting_call;
+pub use calls::recent::{Activity, last_activity};
 pub use child::Child;
 pub use container::{Container, HostSetup, Volume, VolumeSource};
 pub(crate) use entry::{abandon, forked_call, is_booted, system_call};
@@ -169,6 +172,13 @@ impl Kernel {
     /// Describes where the threads of the [`Child`] with a label and of its descendants are.
     pub fn describe_threads(&mut self, host: Host, label: u32) -> Vec<String> {
         entry::with(|state| state.describe_threads(host, label))
+    }
+
+    /// The hosts and ports to which the programs with a label are connected.
+    pub fn peers(&mut self, host: Host, label: u32) -> BTreeSet<(Host, u16)> {
+        entry::with(|state| {
+            state.labelled(host, label).into_iter().flat_map(|program| state.peers_of(program)).collect()
+        })
     }
 
     /// Sets the system calls and the instructions at which programs are preempted.

@@ -31,6 +31,8 @@ fn resolve(name: Option<&str>, family: c_int, flags: c_int) -> Vec<IpAddr> {
                         .iter()
                         .any(|it| it.eq_ignore_ascii_case(name.trim_end_matches('.')))
                 });
+                let own = state.host();
+                state.trace(super::Event::LookedUp(own));
                 (
                     host.map(|host| state.address(host, family == libc::AF_INET6)),
                     state.machine(state.host()).conditions.lookup_delay,

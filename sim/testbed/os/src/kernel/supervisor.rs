@@ -79,6 +79,7 @@ fn finish(kernel: &mut Processes, call: &Call, result: isize, mut is_suspended: 
 
 /// Returns `None` if the thread is suspended or has ended.
 fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
+    calls::recent::note(kernel.host(), kernel.started_as(), call.number);
     if call.number == libc::SYS_rt_sigaction {
         kernel.restore_handler(call.arguments[0] as i32);
     }

@@ -3,6 +3,7 @@
 //! The names of the fields are the keys of a test file, which `docs/testbed/TEST_FILE.md` describes.
 
 pub(crate) mod containers;
+mod injections;
 mod rules;
 mod settings;
 
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::commands::Stage;
 use super::values::{Lines, Size, Time, Words};
 
-pub(crate) const PLACEHOLDERS: [&str; 3] = ["{{host}}", "{{number}}", "{{address}}"];
+pub(crate) const PLACEHOLDERS: [&str; 4] = ["{{host}}", "{{number}}", "{{address}}", "{{directory}}"];
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,6 +49,7 @@ pub(crate) struct ProgramTest {
     pub directory: PathBuf,
     pub operations: Option<u64>,
     pub faults: Option<Vec<String>>,
+    pub inject: Vec<injections::Injection>,
     pub signals: Vec<Signal>,
     pub warm_up: Option<Time>,
     pub fault_phase: Option<Time>,

@@ -1,5 +1,7 @@
 //! Derives the settings from which plans are generated.
 
+use std::time::Duration;
+
 use super::{FirstNode, Invalid, Place, ProgramTest, Protocol};
 use crate::description::commands::Command;
 use crate::description::config::{Config, Disks, Kind, ProgramSettings};
@@ -59,6 +61,8 @@ impl ProgramTest {
         ] {
             *setting = time.map_or(*setting, |time| time.0);
         }
+        config.scripted_faults = self.scripted_faults()?;
+        config.fault_phase = config.fault_phase.max(Duration::from_millis(config.scripted_ms()));
         (config.calm, config.checks.recovery) =
             (self.calm_phase.map(|it| it.0), self.recovers_within.map(|it| it.0));
         let consistency = self.consistency.as_deref().map(str::parse).transpose();

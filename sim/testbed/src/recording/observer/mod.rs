@@ -21,7 +21,7 @@ use super::outcome::{Events, Hit, Outcome, Remark, violation};
 use super::triggers::Triggers;
 use crate::description::config::Config;
 use crate::plan::events::Class;
-use crate::plan::{Fault, MS, NodeId, Plan};
+use crate::plan::{Fault, FaultKind, MS, NodeId, Plan};
 
 /// The lane of events that belong to no node.
 pub(crate) const WORLD: NodeId = 0;
@@ -295,13 +295,29 @@ impl Observer {
         }
     }
 
-    pub fn fault_began(&mut self, place: usize, fault: &Fault, nodes: &[NodeId], text: &str) {
+    pub fn fault_began(&mut self, place: usize, fault: &Fault, nodes: &[NodeId], text: &str, is_idle: bool) {
         self.record(WORLD, fault.kind.id(), text.as_bytes());
-        let hit = Hit { nodes: nodes.to_vec(), text: text.to_owned(), began: self.now / 1_000, ended: None };
+        let hit = Hit {
+            kind: fault.kind,
+            is_idle,
+            nodes: nodes.to_vec(),
+            text: text.to_owned(),
+            began: self.now / 1_000,
+            ended: None,
+        };
         self.outcome.hits.insert(place, hit);
         self.unavailable.extend(nodes.iter().filter(|_| fault.is_lasting));
         if let Some(drawing) = &mut self.drawing {
             drawing.fault(self.now, place, fault.kind, nodes, text);
+        }
+    }
+
+    /// Notes that the faults of `kind` on `node` have had their occasion, if they were active in the last `duration` nanoseconds.
+    pub fn fault_took_effect(&mut self, kind: FaultKind, node: NodeId, duration: u64) {
+        let since_us = self.now.saturating_sub(duration) / 1_000;
+        for hit in self.outcome.hits.values_mut().filter(|hit| hit.kind == kind && hit.nodes.contains(&node))
+        {
+            hit.is_idle &= hit.ended.is_some_and(|ended| ended < since_us);
         }
     }
 

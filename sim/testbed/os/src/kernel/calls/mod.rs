@@ -4,6 +4,7 @@
 mod arguments;
 #[cfg(test)]
 mod manual;
+pub(super) mod recent;
 mod strace;
 mod table;
 

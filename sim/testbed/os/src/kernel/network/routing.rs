@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use libc::{IPPROTO_TCP, SO_REUSEADDR, SO_REUSEPORT, SOL_SOCKET};
 
 use super::Network;
-use super::endpoint::Socket;
+use super::endpoint::{Endpoint, Socket};
 use super::tcp::Segment;
 use super::udp::Datagram;
 use crate::kernel::abi::{Result, errno};
@@ -65,6 +65,14 @@ impl Network {
     pub(super) fn route(&self, from: Host, ip: IpAddr) -> Option<Host> {
         let is_local = ip.is_loopback() || ip.is_unspecified();
         if is_local { Some(from) } else { self.hosts().find(|host| self.address(*host, ip.is_ipv6()) == ip) }
+    }
+
+    /// The hosts and ports to which the sockets of a program are connected.
+    pub fn peers_of(&self, program: usize) -> impl Iterator<Item = (Host, u16)> {
+        self.descriptors_of(program).filter_map(|(_, id)| {
+            let remote = self.get::<Endpoint>(id)?.socket.remote?;
+            Some((self.route(self.host_of(id), remote.ip())?, remote.port()))
+        })
     }
 
     /// Binds a socket if necessary. Returns the source and the destination of its packets to the `sockaddr` in `name`.

@@ -204,6 +204,7 @@ impl Network {
         let from = self.host_of(sender);
         let (at, link, mut random) = self.sample(from, to);
         if random.percent(link.duplicate_percent) {
+            self.trace(Event::Duplicated(from, to));
             let copy = Payload::Datagram(Box::new(datagram.clone()));
             self.transmit(at + random.below(20 * link.latency.1), sender, to, copy);
         }
@@ -236,6 +237,7 @@ impl Network {
                     hops: datagram.hops,
                     data,
                 };
+                self.trace(Event::LookedUp(packet.to));
                 let at = self.now() + self.machine(packet.to).conditions.lookup_delay;
                 self.transmit(at, packet.sender, packet.to, Payload::Datagram(Box::new(reply)));
             }

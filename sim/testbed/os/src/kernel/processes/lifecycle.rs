@@ -59,6 +59,7 @@ impl Processes {
             next: Some(Next::End(Ending::Returns(0))),
             sent: Default::default(),
             readings: 0,
+            last_known_reading: 0,
             spinner: Default::default(),
             polls: 0,
             lineage,

@@ -99,6 +99,8 @@ struct Traced {
     polls: u64,
     /// The number of times that it has read a clock since its last other system call.
     readings: usize,
+    /// Its host's last reading when it reached its current system call.
+    last_known_reading: u64,
     spinner: spinning::Spinner,
     lineage: switches::Lineage,
     /// The time until which a switch keeps it from running.
@@ -202,6 +204,11 @@ impl Processes {
     fn program_name(&mut self, number: usize) -> String {
         let name = self.executable(number).rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         String::from_utf8_lossy(name).into_owned()
+    }
+
+    /// The name under which the calling program was started.
+    pub fn started_as(&self) -> &str {
+        self.tasks[self.caller()].started_as.as_deref().unwrap_or("the node")
     }
 
     /// Describes the calling thread, whose last call is `text`.

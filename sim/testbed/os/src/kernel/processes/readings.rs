@@ -89,11 +89,16 @@ impl Processes {
         } else {
             self.traced().readings = 0;
         }
+        self.traced().last_known_reading = self.populations[self.host()].readings.last;
     }
 
-    /// Blocks the calling thread before a new call, if its host has read a time that has not come yet.
+    /// Blocks the calling thread before a new call, if its host has read a time that has not come yet. The call cannot
+    /// pass on what other threads read while it waits.
     pub fn await_clock(&mut self, call: &Call) -> bool {
-        let last = self.populations[self.host()].readings.last;
+        let last = match self.options.waits_fairly {
+            true => self.traced().last_known_reading,
+            false => self.populations[self.host()].readings.last,
+        };
         let is_ahead = call.attempts == 0 && last > self.time(self.host(), false);
         if is_ahead {
             self.block_exactly(last);

@@ -7,6 +7,7 @@
 use std::io;
 
 use super::{Next, Processes, template};
+use crate::kernel::interface::Event;
 use crate::kernel::native::image::{self, Image};
 use crate::kernel::native::mirror::Backup;
 use crate::kernel::native::tracee::{self, Tracee};
@@ -47,7 +48,11 @@ impl Processes {
                 && !process.threads.iter().any(has_signal)
                 && process.real.is_some_and(|real| image::can_copy(real, &backups))
         };
-        if !self.has_programs() || !programs.iter().all(can_copy) {
+        if let Some(number) = programs.iter().copied().find(|number| !can_copy(number)) {
+            let name = self.program_name(number);
+            self.trace(Event::CannotCopy(name));
+            return Ok(None);
+        } else if !self.has_programs() {
             return Ok(None);
         }
         let mut images = Vec::new();
