@@ -12,7 +12,9 @@ use eraft_testbed_core::plural::{count, count_of};
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
 use eraft_testbed_core::{RunResult, files, output};
+use eraft_testbed_os::interrupt;
 
+use super::parallel::unless_interrupted;
 use super::paths;
 use super::progress::Progress;
 use crate::execution::request::{Attachment, Request};
@@ -53,7 +55,7 @@ pub(super) struct Shrink {
     /// The file to write. The default is the artifact's name with the extension .min.json.
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Stop after this wall-clock time, and keep the smallest plan so far.
+    /// Stop after this wall-clock time or at Ctrl-C, and keep the smallest plan so far.
     #[arg(long, default_value_t = SECONDS_MAX)]
     seconds: u64,
     /// The number of parallel runs. The default is the number of CPUs.
@@ -221,12 +223,12 @@ pub(super) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// The callback of a search, which shows its progress, and ends it after a time.
+/// The callback of a search, which shows its progress, and ends it after a time or an interrupt.
 pub(super) fn watch_shrinking(seconds: u64) -> impl Fn(u64, &Plan) -> ControlFlow<()> + Sync {
     let progress = Progress::new();
     move |runs, plan| {
         progress.show(|| format!("shrunk to {} in {}", size(plan, None), count(runs, "run")));
-        if progress.elapsed().as_secs() < seconds {
+        if progress.elapsed().as_secs() < seconds && !interrupt::is_requested() {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
@@ -242,19 +244,39 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
         artifact.violation.as_ref().ok_or_else(|| named(&"the run passed, so there is nothing to shrink"))?;
     let (subject, progress) = (AsSubject(test), watch_shrinking(arguments.seconds));
     let effort = Effort { jobs: super::jobs(arguments.jobs), runs_max: SHRINK_RUNS_MAX };
+    let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));
+    interrupt::catch();
     let mut search =
         match Search::new(&subject, artifact.case.clone(), &wanted.fingerprint, effort, &progress) {
+            Err(_) if interrupt::is_requested() => {
+                artifact.write(&path)?;
+                output::line(
+                    out,
+                    format!(
+                        "interrupted before the first run ended; {} has the unshrunk plan",
+                        path.display()
+                    ),
+                )?;
+                return Ok(0);
+            }
             Err(ShrinkError::Run(error)) => return Err(error.into()),
             search => search.map_err(|error| named(&error))?,
         };
     let before = size(&artifact.case.plan, Some(&search.outcome));
-    search.repeat(crate::search::shrink::round)?;
-    search.confirm()?;
+    unless_interrupted(search.repeat(crate::search::shrink::round))?;
+    if !interrupt::is_requested() {
+        unless_interrupted(search.confirm())?;
+    }
     Progress::clear();
-    let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));
     Artifact::new(&artifact.test, artifact.found_by, &search.best, &search.outcome).write(&path)?;
     let after = size(&search.best.plan, Some(&search.outcome));
-    let limit = if search.is_over() { ", stopped at the limit" } else { "" };
+    let limit = if interrupt::is_requested() {
+        ", interrupted"
+    } else if search.is_over() {
+        ", stopped at the limit"
+    } else {
+        ""
+    };
     output::line(out, format!("shrunk from {before} to {after} ({}{limit})", count(search.runs, "run")))?;
     print_run(out, &search.best.plan, &search.outcome)?;
     // Tests of external programs are not run by `cargo test`, for which `keep` saves a regression.

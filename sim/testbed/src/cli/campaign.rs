@@ -11,10 +11,10 @@ use eraft_testbed_core::{Case, RunError, RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::corpus::{self, Corpus, Entry};
-use super::fuzz::{Arguments, Caller, Strategy, annotated_file};
+use super::fuzz::{Arguments, Caller, Strategy, TimeUsed, annotated_file};
 use super::groups::Grouper;
 use super::log::Log;
-use super::progress::Progress;
+use super::progress::{Progress, watch_run};
 use super::proposals::{LAG, Proposals};
 use super::report::{self, Exhibit};
 use super::tally::{ARTIFACTS_MAX, Failed, Tally};
@@ -45,6 +45,7 @@ struct Campaign<'a, W> {
     /// The time limit in seconds, which counts from `begun`.
     limit: Option<f64>,
     begun: Instant,
+    shrinking_time: Duration,
     guide: Option<Guide>,
     /// The plans of the corpus for which there was no time. They stay in it.
     unused_plans: Vec<Case<Plan>>,
@@ -68,6 +69,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
         out,
         limit: arguments.limit(&log.head).map(|limit| limit - log.seconds_used()),
         begun: Instant::now(),
+        shrinking_time: Duration::ZERO,
         guide: guides.then(Guide::default),
         unused_plans: Vec::new(),
         is_repeatable: log.total.runs == 0 && corpus.is_none(),
@@ -190,7 +192,9 @@ impl<W: Write> Campaign<'_, W> {
             // The first seed always runs twice, so that even a short campaign notices nondeterminism.
             let (percent, is_first) = (u64::from(arguments.check_determinism), (done, position) == (0, 0));
             let twice = (is_first && percent > 0) || Rng::new(seed, "determinism").percent(percent);
-            let outcome = if twice { run_twice } else { Test::execute }(test, &case, &attachment);
+            let execute = if twice { run_twice } else { Test::execute };
+            let run = || execute(test, &case, &attachment);
+            let outcome = if test.config.kind.programs().is_some() { watch_run(seed, run) } else { run() };
             let outcome = outcome.inspect_err(|_| proposals.close());
             Some(outcome.map(|outcome| (position, Trial { seed, origin, case }, outcome)))
         };
@@ -323,30 +327,44 @@ impl<W: Write> Campaign<'_, W> {
     }
 
     fn grouper(&self, fingerprint: &str) -> Grouper {
-        let (limit, seconds) = self.arguments.shrinking(self.test, fingerprint);
+        let time = self.limit.map(|limit| TimeUsed {
+            limit,
+            total: self.begun.elapsed().as_secs_f64(),
+            shrinking: self.shrinking_time.as_secs_f64(),
+        });
+        let (limit, seconds) = self.arguments.shrinking(self.test, fingerprint, time);
         Grouper { jobs: self.jobs(), limit, seconds }
     }
 
     /// Shrinks the failure that waits for it, and stores the result if it is the first of its group. After an interrupt, the
-    /// failure keeps waiting.
+    /// failure keeps waiting, and the smallest plan so far gets an artifact.
     fn shrink(&mut self) -> Result<(), Failure> {
         let (Some(trial), Some(failed)) = (self.log.unshrunk.clone(), self.log.total.failures.last()) else {
             return Ok(());
         };
         let fingerprint = failed.violation.fingerprint.clone();
+        let begun = Instant::now();
         let shrunk = self.grouper(&fingerprint).shrink(self.test, &trial, &fingerprint)?;
-        if interrupt::is_requested() {
-            return Ok(());
-        }
+        self.shrinking_time += begun.elapsed();
         if let Some(shrunk) = shrunk {
+            let artifact = Artifact::new(&self.test.config.name, trial.seed, &shrunk.case, &shrunk.outcome);
+            let path = self.artifact_path(&trial, &artifact);
+            if interrupt::is_requested() {
+                let path = path.with_extension("partial.json");
+                artifact.write(&path)?;
+                return output::line(
+                    self.out,
+                    format!("shrinking was interrupted; {} continues it", paths::command("shrink", &path)),
+                );
+            }
             self.log.recent.shrinking_runs += shrunk.runs;
             if self.log.total.groups_of(&fingerprint).all(|needs| *needs != shrunk.needs) {
-                let artifact =
-                    Artifact::new(&self.test.config.name, trial.seed, &shrunk.case, &shrunk.outcome);
-                let path = self.artifact_path(&trial, &artifact).with_extension(corpus::SHRUNK);
+                let path = path.with_extension(corpus::SHRUNK);
                 artifact.write(&path)?;
                 self.exhibit(&trial, &artifact, &path, &shrunk.outcome, Some(shrunk.needs));
             }
+        } else if interrupt::is_requested() {
+            return Ok(());
         }
         self.log.unshrunk = None;
         self.log.write()

@@ -72,9 +72,9 @@ pub(super) struct Arguments {
     /// The maximum number of groups for each kind of failure. With 0, only the first failure gets an artifact.
     #[arg(long, value_name = "COUNT", default_value_t = 8, requires = "keep_going")]
     groups: usize,
-    /// The wall-clock time for shrinking the failure that ends the campaign, for the report. The default is 20 for a test file
-    /// or with --corpus, and else 0.
-    #[arg(long, value_name = "SECONDS", conflicts_with = "keep_going")]
+    /// The wall-clock time for shrinking a failure. The default is 20 for a test file or with --corpus, and else 0. With
+    /// --keep-going, it is a fifth of the time limit, if there is one.
+    #[arg(long, value_name = "SECONDS")]
     shrink_seconds: Option<u64>,
     /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
     /// program crashed or a failure was excused.
@@ -103,6 +103,22 @@ pub(super) struct Arguments {
     pub caller: Caller,
 }
 
+/// How a campaign has used its time limit so far, in seconds.
+#[derive(Clone, Copy)]
+pub(super) struct TimeUsed {
+    pub limit: f64,
+    pub total: f64,
+    pub shrinking: f64,
+}
+
+impl TimeUsed {
+    /// The seconds for one more failure. The search keeps half of the limit, so that a frequent failure does not hide the others.
+    fn for_shrinking(self, wanted: Option<u64>) -> u64 {
+        let wanted = wanted.map_or(self.limit / 5.0, |seconds| seconds as f64);
+        wanted.min(self.limit - self.total).min(self.limit / 2.0 - self.shrinking).ceil() as u64
+    }
+}
+
 impl Arguments {
     /// The campaign of plain `cargo test`.
     pub(super) fn fixed(seeds: u64) -> Self {
@@ -128,9 +144,13 @@ impl Arguments {
     }
 
     /// The maximum number of groups for a kind of failure, and the seconds for shrinking one failure of it.
-    pub(super) fn shrinking(&self, test: &Test, fingerprint: &str) -> (usize, u64) {
+    pub(super) fn shrinking(&self, test: &Test, fingerprint: &str, time: Option<TimeUsed>) -> (usize, u64) {
         if self.keep_going {
-            return (self.groups, u64::MAX);
+            let seconds = match time {
+                Some(time) => time.for_shrinking(self.shrink_seconds),
+                None => self.shrink_seconds.unwrap_or(u64::MAX),
+            };
+            return (if seconds == 0 { 0 } else { self.groups }, seconds);
         }
         let is_wanted = test.config.kind.programs().is_some() || self.corpus.is_some();
         let seconds = self.shrink_seconds.unwrap_or(if is_wanted { SHRINK_SECONDS_DEFAULT } else { 0 });
@@ -181,4 +201,20 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
         tallies.push(tally);
     }
     tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shrinking_keeps_to_the_time_limit_and_leaves_half_to_the_search() {
+        let seconds =
+            |total, shrinking, wanted| TimeUsed { limit: 100.0, total, shrinking }.for_shrinking(wanted);
+        assert_eq!(seconds(3.0, 0.0, None), 20);
+        assert_eq!(seconds(3.0, 0.0, Some(30)), 30);
+        assert_eq!(seconds(50.0, 45.0, None), 5);
+        assert_eq!(seconds(98.0, 0.0, Some(30)), 2);
+        assert_eq!(seconds(101.0, 0.0, None), 0);
+    }
 }

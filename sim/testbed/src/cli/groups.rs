@@ -1,13 +1,12 @@
 //! Groups the failures of one oracle by what their shrunk plans need, so that a frequent bug does not hide a rare one.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use eraft_testbed_core::shrink::{Effort, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunError};
-use eraft_testbed_os::interrupt;
 
 use super::artifacts::watch_shrinking;
+use super::parallel::unless_interrupted;
 use super::tally::Tally;
 use super::trial::{Origin, Trial};
 use crate::execution::test::{AsSubject, Test};
@@ -36,7 +35,7 @@ fn category(kind: FaultKind) -> &'static str {
 
 /// The categories of a run's faults, its actions, and its settings that do not have their first value.
 fn needs(plan: &Plan, outcome: &Outcome) -> Vec<String> {
-    let faults = outcome.hits.keys().filter_map(|place| plan.faults.get(*place));
+    let faults = outcome.effective_faults(plan);
     let faults =
         faults.map(|it| if it.is_lasting { "a minority down" } else { category(it.kind) }.to_owned());
     let actions = plan.actions.iter().map(|action| action.name.clone());
@@ -86,17 +85,14 @@ impl Grouper {
             return Ok(None);
         }
         let (subject, effort) = (AsSubject(test), Effort { jobs: self.jobs, runs_max: RUNS_MAX });
-        let watch = watch_shrinking(self.seconds);
-        let progress = |runs, plan: &Plan| {
-            if interrupt::is_requested() { ControlFlow::Break(()) } else { watch(runs, plan) }
-        };
+        let progress = watch_shrinking(self.seconds);
         let mut search = match Search::new(&subject, trial.case.clone(), fingerprint, effort, &progress) {
             Ok(search) => search,
             Err(ShrinkError::Run(error)) => return Err(error),
             Err(ShrinkError::Another { .. }) => return Ok(None),
         };
         if trial.origin != Origin::Shrunk {
-            search.repeat(crate::search::shrink::quick_round)?;
+            unless_interrupted(search.repeat(crate::search::shrink::quick_round))?;
         }
         let needs = needs(&search.best.plan, &search.outcome);
         Ok(Some(Shrunk { needs, runs: search.runs, case: search.best, outcome: search.outcome }))

@@ -30,6 +30,6 @@ pub(super) fn run<T: Send>(
 }
 
 /// An interrupt cancels the runs in progress, which then end with errors. The results so far must still be reported.
-pub(super) fn unless_interrupted(result: Result<(), Failure>) -> Result<(), Failure> {
+pub(super) fn unless_interrupted<E>(result: Result<(), E>) -> Result<(), E> {
     if interrupt::is_requested() { Ok(()) } else { result }
 }

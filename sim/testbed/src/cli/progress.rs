@@ -3,12 +3,14 @@
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use crate::lock::lock;
 
 /// The time between two updates of a terminal's last line, and that between two lines in a log.
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
+const SLOW_RUN: Duration = Duration::from_secs(20);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// Whether the last line of the terminal is a progress line.
@@ -56,6 +58,21 @@ impl Progress {
             let _ = write!(std::io::stderr(), "{ERASE_LINE}");
         }
     }
+}
+
+/// Does the `run` of a seed, and says so if it takes long. Results come in order, so it delays all other progress.
+pub(super) fn watch_run<T>(seed: u64, run: impl FnOnce() -> T) -> T {
+    let (_until_done, done) = mpsc::channel::<()>();
+    // Without the thread, only the notice is missing.
+    let _ = std::thread::Builder::new().spawn(move || {
+        let progress = Progress::new();
+        while done.recv_timeout(SLOW_RUN) == Err(RecvTimeoutError::Timeout) {
+            progress.show(|| format!("seed {seed} is still running"));
+        }
+        // Dropping it would erase the campaign's own line.
+        std::mem::forget(progress);
+    });
+    run()
 }
 
 impl Drop for Progress {

@@ -8,6 +8,7 @@ use eraft_testbed_os::stored::{ANY_POINT, Place};
 
 use crate::description::config::Config;
 use crate::execution::test::AsSubject;
+use crate::plan::events::Class;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::outcome::Outcome;
 
@@ -20,6 +21,7 @@ const ALONE_MAX: usize = 32;
 
 /// The passes that only remove faults, operations and unusual settings.
 pub(crate) fn quick_round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    remove_wholesale(search)?;
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
     search.each(|plan, _| without_random_switches(plan))?;
     remove_parts(search, 0)?;
@@ -34,6 +36,7 @@ pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
         return super::crash::round(search);
     }
     let config = &search.subject.0.config;
+    remove_wholesale(search)?;
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
     search.each(|plan, _| without_random_switches(plan))?;
     remove_parts(search, 0)?;
@@ -48,6 +51,45 @@ pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
         remove_parts(search, OTHER_SEEDS)?;
     }
     Ok(())
+}
+
+/// A run of programs takes seconds, so the first candidates remove much at a time. Switches go first, because they slow a run down.
+fn remove_wholesale(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    if search.subject.0.config.kind.programs().is_none() {
+        return Ok(());
+    }
+    search.each(|plan, outcome| edit(plan, |plan| drop_switches(plan, outcome)))?;
+    search.each(|plan, outcome| {
+        edit(plan, |plan| plan.faults = outcome.effective_faults(plan).cloned().collect())
+    })?;
+    search.each(|plan, _| fewer_kinds(plan))
+}
+
+/// A fault that was tied to a switch keeps its time and its nodes.
+fn drop_switches(plan: &mut Plan, outcome: &Outcome) {
+    plan.switching = None;
+    plan.holding = None;
+    plan.switches.clear();
+    for (place, fault) in plan.faults.iter_mut().enumerate() {
+        if let Some(hit) = outcome.hits.get(&place)
+            && fault.trigger.take_if(|trigger| trigger.event.class == Class::Switch).is_some()
+        {
+            fault.at_ms = (hit.began / 1_000).saturating_sub(outcome.origin_ms);
+            fault.nodes = hit.nodes.clone();
+            fault.hits_leader = false;
+        }
+    }
+}
+
+/// Returns plans with the faults of one family, or of none. Most failures need only one.
+fn fewer_kinds(plan: &Plan) -> Vec<Plan> {
+    let families: [&[&str]; 4] = [&[], &["node.*"], &["net.*"], &["node.*", "net.*"]];
+    let only = |patterns: &[&str]| {
+        edit(plan, |plan| {
+            plan.faults.retain(|fault| patterns.iter().any(|pattern| fault.kind.matches(pattern)))
+        })
+    };
+    families.into_iter().flat_map(only).collect()
 }
 
 fn remove_parts(search: &mut Search<'_, AsSubject<'_>>, other_seeds: u64) -> Result<(), RunError> {
@@ -286,6 +328,16 @@ mod tests {
         let nodes: Vec<_> =
             fewer_nodes(&plan, &config).iter().map(|plan| (plan.validate(), plan.nodes())).collect();
         assert_eq!(nodes, vec![(Ok(()), vec![1, 2, 3, 4]); 5]);
+    }
+
+    #[test]
+    fn fewer_kinds_drops_whole_families() {
+        use FaultKind::*;
+        let mut plan = swarm::plan(&Config::example(), |_, _| None, 1);
+        plan.faults = [Jump, Crash, Loss, DnsSlow, Kill].map(|kind| Fault::new(kind, 0, 1, vec![1])).into();
+        let kinds = |plan: &Plan| plan.faults.iter().map(|fault| fault.kind).collect::<Vec<_>>();
+        let expected: [&[_]; 4] = [&[], &[Crash, Kill], &[Loss], &[Crash, Loss, Kill]];
+        assert_eq!(fewer_kinds(&plan).iter().map(kinds).collect::<Vec<_>>(), expected);
     }
 
     #[test]
