@@ -6,6 +6,8 @@ bug=$1 version=$2 apt=$3
 
 pypi() { /usr/bin/python3 -m pip install -q --disable-pip-version-check --root-user-action=ignore --target . "$@"; }
 
+node_modules() { npm install --silent --ignore-scripts --no-audit --prefix . "$@"; }
+
 conda() { micromamba create -q -y -p "$PWD/env" --override-channels -c conda-forge --no-deps "$@"; }
 
 # Unpacks packages into ./usr. It needs no root, and leaves the machine's own package lists alone.
@@ -34,8 +36,15 @@ golang() {
 c() { cc -O2 -g -pthread -o load load.c -Ienv/include -L"$1" -Wl,-rpath,"$PWD/$1" -l:"$2"; }
 
 case $bug in
-    sqlparse | jmespath | ua-parser | urllib3 | httpcore | pickledb) pypi "$bug==$version" ;;
-    ioredis | nedb) npm install --silent --ignore-scripts --no-audit --prefix . "$bug@$version" ;;
+    sqlparse | jmespath | ua-parser | urllib3 | httpcore | pickledb | pymemcache) pypi "$bug==$version" ;;
+    pysyncobj-lock | pysyncobj-observer) pypi "pysyncobj==$version" ;;
+    redis-py) pypi "redis==$version" ;;
+    ioredis | nedb | bullmq | memjs | multer | node-fetch) node_modules "$bug@$version" ;;
+    # The package `redis` does not pin the client that it wraps.
+    node-redis) node_modules "@node-redis/client@$version" ;;
+    socketio) node_modules socket.io@4.7.5 "socket.io-client@$version" ;;
+    etcd-auth) conda "etcd==$version" ;;
+    etcd-lock) if [[ $version == *-* ]]; then debian "etcd-server=$version" && mv usr env; else conda "etcd==$version"; fi ;;
     logrus) golang "golang-github-sirupsen-logrus-dev=$version" ;;
     afero) golang "golang-github-spf13-afero-dev=$version" ;;
     gson) debian "libgoogle-gson-java=$version" && javac -cp usr/share/java/gson.jar Load.java ;;

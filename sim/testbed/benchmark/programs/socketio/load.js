@@ -1,0 +1,17 @@
+// A client sends requests and awaits their acknowledgements. Each request must end with the right reply or with an error.
+const assert = require("assert");
+const { io } = require("socket.io-client");
+
+const socket = io("http://server:8000", { transports: ["websocket"], timeout: 2000 });
+
+async function main() {
+  for (let number = 0; number < 50; number++) {
+    const deadline = setTimeout(() => assert.fail(`request ${number} is still pending; connected: ${socket.connected}`), 40000);
+    await socket.emitWithAck("double", number).then((reply) => assert.equal(reply, 2 * number), (error) => console.log(error.message));
+    clearTimeout(deadline);
+  }
+  console.log("done");
+  socket.close();
+}
+
+main();
