@@ -15,7 +15,7 @@ bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the 
 bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1
 	@scripts/bench-backup
 
-bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 0.1.4: ARGS="--half held-out"
+bench-bugs: ## measure the share of real bugs that campaigns on programs find, beside release 0.1.5: ARGS="--set distributed --half held-out"
 	@scripts/bench-bugs $(ARGS)
 
 bench-build: setup ## measure cold installations, the demo and the tests beside release 0.1.5, in about an hour: STEPS="demo test"
