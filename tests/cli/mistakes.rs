@@ -78,7 +78,9 @@ fn a_group_that_joins_at_a_wrong_address_takes_nothing_away() {
     let saved = say(&ctrler, &["backup", "save", backup.to_str().unwrap(), "--timeout", "1s"]);
     assert_eq!(saved.code, Some(0), "{saved:?}");
 
-    say(&ctrler, &["rollback", "1"]).printed("OK: config 4\n");
+    let rolled_back = say(&ctrler, &["rollback", "1"]);
+    assert_eq!((rolled_back.code, rolled_back.text()), (Some(0), "OK: config 4\n"));
+    assert!(rolled_back.err.contains("group 101 has never contacted"), "{rolled_back:?}");
     wait_for_group(&ctrler, |node| node["config"] == 4);
     say(&ctrler, &["get", "a"]).printed("kept");
 }
