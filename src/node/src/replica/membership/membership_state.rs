@@ -22,12 +22,12 @@ use super::strangers::{Stranger, Strangers};
 use super::whereabouts::has_moved;
 use crate::replica::identity::{Identity, Service};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_base::types::{NodeId, StoreId, Term};
+use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::names::{one_dialable, written};
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
 use eraft_raft::founding::{Founding, Newcomer, Standing};
-use eraft_raft::{MemberRecord, Membership, Raft};
+use eraft_raft::{Log, MemberRecord, Membership, Raft};
 use notices::has_come;
 
 /// A node's view of its group; see the module documentation.
@@ -579,9 +579,18 @@ impl MembershipState {
     }
 }
 
+/// Returns the latest membership of `log` that is known to be committed.
+///
+/// A restart resets `commit`, and only a leader raises it again. But the election may need the vote of a node that still waits for its
+/// admission. A leader appends a membership only after the previous one is committed, so all but the last one are.
+fn committed_membership(log: &Log, commit: Index) -> &Membership {
+    let before_last = Index(log.membership_index().0.saturating_sub(1));
+    log.membership_at(commit.max(before_last))
+}
+
 impl Known {
     fn of(raft: &Raft) -> Self {
-        let committed = raft.log().membership_at(raft.commit()).clone();
+        let committed = committed_membership(raft.log(), raft.commit()).clone();
         Self { members: raft.membership().clone(), committed: (committed, raft.hard().term) }
     }
 }

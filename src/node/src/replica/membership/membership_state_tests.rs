@@ -3,6 +3,26 @@
 use super::*;
 use crate::replica::Service;
 use eraft_base::errors::ErrorCode;
+use eraft_raft::{Base, Entry, Payload, Position};
+
+/// Regression: a group could elect no leader after a restart, because its newest voter was not told of its admission.
+#[test]
+fn committed_membership_includes_all_but_the_last_change_after_a_restart() {
+    let of_size = |size| Membership::of((1..=size).map(NodeId));
+    let entry = |index| Entry {
+        index: Index(index),
+        term: Term(1),
+        payload: Payload::Membership(of_size(3 + index)),
+    };
+    let log = |changes| {
+        Log::restore(Base { position: Position::default(), membership: of_size(3) }, (1..=changes).map(entry))
+            .unwrap()
+    };
+    assert_eq!(*committed_membership(&log(0), Index(0)), of_size(3));
+    assert_eq!(*committed_membership(&log(1), Index(0)), of_size(3));
+    assert_eq!(*committed_membership(&log(2), Index(0)), of_size(4));
+    assert_eq!(*committed_membership(&log(2), Index(2)), of_size(5));
+}
 
 /// The nodes of a new group have all come with empty directories, and the others remember that.
 #[test]
