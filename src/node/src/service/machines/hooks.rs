@@ -28,7 +28,7 @@ fn reason_not_to_serve(pipeline: &NodePipeline) -> Option<&'static str> {
         )
     } else if pipeline.handle.may_lack_configs() {
         Some(
-            "this node has restarted, and serves keys once it has the shard configs that its group has reported to the controllers",
+            "this node has restarted, and is checking its shard configs against the controllers; retry in a few seconds",
         )
     } else {
         None

@@ -62,7 +62,7 @@ impl Worker {
 
     /// Keeps the node from serving keys while it lacks a config that its group has reported.
     pub(super) async fn check_at_start(&self) {
-        let mut asking = pin!(self.ask_at_start());
+        let mut asking = pin!(self.ask_until_answered());
         let lacked = tokio::select! {
             biased;
             lacked = &mut asking => lacked,
@@ -78,24 +78,33 @@ impl Worker {
         self.handle.set_may_lack_configs(false);
     }
 
-    /// Asks the controllers once whether the group was force-recovered while this node was down, so that a majority of old members
+    async fn ask_until_answered(&self) -> Option<ConfigNum> {
+        let mut failures = 0u32;
+        loop {
+            match self.ask_at_start().await {
+                Ok(lacked) => return lacked,
+                Err(_) => failures = failures.saturating_add(1),
+            }
+            self.surroundings.clock.sleep(self.pause(failures)).await;
+        }
+    }
+
+    /// Asks the controllers whether the group was force-recovered while this node was down, so that a majority of old members
     /// never starts serving. Returns the last config that the group has reported, if this node lacks it.
-    async fn ask_at_start(&self) -> Option<ConfigNum> {
+    async fn ask_at_start(&self) -> Result<Option<ConfigNum>, String> {
         let own = self.handle.identities();
-        own.cluster?;
-        let (registry, latest) = self.ctrlers.registry(own, &[self.group]).await.ok()?;
+        if own.cluster.is_none() {
+            return Ok(None);
+        }
+        let (registry, latest) = self.ctrlers.registry(own, &[self.group]).await?;
         self.fence_if_superseded(&registry.of(self.group));
         let follower = self.follower_from(ConfigNum(0)).await;
         if follower.adopted() >= latest {
-            return None;
+            return Ok(None);
         }
-        let (_, past) = self
-            .ctrlers
-            .next_config(follower.adopted(), (self.group, own), false)
-            .await
-            .into_result()
-            .ok()?;
-        follower.was_further(past)
+        let (_, past) =
+            self.ctrlers.next_config(follower.adopted(), (self.group, own), false).await.into_result()?;
+        Ok(follower.was_further(past))
     }
 
     fn fence_if_superseded(&self, registration: &Registration) {
