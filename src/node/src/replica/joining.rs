@@ -341,6 +341,13 @@ fn in_words(
     }
     let outside = with(Obstacle::NotMember);
     if !outside.is_empty() {
+        if let Some((added, _)) = found.records.iter().find(|(_, record)| record.address == own) {
+            return format!(
+                "the group expects {added} at {own}, but this node was started as {}; restart it with --join instead of --id and \
+                 --cluster, and with an empty --db directory",
+                founding.id()
+            );
+        }
         return format!(
             "{} {} to a group that does not include this node (members: {}); to add this node, run `eraft \
              member add {own}` and start it with --join instead of --id and --cluster",
@@ -472,8 +479,9 @@ mod tests {
     fn told_of(members: &[u64]) -> String {
         let list = (1..=3).map(|node| (NodeId(node), String::new())).collect();
         let mut founding = Founding::new(NodeId(3), StoreId(3), list, Mutants::default());
-        let record =
-            |id: &u64| (NodeId(*id), MemberRecord { store: StoreId(10 * id), address: String::new() });
+        let record = |id: &u64| {
+            (NodeId(*id), MemberRecord { store: StoreId(10 * id), address: format!("db{}:1", id % 10) })
+        };
         let membership = Membership::founded(members.iter().map(record).collect());
         let standing = Standing::Member { store: StoreId(10), membership: membership.clone(), term: Term(1) };
         assert_eq!(founding.answered(NodeId(1), standing), None);
@@ -490,6 +498,7 @@ mod tests {
         ];
         assert!(says.iter().all(|words| outside.contains(words)), "{outside}");
         assert!(told_of(&[1, 2, 3]).contains("a majority of the other members agrees"));
+        assert!(told_of(&[1, 2, 13]).contains("expects n13 at db3:1, but this node was started as n3"));
         assert!(told_of(&[1, 3]).contains("run `eraft data recover` on n1"));
     }
 
