@@ -16,7 +16,7 @@ mod visit;
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
-use super::client::{Ctrlers, CtrlersArgs};
+use super::client::CtrlersArgs;
 use super::failure::{Failure, outcome};
 use super::output::{Output, note};
 use super::target::Fallback;
@@ -224,7 +224,7 @@ impl PlacementCommand {
         }
         let num = make(&client, &what, change).await?;
         if may_remove_groups {
-            notes.extend(warn_after_removal(&ctrlers, num).await);
+            notes.extend(warn_after_removal(&client, num).await);
         }
         notes.iter().for_each(|words| note(words));
         match output.is_json() {
@@ -257,8 +257,7 @@ async fn override_stops(client: &Client, change: &Change) {
 }
 
 /// Returns a warning about config `num`, in which an operator has just removed groups.
-async fn warn_after_removal(ctrlers: &Ctrlers, num: ConfigNum) -> Option<String> {
-    let client = ctrlers.client().ok()?;
+async fn warn_after_removal(client: &Client, num: ConfigNum) -> Option<String> {
     let config = client.query(Which::Num(num)).await.into_result().ok()?.config?;
     if config.groups.is_empty() {
         return Some(format!(

@@ -126,7 +126,7 @@ impl Applier {
 
     /// Counts the state machine's internal keys, which the status and the quota exclude. Must be called for each newly opened state.
     pub fn count_internal_keys(&mut self) -> Result<(), ViewError> {
-        self.state.set_apart(&*self.machine)
+        self.state.classify_keys(&*self.machine)
     }
 
     pub fn query(&self, query: &AnyQuery) -> Result<AnyAnswer, ViewError> {

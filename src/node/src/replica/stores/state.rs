@@ -139,8 +139,9 @@ impl State {
         self.durable = self.now.clone();
     }
 
-    /// Excludes the records of `machine` from [`State::user_keys`] and [`State::user_bytes`]. Reads all of them.
-    pub fn set_apart(&mut self, machine: &dyn DynMachine) -> Result<(), ViewError> {
+    /// Learns which keys `machine` writes only once, and which are its own records. Reads all of the latter, to exclude them from
+    /// [`State::user_keys`] and [`State::user_bytes`].
+    pub fn classify_keys(&mut self, machine: &dyn DynMachine) -> Result<(), ViewError> {
         self.is_own = machine.is_own();
         self.is_write_once = machine.is_write_once();
         self.own = Content::default();
@@ -515,7 +516,7 @@ mod tests {
         let mut state =
             State::open(store.clone(), &Membership::default(), Mutants::default()).expect("it opens");
         state
-            .set_apart(&crate::replica::machine::Typed(eraft_machine::kv::KvMachine::default()))
+            .classify_keys(&crate::replica::machine::Typed(eraft_machine::kv::KvMachine::default()))
             .expect("it is readable");
         state
     }
