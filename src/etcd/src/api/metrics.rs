@@ -200,7 +200,7 @@ fn add_calls(page: &mut Page, api: &Api) {
             page.sample(format_args!("{{grpc_code=\"{code}\",{labels}}}"), count);
         }
     }
-    if !api.member.config.has_latency_metrics {
+    if !api.has_latency_metrics {
         return;
     }
     page.family("grpc_server_handling_seconds", "histogram", "The duration of calls.");

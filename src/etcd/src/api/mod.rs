@@ -117,16 +117,18 @@ async fn authenticate(_: Arc<Member>, _: pb::AuthenticateRequest) -> Result<pb::
 pub struct Api {
     member: Arc<Member>,
     node_metrics: Arc<Watch>,
+    has_latency_metrics: bool,
     /// In the order of [`ROUTES`].
     calls: Vec<Arc<CallCounts>>,
     large_messages: Arc<Semaphore>,
 }
 
 impl Api {
-    pub fn new(member: Arc<Member>, node_metrics: Arc<Watch>) -> Arc<Self> {
+    pub fn new(member: Arc<Member>, node_metrics: Arc<Watch>, has_latency_metrics: bool) -> Arc<Self> {
         Arc::new(Self {
             member,
             node_metrics,
+            has_latency_metrics,
             calls: ROUTES.iter().map(|_| Arc::default()).collect(),
             large_messages: Arc::new(Semaphore::new(LARGE_MESSAGES_MAX)),
         })
@@ -159,7 +161,7 @@ impl Api {
                     .iter()
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
-                let counted = self.calls[route].start(self.member.config.has_latency_metrics);
+                let counted = self.calls[route].start(self.has_latency_metrics);
                 let limit = request.extensions_mut().remove().expect("the listener adds it");
                 let requests = Requests::new(request.into_body(), format, bytes_max);
                 return (ROUTES[route].call)(Call {

@@ -142,7 +142,12 @@ pub struct Config {
     pub tuning: Tuning,
     /// Messages about settings that have no effect.
     pub warnings: Vec<String>,
-    /// The peer listeners besides `peer_url`.
+}
+
+/// The settings that were added after release 0.1.5. [`Config`] cannot grow, because callers can build it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Extras {
+    /// The peer listeners besides [`Config::peer_url`].
     pub further_peer_urls: Vec<Url>,
     pub client_sockets: Vec<PathBuf>,
     pub metrics_sockets: Vec<PathBuf>,
@@ -163,8 +168,26 @@ fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Config {
-    /// Reads the flags, without the program's name, and the variables of the environment.
+    /// Reads the flags, without the program's name, and the variables of the environment. Refuses the listeners and the security
+    /// settings that this type cannot hold.
     pub fn parse(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
+        let (config, extras) = Self::parse_with_extras(arguments, environment)?;
+        let flags = [
+            ("--listen-peer-urls", !extras.further_peer_urls.is_empty()),
+            ("--listen-client-urls", !extras.client_sockets.is_empty()),
+            ("--listen-metrics-urls", !extras.metrics_sockets.is_empty()),
+            ("--cipher-suites", extras.tls12_suites.is_some()),
+        ];
+        match flags.into_iter().find(|(_, is_needed)| *is_needed) {
+            Some((flag, _)) => Err(ConfigError::new(flag, "only the eraft-etcd command supports this value")),
+            None => Ok(config),
+        }
+    }
+
+    pub(crate) fn parse_with_extras(
+        arguments: &[String],
+        environment: &[(String, String)],
+    ) -> Result<(Self, Extras), ConfigError> {
         let mut flags = Flags::parse(arguments, environment)?;
         let name = flags.text("name").to_owned();
         let clients = flags.listeners(&["listen-client-urls", "listen-client-http-urls"])?;
@@ -188,7 +211,14 @@ impl Config {
         let levels = [&levels[..], &[("panic", "error"), ("fatal", "error")]].concat();
         let progress_interval =
             flags.get("watch-progress-notify-interval", "a duration such as 5s", duration)?;
-        Ok(Self {
+        let extras = Extras {
+            further_peer_urls,
+            client_sockets: clients.sockets,
+            metrics_sockets: metrics.sockets,
+            tls12_suites: flags.tls12_suites()?,
+            has_latency_metrics: flags.text("metrics") == "extensive",
+        };
+        let config = Self {
             data_dir: if flags.text("data-dir").is_empty() {
                 format!("{name}.etcd")
             } else {
@@ -243,17 +273,13 @@ impl Config {
                 sweep_events: 512,
                 log_bytes_max: 64 << 20,
             },
-            tls12_suites: flags.tls12_suites()?,
-            has_latency_metrics: flags.text("metrics") == "extensive",
             warnings: flags.warnings,
             name,
             client_urls: clients.urls,
-            client_sockets: clients.sockets,
             metrics_urls: metrics.urls,
-            metrics_sockets: metrics.sockets,
             peer_url,
-            further_peer_urls,
-        })
+        };
+        Ok((config, extras))
     }
 }
 

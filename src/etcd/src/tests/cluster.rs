@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use crate::config::Config;
+use crate::config::{Config, Extras};
 use crate::server::{Server, StartError, StopError};
 
 /// Returns a free port below the range of outgoing connections, so that it stays free while its member is stopped.
@@ -78,7 +78,7 @@ impl Cluster {
         self.directory.path().join(format!("m{member}"))
     }
 
-    pub fn config(&self, member: usize, flags: &str) -> Config {
+    pub fn config(&self, member: usize, flags: &str) -> (Config, Extras) {
         let all: Vec<String> =
             (0..self.ports.len()).map(|it| format!("m{it}={}", self.peer_url(it))).collect();
         let line = format!(
@@ -89,12 +89,17 @@ impl Cluster {
             all.join(","),
             self.flags
         );
-        Config::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &[])
+        Config::parse_with_extras(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &[])
             .expect("valid flags")
     }
 
-    pub async fn start(&mut self, member: usize, config: Config) -> Result<Ready, StartError> {
-        let (server, (stop, stopped)) = (soon(Server::start(config)).await?, oneshot::channel());
+    pub async fn start(
+        &mut self,
+        member: usize,
+        (config, extras): (Config, Extras),
+    ) -> Result<Ready, StartError> {
+        let (server, (stop, stopped)) =
+            (soon(Server::start_with_extras(config, extras)).await?, oneshot::channel());
         let ready = Ready(Box::pin(server.ready()));
         self.running.insert(member, (stop, tokio::spawn(server.run_until(stopped))));
         Ok(ready)
