@@ -72,11 +72,12 @@ def nats(op: Operation) -> object:
             server.sendall(f"PUB {subject} reply.{op['id']} {len(text)}\r\n{text}\r\n".encode())
             return next(json.loads(line) for line in lines if line.startswith("{"))
 
-        if "error" in call("$JS.API.STREAM.CREATE.keys", {"name": "keys", "subjects": ["key.*"], "num_replicas": 3}):
+        # Only the request at start-up creates the stream, because NATS 2.9 can drop the reply to a repeated creation.
+        if op["id"] == 0 and "error" in call("$JS.API.STREAM.CREATE.keys", {"name": "keys", "subjects": ["key.*"], "num_replicas": 3}):
             raise Rejected("the stream is not available")
         subject = f"key.{op['key']}"
         reply = call(subject, op["value"]) if op["f"] == "write" else call("$JS.API.STREAM.MSG.GET.keys", {"last_by_subj": subject})
-        if reply.get("error", {}).get("code", 404) != 404:
+        if "error" in reply and reply["error"].get("err_code") != 10037:  # 10037: the subject has no message
             raise OSError(reply)
         return int(base64.b64decode(reply["message"]["data"])) if "message" in reply else None
 
