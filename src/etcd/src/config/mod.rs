@@ -213,8 +213,8 @@ impl Config {
             flags.get("watch-progress-notify-interval", "a duration such as 5s", duration)?;
         let extras = Extras {
             further_peer_urls,
-            client_sockets: clients.sockets,
-            metrics_sockets: metrics.sockets,
+            client_sockets: clients.sockets.clone(),
+            metrics_sockets: metrics.sockets.clone(),
             tls12_suites: flags.tls12_suites()?,
             has_latency_metrics: flags.text("metrics") == "extensive",
         };
