@@ -14,8 +14,8 @@ use super::corpus::{self, Corpus, Entry};
 use super::fuzz::{Arguments, Caller, Strategy, TimeUsed, annotated_file};
 use super::groups::Grouper;
 use super::log::Log;
-use super::progress::{Progress, watch_run};
-use super::proposals::{LAG, Proposals};
+use super::progress::{Progress, SlowRuns};
+use super::proposals::{Proposals, first_runs};
 use super::report::{self, Exhibit};
 use super::tally::{ARTIFACTS_MAX, Failed, Tally};
 use super::trial::{Origin, Trial, run_twice};
@@ -61,7 +61,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
     log.total.print_failures(out)?;
     // The seeds of a crash test already cover all of its cases.
     let guides = arguments.search == Strategy::Guided
-        && (log.head.seed_at(LAG).is_some() || corpus.is_some())
+        && (log.head.seed_at(first_runs(&test.config)).is_some() || corpus.is_some())
         && !test.config.kind.is_crash_test();
     let mut campaign = Campaign {
         arguments,
@@ -70,7 +70,7 @@ pub(super) fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> R
         limit: arguments.limit(&log.head).map(|limit| limit - log.seconds_used()),
         begun: Instant::now(),
         shrinking_time: Duration::ZERO,
-        guide: guides.then(Guide::default),
+        guide: guides.then(|| Guide::new(test)),
         unused_plans: Vec::new(),
         is_repeatable: log.total.runs == 0 && corpus.is_none(),
         progress: Progress::new(),
@@ -156,7 +156,7 @@ impl<W: Write> Campaign<'_, W> {
                 Err(error) => warn(format_args!("skipped a plan of {}: {error}", entry.file.display())),
                 Ok(outcome) if outcome.violation.is_none() => {
                     if let Some(guide) = this.guide.as_mut().filter(|_| entry.guides) {
-                        guide.learn(done as u64, trial.case, outcome.reached);
+                        guide.learn(done as u64, trial.case, outcome);
                     }
                 }
                 Ok(outcome) if this.has_counted(&trial, &outcome) => {}
@@ -182,7 +182,14 @@ impl<W: Write> Campaign<'_, W> {
         let (test, arguments, attachment) = (self.test, self.arguments, self.attachment());
         let (head, done) = (self.log.head.clone(), self.log.total.seeds());
         let seed_at = |position: u64| head.seed_at(done.checked_add(position)?);
-        let (guides, proposals) = (self.guide.is_some(), Proposals::default());
+        let with_seed = |position: u64| Some((position, seed_at(position)?));
+        let (guides, proposals) = (self.guide.is_some(), Proposals::new(&test.config));
+        if let Some(guide) = &mut self.guide {
+            for (position, seed) in (0..first_runs(&test.config)).map_while(with_seed) {
+                proposals.put(position, guide.propose_first(test, seed));
+            }
+        }
+        let slow_runs = SlowRuns::new();
         let work = |position: u64| {
             let seed = seed_at(position)?;
             let proposal = if guides { proposals.take(position)? } else { None };
@@ -193,8 +200,7 @@ impl<W: Write> Campaign<'_, W> {
             let (percent, is_first) = (u64::from(arguments.check_determinism), (done, position) == (0, 0));
             let twice = (is_first && percent > 0) || Rng::new(seed, "determinism").percent(percent);
             let execute = if twice { run_twice } else { Test::execute };
-            let run = || execute(test, &case, &attachment);
-            let outcome = if test.config.kind.programs().is_some() { watch_run(seed, run) } else { run() };
+            let outcome = slow_runs.watch(seed, || execute(test, &case, &attachment));
             let outcome = outcome.inspect_err(|_| proposals.close());
             Some(outcome.map(|outcome| (position, Trial { seed, origin, case }, outcome)))
         };
@@ -202,12 +208,13 @@ impl<W: Write> Campaign<'_, W> {
         let each = |this: &mut Self, (position, trial, outcome): (u64, Trial, Outcome)| {
             let continues = this.record(&trial, &outcome)?;
             if let Some(guide) = this.guide.as_mut().filter(|_| continues) {
-                let next = seed_at(position + LAG);
-                // The continuations of a failed run would only repeat its failure.
-                if outcome.violation.is_none() && (next.is_some() || this.corpus.is_some()) {
-                    guide.learn(trial.seed, trial.case, outcome.reached);
+                let due = proposals.due_after(position);
+                if seed_at(due.start).is_some() || this.corpus.is_some() {
+                    guide.learn(trial.seed, trial.case, outcome);
                 }
-                next.into_iter().for_each(|seed| proposals.put(position + LAG, guide.propose(test, seed)));
+                for (position, seed) in due.map_while(with_seed) {
+                    proposals.put(position, guide.propose(test, seed));
+                }
                 this.log.recent.guided.1 = guide.states() as u64;
             }
             if kept.elapsed() >= KEEP_INTERVAL {
@@ -286,6 +293,10 @@ impl<W: Write> Campaign<'_, W> {
         if known == 0 {
             Progress::clear();
             failed.print(test, self.out)?;
+            // Shrinking finds out whether the outage matters.
+            if let Some(advice) = story::outage(outcome).filter(|_| self.log.unshrunk.is_none()) {
+                output::line(self.out, format!("  {advice}"))?;
+            }
             if self.arguments.github {
                 failed.run().annotate(self.out, test, annotated_file(self.test))?;
             }
@@ -298,7 +309,11 @@ impl<W: Write> Campaign<'_, W> {
         let (Tally { test, first_seed, shard, .. }, seed) = (&self.log.total, trial.seed);
         let seeds = match trial.origin {
             Origin::Seed => seed.to_string(),
-            Origin::Guided if self.is_repeatable => {
+            // A shorter campaign than this would not be guided.
+            Origin::Guided
+                if self.is_repeatable
+                    && Some(seed) >= self.log.head.seed_at(first_runs(&self.test.config)) =>
+            {
                 format!("{first_seed}..={seed} --shard {}/{} --keep-going", shard.part, shard.parts)
             }
             _ => return None,
@@ -372,6 +387,12 @@ impl<W: Write> Campaign<'_, W> {
 
     /// Prints the summary, and writes the report.
     fn conclude(mut self) -> Result<Tally, Failure> {
+        if let Some(guide) = &self.guide {
+            self.log
+                .recent
+                .idle_faults
+                .extend(guide.idle_kinds(self.test).iter().map(|kind| kind.id().to_owned()));
+        }
         self.log.write()?;
         self.keep_plans();
         Progress::clear();

@@ -160,7 +160,12 @@ fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
     let invocations_max = settings.map_or(0, |it| {
         it.invocations_max + u64::from(it.commands.iter().any(|command| command.stage == Stage::Singleton))
     });
+    let longest_fault = settings.map_or(config.fault_phase, |it| it.outage_max.max(config.fault_phase));
     let misfits = [
+        (
+            plan.outage().is_some_and(|it| u128::from(it.duration_ms) > longest_fault.as_millis()),
+            "an outage beyond `max_outage`",
+        ),
         (!config.nodes.admits(plan), "other hosts"),
         (plan.counts_from_zero != settings.is_some_and(|it| it.counts_from_zero), "other host names"),
         (plan.faults.iter().any(|fault| !kinds.contains(&fault.kind)), "a kind of fault that is disabled"),

@@ -22,7 +22,7 @@ const SHRINK_SECONDS_DEFAULT: u64 = 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Strategy {
-    /// After the first 64 seeds, most runs have denser faults, or continue an earlier run from a rare state.
+    /// Fit the plans to earlier runs, add denser faults, and continue from rare states.
     Guided,
     /// Every run uses the plan of its seed.
     #[default]

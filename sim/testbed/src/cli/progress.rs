@@ -1,9 +1,10 @@
 //! Shows on standard error that a long command is making progress.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::lock::lock;
@@ -60,19 +61,39 @@ impl Progress {
     }
 }
 
-/// Does the `run` of a seed, and says so if it takes long. Results come in order, so it delays all other progress.
-pub(super) fn watch_run<T>(seed: u64, run: impl FnOnce() -> T) -> T {
-    let (_until_done, done) = mpsc::channel::<()>();
-    // Without the thread, only the notice is missing.
-    let _ = std::thread::Builder::new().spawn(move || {
-        let progress = Progress::new();
-        while done.recv_timeout(SLOW_RUN) == Err(RecvTimeoutError::Timeout) {
-            progress.show(|| format!("seed {seed} is still running"));
-        }
-        // Dropping it would erase the campaign's own line.
-        std::mem::forget(progress);
-    });
-    run()
+/// Names a seed whose run takes long. Results come in order, so it delays all other progress.
+pub(super) struct SlowRuns {
+    /// The start of each run in progress, by its seed.
+    running: Arc<Mutex<BTreeMap<u64, Instant>>>,
+    /// Dropping it ends the thread.
+    _is_needed: mpsc::Sender<()>,
+}
+
+impl SlowRuns {
+    pub fn new() -> Self {
+        let (sender, dropped) = mpsc::channel();
+        let slow_runs = Self { running: Arc::default(), _is_needed: sender };
+        let running = slow_runs.running.clone();
+        // Without the thread, only the notice is missing.
+        let _ = std::thread::Builder::new().spawn(move || {
+            // Dropping it would erase the campaign's own line.
+            let progress = std::mem::ManuallyDrop::new(Progress::new());
+            while dropped.recv_timeout(INTERVALS[0]) == Err(RecvTimeoutError::Timeout) {
+                if let Some((seed, _)) = lock(&running).iter().find(|(_, begun)| begun.elapsed() >= SLOW_RUN)
+                {
+                    progress.show(|| format!("seed {seed} is still running"));
+                }
+            }
+        });
+        slow_runs
+    }
+
+    pub fn watch<T>(&self, seed: u64, run: impl FnOnce() -> T) -> T {
+        lock(&self.running).insert(seed, Instant::now());
+        let result = run();
+        lock(&self.running).remove(&seed);
+        result
+    }
 }
 
 impl Drop for Progress {

@@ -62,7 +62,7 @@ pub(super) struct Tally {
     /// The faults that have taken effect.
     faults: BTreeMap<String, u64>,
     /// The kinds of the others.
-    idle_faults: BTreeSet<String>,
+    pub idle_faults: BTreeSet<String>,
     assertions: Vec<Assertion>,
     properties: BTreeMap<String, Property>,
     /// The number of runs with each remark, and the seed of the first one.

@@ -82,6 +82,7 @@ pub(crate) struct ProgramSettings {
     pub disks: Disks,
     pub commands: Vec<Command>,
     pub invocations_max: u64,
+    pub outage_max: Duration,
     /// In a crash test, the number of file operations of the workload command.
     pub crash_points: Option<u64>,
     pub has_switches: bool,
@@ -185,6 +186,14 @@ impl Config {
             ),
         };
         self.supported().filter(is_selected).collect()
+    }
+
+    /// The settings of a test that has programs on several hosts, and random faults.
+    pub fn distributed(&self) -> Option<&ProgramSettings> {
+        let has_peers = self.clients > 0 || !self.nodes.roles.is_empty() || self.nodes.sizes != [1];
+        self.kind
+            .programs()
+            .filter(|it| has_peers && it.crash_points.is_none() && !self.fault_kinds().is_empty())
     }
 
     /// The shortest fault phase in which all scripted faults can end.

@@ -159,19 +159,21 @@ impl<'a> Faults<'a> {
         }
         fault.until.iter().for_each(|event| observer.triggers.watch(event, 0, Purpose::End(place)));
         let text = story::fault(self.plan, &fault, &nodes, source);
-        observer.fault_began(place, &fault, &nodes, &text, self.needs_occasion(&fault));
+        observer.fault_began(place, &fault, &nodes, &text, self.is_idle_at_first(&fault, &nodes));
         let Fault { kind, amount, messages, in_write, .. } = fault;
         self.active.push(Active { place, kind, amount, nodes, messages, in_write, struck: Vec::new() });
         Some(kind)
     }
 
-    /// Whether a fault has no effect unless its nodes do something in particular.
-    fn needs_occasion(&self, fault: &Fault) -> bool {
+    /// Whether a fault on `nodes` has no effect, at least until they do something in particular.
+    fn is_idle_at_first(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
         use FaultKind::*;
         match fault.kind {
             CrashAtSync | ProcessKill | DiskSlow | DiskFull | DiskError | DnsSlow => true,
             // A sans-IO protocol has this fault only if all its messages are datagrams.
             Duplicate => self.config.kind.disks().is_some(),
+            Link => nodes.len() < 2,
+            Partition => nodes.len() == self.plan.nodes().len(),
             _ => fault.in_write.is_some(),
         }
     }

@@ -2,6 +2,8 @@
 
 pub(crate) mod faults;
 pub(crate) mod prepared;
+#[cfg(feature = "programs")]
+mod prepared_cache;
 pub(crate) mod request;
 pub(crate) mod script;
 pub(crate) mod test;

@@ -122,7 +122,25 @@ impl Test {
             if commands.all(|command| command.stage != Stage::Prepare) {
                 return Ok(Ok(None));
             }
-            let attachment = Attachment::Preparation { is_shown: self.shows_output.load(Ordering::Relaxed) };
+            let is_shown = self.shows_output.load(Ordering::Relaxed);
+            #[cfg(feature = "programs")]
+            let cached = super::prepared_cache::Entry::new(
+                &self.config.name,
+                self.source_digest,
+                continues_on_unknown,
+            );
+            #[cfg(feature = "programs")]
+            if let Some(files) = cached.load() {
+                if is_shown {
+                    let _ = writeln!(
+                        io::stderr(),
+                        "reusing the files of `prepare` from {}",
+                        cached.path.display()
+                    );
+                }
+                return keep_prepared(&files);
+            }
+            let attachment = Attachment::Preparation { is_shown };
             let mut case = self.case(0);
             (case.plan.continues_on_unknown, case.plan.start_up) = (continues_on_unknown, None);
             let outcome = self.execute_with(&case, &attachment, None)?;
@@ -130,13 +148,9 @@ impl Test {
             if outcome.violation.is_some() {
                 return Ok(Err(Box::new(outcome)));
             }
-            let failed = |error| {
-                RunError::Internal(format!(
-                    "cannot keep the prepared files in {}: {error}",
-                    std::env::temp_dir().display()
-                ))
-            };
-            prepared::keep(&outcome.attachment).map(|file| Ok(Some(file))).map_err(failed)
+            #[cfg(feature = "programs")]
+            cached.store(&outcome);
+            keep_prepared(&outcome.attachment)
         };
         self.prepared.get_or_init(run).as_ref().map_err(Clone::clone)
     }
@@ -194,7 +208,16 @@ impl Test {
             outcome.remarks.insert((Remark::Warning, text));
         }
         outcome.core_seconds = ended.cpu.as_secs_f64();
+        outcome.outage_ms = self.outage_ms(&case.plan, &outcome);
         Ok(outcome)
+    }
+
+    /// The length of the plan's outage, if it had lasted longer than other faults can by the time of a failure.
+    fn outage_ms(&self, plan: &Plan, outcome: &Outcome) -> Option<u64> {
+        let outage = plan.outage().filter(|_| outcome.violation.is_some())?;
+        let failed_ms = if outcome.is_cut_short() { u64::MAX } else { (outcome.sim_seconds * 1e3) as u64 };
+        let lasted_ms = failed_ms.saturating_sub(outcome.origin_ms + outage.at_ms).min(outage.duration_ms);
+        (u128::from(lasted_ms) > self.config.fault_phase.as_millis()).then_some(outage.duration_ms)
     }
 
     fn spawn_worker(&self, files: Option<&File>) -> io::Result<Worker> {
@@ -255,6 +278,7 @@ impl Test {
         let mut outcome = observer.finish();
         outcome.attachment.append(&mut lock(&trace.0));
         if let (Attachment::Timeline(again), Some(mut drawing)) = (attachment, observer.drawing) {
+            outcome.outage_ms = self.outage_ms(&case.plan, &outcome);
             let mut page = Page::default();
             // All runs of a crash test have one seed, and its reports call their numbers seeds.
             let word = if case.plan.crash.is_some() { "execution" } else { "seed" };
@@ -267,6 +291,16 @@ impl Test {
         }
         Ok(outcome)
     }
+}
+
+fn keep_prepared(files: &[u8]) -> Result<Preparation, RunError> {
+    let file = prepared::keep(files).map_err(|error| {
+        RunError::Internal(format!(
+            "cannot keep the prepared files in {}: {error}",
+            std::env::temp_dir().display()
+        ))
+    })?;
+    Ok(Ok(Some(file)))
 }
 
 pub(crate) fn seconds_max() -> u32 {
@@ -332,7 +366,8 @@ impl Subject for AsSubject<'_> {
         let bytes = serde_json::to_vec(case).map_err(|error| RunError::Internal(error.to_string()))?;
         let hash = xxhash_rust::xxh3::xxh3_128(&bytes);
         if lock(&self.0.passed).contains(&hash) {
-            return Ok(Outcome::default());
+            // The search reads nothing else of a candidate that passes.
+            return Ok(Outcome { violation: None, ..Outcome::default() });
         }
         let outcome = self.run(case)?;
         if outcome.violation.is_none() {

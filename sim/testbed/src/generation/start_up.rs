@@ -17,6 +17,8 @@ const OWN_PERIOD: u64 = 11;
 /// The timer ticks that seeds choose from. Runtimes such as Go's poll in steps of microseconds, which a tick turns into one step.
 const TICKS_US: [u64; 10] = [0, 1_000, 1_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000, 4_000];
 
+pub(super) const LONGEST_TICK_US: u64 = TICKS_US[TICKS_US.len() - 1];
+
 /// Chooses the start-up of a plan, and its timer tick.
 pub(super) fn add(config: &Config, settings: &ProgramSettings, plan: &mut Plan, seed: u64) {
     let tick = |rng: &mut Rng| if settings.has_precise_timers { 0 } else { rng.pick(&TICKS_US) };

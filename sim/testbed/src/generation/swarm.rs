@@ -2,7 +2,8 @@
 //!
 //! Each seed enables only a subset of the fault kinds (swarm testing), because one kind often hides the effects of another.
 
-use super::{invocations, start_up, switches, writes};
+use super::switches::{self, Delays};
+use super::{invocations, outage, start_up, writes};
 use crate::description::config::Config;
 use crate::description::workload::Generate;
 use crate::plan::{Action, Fault, FaultKind, NodeId, Operation, Plan};
@@ -19,6 +20,18 @@ const BACKOFF_PERCENT: u64 = 75;
 const FINAL_OPERATIONS: u64 = 3;
 
 pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
+    let outage = outage::of_seed(config, seed);
+    let mut plan =
+        basic_plan(config, generate, seed, if outage.is_some() { Delays::None } else { Delays::Random });
+    if let Some(outage) = outage {
+        outage::add(config, &mut plan, outage, &mut Rng::new(seed, "outage"));
+    }
+    add_scripted(config, &mut plan);
+    plan
+}
+
+/// Returns a plan without an outage and without the scripted faults.
+pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays: Delays) -> Plan {
     let mut rng = Rng::new(seed, "plan");
     let size = rng.pick(&config.nodes.sizes);
     let count = size + config.nodes.spares;
@@ -73,12 +86,11 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
             None => invocations::add(settings, &mut plan, &mut Rng::new(seed, "invocations")),
         }
         if settings.has_switches {
-            switches::add(config, &mut plan, settings.has_holds, seed);
+            switches::add(config, &mut plan, delays, seed);
         }
         start_up::add(config, settings, &mut plan, seed);
     }
     writes::interrupt(config, &mut plan, seed);
-    add_scripted(config, &mut plan);
     plan
 }
 
@@ -103,7 +115,10 @@ pub(crate) fn dense_plan(config: &Config, generate: Generate, seed: u64) -> Plan
     if rng.percent(50) {
         config.nodes.sizes.truncate(1);
     }
-    let (mut plan, latency_us) = (plan(&config, generate, seed), config.latency_max.as_micros() as u64);
+    // A distributed campaign has a budget of its own for holds.
+    let delays = if config.distributed().is_some() { Delays::NoHolds } else { Delays::Random };
+    let mut plan = basic_plan(&config, generate, seed, delays);
+    let latency_us = config.latency_max.as_micros() as u64;
     plan.latency_us = rng.spread(latency_us / 2, latency_us);
     plan.faults.retain(|fault| fault.is_lasting);
     let (all, nodes, phase_ms) = (blind_kinds(&config), targets(&config, &plan), plan.fault_phase_ms);

@@ -23,11 +23,26 @@ const TIED_MAX: u64 = 6;
 /// Holds take at most about this many microseconds for each call, so that programs still make progress.
 const DELAY_PER_CALL_US: u64 = 10_000;
 
-pub(super) fn add(config: &Config, plan: &mut Plan, has_holds: bool, seed: u64) {
+/// The kinds of thread delay that a plan gets, as far as its test allows them.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Delays {
+    None,
+    /// The seed decides on both kinds.
+    Random,
+    /// The seed decides only on switches after calls.
+    NoHolds,
+    Holds,
+}
+
+pub(super) fn add(config: &Config, plan: &mut Plan, delays: Delays, seed: u64) {
     let (rng, holds) = (&mut Rng::new(seed, "switches"), &mut Rng::new(seed, "holds"));
-    plan.switching = rng.percent(SWITCHING_PERCENT).then(|| switching(plan, rng));
+    plan.switching = (delays != Delays::None && rng.percent(SWITCHING_PERCENT)).then(|| switching(plan, rng));
     // Frequent switches can delay a program's start-up until the fault phase is over, so only a tenth of the seeds have both.
-    if has_holds && holds.percent(if plan.switching.is_some() { 30 } else { 80 }) {
+    let wants_holds = match delays {
+        Delays::Random => holds.percent(if plan.switching.is_some() { 30 } else { 80 }),
+        other => other == Delays::Holds,
+    };
+    if wants_holds && config.kind.programs().is_some_and(|it| it.has_holds) {
         plan.switching = plan.switching.filter(|_| holds.percent(40));
         (plan.holding, plan.workers) = (Some(holding(plan, holds)), WORKERS);
     }

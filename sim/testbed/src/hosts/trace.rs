@@ -10,6 +10,7 @@ use super::{inspection, processes, wire};
 use crate::lock::lock;
 use crate::plan::FaultKind;
 use crate::plan::events::Class;
+use crate::recording::behavior::Activity;
 use crate::recording::observer::Observer;
 use crate::recording::outcome::{Remark, Taken};
 use crate::recording::output;
@@ -79,11 +80,18 @@ impl Shared {
                 self.note_packet(observer, (from, to), age, is_delivered, data, ports)
             }
             Event::Synced(host, duration) => self.note_sync(observer, host, duration),
-            Event::Duplicated(from, to) => {
-                observer.fault_took_effect(FaultKind::Duplicate, self.node(from), 0);
-                observer.fault_took_effect(FaultKind::Duplicate, self.node(to), 0);
+            Event::Datagram { from, to, is_duplicated } => {
+                for node in [self.node(from), self.node(to)].into_iter().filter(|_| from != to) {
+                    observer.note_activity(node, Activity::Datagram);
+                    if is_duplicated {
+                        observer.fault_took_effect(FaultKind::Duplicate, node, 0);
+                    }
+                }
             }
-            Event::LookedUp(host) => observer.fault_took_effect(FaultKind::DnsSlow, self.node(host), 0),
+            Event::LookedUp(host) => {
+                observer.note_activity(self.node(host), Activity::Lookup);
+                observer.fault_took_effect(FaultKind::DnsSlow, self.node(host), 0);
+            }
             Event::CannotCopy(ref program) => observer.outcome.uncopyable = Some(program.clone()),
             Event::DiskError(host, kind) => {
                 let fault =
@@ -141,6 +149,7 @@ impl Shared {
 
     fn note_sync(&self, observer: &mut Observer, host: Host, duration: u64) {
         observer.record(self.node(host), "sync", &[]);
+        observer.note_activity(self.node(host), Activity::Sync);
         observer.fault_took_effect(FaultKind::DiskSlow, self.node(host), duration);
         self.note_disk_operation(observer, host, "sync");
         if let Some(drawing) = &mut observer.drawing {
@@ -151,6 +160,7 @@ impl Shared {
     }
 
     fn note_disk_operation(&self, observer: &mut Observer, host: Host, operation: &str) {
+        observer.note_activity(self.node(host), Activity::Write);
         observer.outcome.disk_operations = (observer.outcome.disk_operations.0 + 1, observer.now / 1_000);
         observer.notice(self.node(host), Class::Disk, operation);
     }

@@ -100,6 +100,11 @@ pub(crate) fn mounts() -> BTreeMap<PathBuf, u64> {
     lock(&STATE).mounts.clone()
 }
 
+/// The directory of all that the testbed caches, which may not exist yet.
+pub(crate) fn cache_location() -> PathBuf {
+    Cache::location()
+}
+
 /// Makes a worker use the images of this process.
 pub(crate) fn pass(worker: &mut Command) {
     let digests = Some(digests()).filter(|it| !it.is_empty()).and_then(|it| serde_json::to_string(&it).ok());

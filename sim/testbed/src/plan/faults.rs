@@ -101,6 +101,9 @@ pub(crate) struct Fault {
     /// Whether the fault lasts through the calm and final phases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_lasting: bool,
+    /// Whether the fault phase has been extended for this fault, so that it outlasts the programs' timeouts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outage: bool,
     /// The write for which a kill or a full disk waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_write: Option<InWrite>,
@@ -161,6 +164,7 @@ impl Fault {
             until,
             messages,
             is_lasting,
+            is_outage: false,
             in_write,
         }
     }

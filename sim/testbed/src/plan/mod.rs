@@ -249,6 +249,16 @@ impl Plan {
         self.switching.is_some() || self.holding.is_some() || !self.switches.is_empty()
     }
 
+    pub fn outage(&self) -> Option<&Fault> {
+        self.faults.iter().find(|fault| fault.is_outage)
+    }
+
+    /// The start times of the operations and invocations of the fault phase, in microseconds.
+    pub fn starts_us(&mut self) -> impl Iterator<Item = &mut u64> {
+        let operations = self.operations.iter_mut().filter(|it| !it.is_final).map(|it| &mut it.at_us);
+        operations.chain(self.invocations.iter_mut().map(|it| &mut it.at_us))
+    }
+
     /// The number of faults, and the number of operations, actions and invocations.
     pub fn size(&self) -> (usize, usize) {
         (self.faults.len(), self.operations.len() + self.actions.len() + self.invocations.len())

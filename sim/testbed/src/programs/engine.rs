@@ -1,5 +1,6 @@
 //! One run of a test of programs: its start-up, its plan and its checks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::lock::lock;
 use crate::plan::{DURATION_MAX, MS, Plan};
 use crate::recording::clients::Clients;
 use crate::recording::observer::{Observer, WORLD};
-use crate::recording::outcome::Remark;
+use crate::recording::outcome::{Outcome, Remark};
 use crate::recording::property::Claim;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
@@ -60,7 +61,8 @@ pub(super) fn run<W: Workload>(
         }
         driver.run_first_commands()?;
     }
-    driver.supervisor.runner.iter_mut().for_each(|runner| runner.begin_plan(driver.plan, kernel::now()));
+    let start_up_calls = driver.kernel.load().calls.values().sum();
+    driver.supervisor.begin_plan(driver.plan);
     match &driver.plan.crash {
         Some(crash) => driver.run_crash(crash)?,
         None => driver.run_plan(&mut sessions)?,
@@ -73,6 +75,7 @@ pub(super) fn run<W: Workload>(
     driver.supervisor.run.read_last_statements(&mut observer);
     lock(&sessions.clients).finish(&mut observer);
     driver.judge(&mut observer);
+    driver.record_load(&mut observer.outcome, start_up_calls);
     Ok(observer)
 }
 
@@ -140,6 +143,9 @@ impl<'a> Driver<'a, Programs<'a>> {
         let mut observer = self.finish(kernel::now())?;
         if !observer.has_failed() {
             observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
+            let inputs = self.supervisor.run.installation.inputs.iter().cloned();
+            let paths: BTreeSet<_> = inputs.chain(self.kernel.visited_paths()).collect();
+            observer.outcome.files = paths.iter().map(|path| path.to_string_lossy().into_owned()).collect();
         }
         Ok(observer)
     }
@@ -205,6 +211,19 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.outcome.crash.check_ms = (kernel::now() - began) / MS;
         });
         Ok(())
+    }
+
+    fn record_load(&mut self, outcome: &mut Outcome, start_up_calls: u64) {
+        let load = self.kernel.load();
+        let calls_in = |seconds| load.calls.range(seconds).map(|(_, calls)| calls).sum::<u64>();
+        outcome.behavior.calls = calls_in(0..u64::MAX) - start_up_calls;
+        outcome.behavior.calls_per_outage_second = self.plan.outage().map(|outage| {
+            // The partial seconds at both ends have the commands that are aimed at them, and the restarts.
+            let first = (outcome.origin_ms + outage.at_ms) / 1_000 + 1;
+            let seconds = (outage.duration_ms / 1_000).saturating_sub(1).max(1);
+            calls_in(first..first + seconds) / seconds
+        });
+        outcome.behavior.timeout_seconds = load.timeouts;
     }
 
     /// Applies the oracles and warnings that need the whole run, and records what the run has used.

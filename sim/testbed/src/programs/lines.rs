@@ -1,5 +1,6 @@
 //! Keeps the end of what a program prints, for messages, and finds texts in its lines. A line may take several writes.
 
+use crate::plan::Plan;
 use crate::recording::output::is_sdk_banner;
 
 /// What precedes the output in a message.
@@ -52,8 +53,13 @@ impl Tail {
         lines.into_iter().map(|line| line.trim().chars().take(COMMAND_QUOTE.1).collect()).collect()
     }
 
+    /// What follows the quote in the messages of a run of `plan`.
+    pub fn panic_suffix(&self, plan: &Plan) -> String {
+        self.go_panic().filter(|_| plan.refines_programs).unwrap_or_default()
+    }
+
     /// Names the function in which a Go program has panicked, if it has.
-    pub fn go_panic(&self) -> Option<String> {
+    fn go_panic(&self) -> Option<String> {
         let text = String::from_utf8_lossy(&self.0);
         let stack =
             text.lines().skip_while(|line| !(line.starts_with("goroutine ") && line.ends_with("[running]:")));

@@ -136,8 +136,7 @@ impl Launch {
         let host = kernel::current_host().unwrap_or_default();
         self.excuse(run, host, status, run.shared.excuse_of(host));
         let lines = lock(&run.lines).remove(&host).unwrap_or_default();
-        let function =
-            lines.errors.go_panic().filter(|_| run.shared.plan.refines_programs).unwrap_or_default();
+        let function = lines.errors.panic_suffix(&run.shared.plan);
         format!(
             "{} {}{}{function}",
             self.arguments[0],

@@ -290,6 +290,7 @@ impl<'a> Runner<'a> {
         }
         if let Some((label, late)) = self.running.iter().find(|(_, it)| now >= self.deadline(it.since)) {
             let (tail, is_first) = (self.take_tail(*label), !self.shared.has_failed());
+            self.blame(*label, late);
             self.fail(late, " does not finish", &format!("has not finished {}{tail}", self.limit()));
             if is_first {
                 // The digest must not depend on a program's symbols.
@@ -485,7 +486,12 @@ impl<'a> Runner<'a> {
         match running.queue {
             _ if is_success => {
                 self.record(command, |property| property.evaluate(true));
-                running.queue.map(|queue| self.pop(queue));
+                match running.queue {
+                    Some(queue) => _ = self.pop(queue),
+                    None => self
+                        .shared
+                        .observe(|it| it.outcome.behavior.commands_us.push((now - running.since) / 1_000)),
+                }
             }
             Some(queue) if excuse.is_some() => {
                 let delay = ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
@@ -496,20 +502,29 @@ impl<'a> Runner<'a> {
                 }
             }
             None if excuse.is_some() => self.is_interrupted = true,
-            _ => self.fail(&running, "", &format!("{how}{tail}")),
+            _ => {
+                self.blame(label, &running);
+                self.fail(&running, "", &format!("{how}{tail}"));
+            }
         }
     }
 
     /// Ends a message about a command with its last output.
     fn take_tail(&self, label: u32) -> String {
         let tail = lock(&self.run.inbox).tails.remove(&label).unwrap_or_default();
-        let function = tail.go_panic().filter(|_| self.shared.plan.refines_programs);
-        tail.quote(self.shared.plan.follows_conventions) + &function.unwrap_or_default()
+        tail.quote(self.shared.plan.follows_conventions) + &tail.panic_suffix(&self.shared.plan)
     }
 
     fn limit(&self) -> String {
         let (limit, key) = self.timeout;
         format!("within {limit:?}{} (`{key}`)", if self.faults_end > 0 { " after the faults" } else { "" })
+    }
+
+    /// Tells shrinking which invocation to keep, if the command that is about to fail the run is one.
+    fn blame(&self, label: u32, running: &Running) {
+        if running.queue.is_none() && !self.shared.has_failed() {
+            self.shared.observe(|observer| observer.outcome.failed_invocation = Some(label - FIRST_LABEL));
+        }
     }
 
     fn fail(&self, running: &Running, class: &str, text: &str) {

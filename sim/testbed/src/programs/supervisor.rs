@@ -16,10 +16,12 @@ use crate::execution::request::{Attachment, Job};
 use crate::execution::test::seconds_max;
 use crate::hosts::{Driver, Error, Main, Node, Start, Supervisor, erased, inspection, processes};
 use crate::lock::lock;
-use crate::plan::{Action, INVOCATIONS_MAX, NodeId};
+use crate::plan::{Action, INVOCATIONS_MAX, MS, NodeId, Plan};
 
 /// The simulated time that the command may take, in nanoseconds.
 const COMMAND_MAX: u64 = 600_000_000_000;
+/// An outage has this many parts, each of which gets the whole time limit of a run.
+const OUTAGE_PARTS: u64 = 3;
 
 pub(super) struct Programs<'a> {
     pub run: Arc<Run>,
@@ -27,6 +29,8 @@ pub(super) struct Programs<'a> {
     pub runner: Option<Runner<'a>>,
     /// Whether the driver returns as soon as no command is running or due.
     pub awaits_commands: bool,
+    /// The times at which the run gets its time limit again, the next one last.
+    renewals: Vec<u64>,
 }
 
 impl<'a> Programs<'a> {
@@ -35,7 +39,19 @@ impl<'a> Programs<'a> {
         let settings = job.config.kind.programs();
         let settings = settings.filter(|it| !it.commands.is_empty() || run.installation.test.has_waits());
         let runner = settings.map(|settings| Runner::new(settings, run.clone(), is_preparation));
-        Self { run, runner, awaits_commands: false }
+        Self { run, runner, awaits_commands: false, renewals: Vec::new() }
+    }
+
+    pub fn begin_plan(&mut self, plan: &Plan) {
+        let origin = kernel::now();
+        self.runner.iter_mut().for_each(|runner| runner.begin_plan(plan, origin));
+        // The limit is meant for the fault phase that the test has chosen, so an outage must not use it up.
+        if let Some(outage) = plan.outage() {
+            let parts = (0..=OUTAGE_PARTS).rev();
+            self.renewals = parts
+                .map(|part| origin + (outage.at_ms + outage.duration_ms * part / OUTAGE_PARTS) * MS)
+                .collect();
+        }
     }
 }
 
@@ -92,10 +108,15 @@ impl Supervisor for Programs<'_> {
     }
 
     fn advance(&mut self, kernel: &mut Kernel) -> Result<Option<u64>, String> {
-        let Some(runner) = &mut self.runner else { return Ok(Some(u64::MAX)) };
+        while self.renewals.pop_if(|at| *at <= kernel::now()).is_some() {
+            renew_time_limit(seconds_max());
+        }
+        let next_renewal = self.renewals.last().copied().unwrap_or(u64::MAX);
+        let Some(runner) = &mut self.runner else { return Ok(Some(next_renewal)) };
         runner.advance(kernel).map_err(|error| format!("cannot start a command: {error}"))?;
         let is_at_crash_point = lock(&self.run.watch).as_ref().is_some_and(Watch::is_at_point);
-        Ok((!(is_at_crash_point || (self.awaits_commands && runner.is_idle()))).then(|| runner.next_at()))
+        Ok((!(is_at_crash_point || (self.awaits_commands && runner.is_idle())))
+            .then(|| runner.next_at().min(next_renewal)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod artifact;
 pub(crate) mod backtrace;
+pub(crate) mod behavior;
 pub(crate) mod clients;
 pub(crate) mod coverage;
 pub(crate) mod crash;

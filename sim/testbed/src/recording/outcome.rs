@@ -9,6 +9,7 @@ use eraft_testbed_core::{RunResult, campaign};
 use eraft_testbed_os::stored::Place;
 use serde::{Deserialize, Serialize};
 
+use super::behavior::Behavior;
 use super::crash::CrashReport;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
@@ -28,6 +29,11 @@ pub(crate) struct Outcome {
     pub notes: Vec<(u64, String)>,
     /// What the run has reached, if that was requested.
     pub reached: Reached,
+    pub behavior: Behavior,
+    /// In a failed run, the length of a fault that has exceeded the test's `fault_phase`.
+    pub outage_ms: Option<u64>,
+    /// The invocation whose command has failed the run, if one has.
+    pub failed_invocation: Option<u32>,
     /// The settings that nodes asked for.
     pub settings: BTreeMap<String, Setting>,
     /// The numbers of operations that started and that succeeded.
@@ -50,7 +56,7 @@ pub(crate) struct Outcome {
     /// The number of disk operations from the start of the plan to the final checks, and the time of the last one in microseconds.
     pub disk_operations: (u64, u64),
     pub crash: CrashReport,
-    /// In a failed or replayed run of programs, the real files that it has used.
+    /// In a failed or replayed run of programs, the real files that it has used. In a preparation, all real paths that it has seen.
     pub files: Vec<String>,
     /// What the user should know about the run, whatever its verdict.
     pub remarks: BTreeSet<(Remark, String)>,
@@ -96,7 +102,7 @@ impl Remark {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hit {
     pub kind: FaultKind,
-    /// Whether the fault needs an occasion, such as a sync, and has not had one.
+    /// Whether the fault has had no effect, for example because no sync followed.
     pub is_idle: bool,
     pub nodes: Vec<NodeId>,
     pub text: String,

@@ -53,6 +53,14 @@ fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
     }
 }
 
+/// Names the key that limits outages, if a failed run has had one.
+pub(crate) fn outage(outcome: &Outcome) -> Option<String> {
+    let seconds = outcome.outage_ms? as f64 / 1e3;
+    Some(format!(
+        "the run has an outage of {seconds} s; if the programs need not survive one, set `max_outage` to a shorter time"
+    ))
+}
+
 /// Describes the setup, and then the events of the plan in the order of time.
 pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     let spares =
@@ -117,5 +125,6 @@ pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     }
     events.sort_by_key(|(at_us, _)| *at_us);
     story.extend(events.into_iter().map(|(at_us, text)| format!("{:.3} s: {text}", at_us as f64 / 1e6)));
+    story.extend(outage(outcome));
     story
 }

@@ -8,6 +8,7 @@ use eraft_testbed_os::stored::{ANY_POINT, Place};
 
 use crate::description::config::Config;
 use crate::execution::test::AsSubject;
+use crate::generation::outage;
 use crate::plan::events::Class;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::outcome::Outcome;
@@ -58,11 +59,43 @@ fn remove_wholesale(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
     if search.subject.0.config.kind.programs().is_none() {
         return Ok(());
     }
+    search.each(|plan, outcome| edit(plan, |plan| drop_other_invocations(plan, outcome)))?;
     search.each(|plan, outcome| edit(plan, |plan| drop_switches(plan, outcome)))?;
+    let phase_ms = search.subject.0.config.fault_phase.as_millis() as u64;
+    search.each(|plan, _| shorter_outage(plan, phase_ms))?;
     search.each(|plan, outcome| {
         edit(plan, |plan| plan.faults = outcome.effective_faults(plan).cloned().collect())
     })?;
     search.each(|plan, _| fewer_kinds(plan))
+}
+
+/// Each invocation starts a program, which is most of the cost of a run with an interpreter.
+fn drop_other_invocations(plan: &mut Plan, outcome: &Outcome) {
+    plan.invocations.retain(|it| outcome.failed_invocation.is_none_or(|failed| it.id == failed));
+}
+
+/// Returns plans whose outage is as short as other faults, or outlasts only a shorter one of the usual timeouts.
+fn shorter_outage(plan: &Plan, phase_ms: u64) -> Vec<Plan> {
+    let Some(&Fault { at_ms, duration_ms, .. }) = plan.outage() else { return Vec::new() };
+    let lengths = [phase_ms].into_iter().chain(outage::USUAL_TIMEOUT_SECONDS.map(outage::length_ms));
+    // Cutting out the middle keeps the distances of the commands to both ends.
+    let shortened = |length_ms: u64| without_interval(plan, at_ms + length_ms / 2, duration_ms - length_ms);
+    lengths.filter(|length_ms| *length_ms < duration_ms).map(shortened).collect()
+}
+
+/// Cuts `length_ms` out of the fault phase. All that was planned for that interval happens at its start.
+fn without_interval(plan: &Plan, start_ms: u64, length_ms: u64) -> Plan {
+    let moved = |ms: u64| ms - ms.saturating_sub(start_ms).min(length_ms);
+    with(plan, |plan| {
+        for fault in &mut plan.faults {
+            let end_ms = moved(fault.at_ms + fault.duration_ms);
+            fault.at_ms = moved(fault.at_ms);
+            fault.duration_ms = end_ms - fault.at_ms;
+        }
+        plan.starts_us().for_each(|at_us| *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000);
+        plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
+        plan.fault_phase_ms = moved(plan.fault_phase_ms);
+    })
 }
 
 /// A fault that was tied to a switch keeps its time and its nodes.
@@ -290,26 +323,13 @@ fn shorter(plan: &Plan) -> Vec<Plan> {
     let mut times: Vec<u64> =
         faults.chain(operations).chain(actions).chain([0, plan.fault_phase_ms]).collect();
     times.sort_unstable();
-    let shift = |from_ms: u64, by_ms: u64| {
-        let moved = |ms: u64| if ms >= from_ms { ms - by_ms } else { ms };
-        with(plan, |plan| {
-            for fault in &mut plan.faults {
-                let (begin, end) = (moved(fault.at_ms), moved(fault.at_ms + fault.duration_ms));
-                (fault.at_ms, fault.duration_ms) = (begin, end - begin);
-            }
-            let operations = plan.operations.iter_mut().filter(|it| !it.is_final).map(|it| &mut it.at_us);
-            for at_us in operations.chain(plan.invocations.iter_mut().map(|it| &mut it.at_us)) {
-                *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000;
-            }
-            plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
-            plan.fault_phase_ms = moved(plan.fault_phase_ms);
-        })
-    };
     let cuts = |pair: &[u64]| {
         let steps = (pair[1] - pair[0]) / STEP_MS;
         let most = steps.checked_sub(1).filter(|most| *most > steps / 2);
         let counts = most.into_iter().chain([steps / 2]).filter(|count| *count > 0);
-        counts.map(|count| shift(pair[1], count * STEP_MS)).collect::<Vec<_>>()
+        counts
+            .map(|count| without_interval(plan, pair[1] - count * STEP_MS, count * STEP_MS))
+            .collect::<Vec<_>>()
     };
     times.windows(2).flat_map(cuts).collect()
 }

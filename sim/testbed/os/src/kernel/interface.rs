@@ -321,9 +321,16 @@ pub enum Event<'a> {
     },
     /// A packet has been delivered, under [`Options::captures`].
     Captured(Frame<'a>),
-    /// A datagram from the first host to the second has been duplicated.
-    Duplicated(Host, Host),
-    /// A host has asked the simulated resolver for a name. Programs find the hosts in a file instead.
+    /// A host has sent a datagram.
+    Datagram {
+        /// The sender.
+        from: Host,
+        /// The receiver.
+        to: Host,
+        /// Whether a fault has duplicated it.
+        is_duplicated: bool,
+    },
+    /// A host has asked the simulated resolver for a name, or a program has opened the file of hosts.
     LookedUp(Host),
     /// No snapshot was taken, because a fork would not copy the program with this name.
     CannotCopy(String),

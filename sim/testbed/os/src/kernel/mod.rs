@@ -71,6 +71,7 @@ pub use network::Hold;
 pub use processes::interpreter_of;
 pub(crate) use processes::is_forked;
 use signals::Reaction;
+pub use waiting::Load;
 
 use crate::process::Resumed;
 
@@ -129,6 +130,16 @@ impl Kernel {
     /// Lists the real files that programs have opened or executed.
     pub fn real_files(&self) -> Vec<PathBuf> {
         entry::with(|state| state.real_files())
+    }
+
+    /// The real files, directories and links that any host has looked up.
+    pub fn visited_paths(&mut self) -> Vec<PathBuf> {
+        entry::with(|state| state.visited_paths())
+    }
+
+    /// What the programs have done so far.
+    pub fn load(&mut self) -> Load {
+        entry::with(|state| state.load.clone())
     }
 
     /// A hash of the data that a host has stored through mappings of the files on its disk.

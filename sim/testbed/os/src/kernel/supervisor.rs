@@ -80,6 +80,8 @@ fn finish(kernel: &mut Processes, call: &Call, result: isize, mut is_suspended: 
 /// Returns `None` if the thread is suspended or has ended.
 fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
     calls::recent::note(kernel.host(), kernel.started_as(), call.number);
+    let now = kernel.driver_time();
+    kernel.load.note_call(now);
     if call.number == libc::SYS_rt_sigaction {
         kernel.restore_handler(call.arguments[0] as i32);
     }
@@ -96,6 +98,11 @@ fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
         Err(Stop::Errno(code)) => return finish(kernel, &call, -code as isize, false),
         Err(Stop::Yield(result)) => return finish(kernel, &call, result as isize, true),
         Err(Stop::Retry) => {
+            let is_sleep = matches!(call.number, libc::SYS_nanosleep | libc::SYS_clock_nanosleep);
+            if let Some(deadline) = call.deadline.filter(|_| !is_sleep) {
+                let remaining = kernel.until(deadline, false);
+                kernel.load.note_timeout(remaining);
+            }
             let ending = kernel.interrupt(&call, calls::declaration(call.number).interruption);
             if ending.is_none() {
                 *kernel.next_step() = Some(Next::Execute(call));

@@ -7,6 +7,8 @@ use crate::description::commands::Command;
 use crate::description::config::{Config, Disks, Kind, ProgramSettings};
 
 const INVOCATIONS: u64 = 16;
+/// This outlasts a timeout of ten minutes.
+const OUTAGE_MAX: Duration = Duration::from_secs(12 * 60);
 
 /// Changes a setting, and blames the value at `place` if the test is then invalid.
 fn set(config: &mut Config, place: Place, change: impl FnOnce(&mut Config)) -> Result<(), Invalid> {
@@ -39,6 +41,7 @@ impl ProgramTest {
             },
             commands,
             invocations_max: INVOCATIONS,
+            outage_max: self.max_outage.map_or(OUTAGE_MAX, |it| it.0),
             crash_points: self.crash_points,
             has_switches,
             has_holds: has_switches && self.holds != Some(false),

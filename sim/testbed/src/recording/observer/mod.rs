@@ -312,7 +312,12 @@ impl Observer {
         }
     }
 
-    /// Notes that the faults of `kind` on `node` have had their occasion, if they were active in the last `duration` nanoseconds.
+    #[cfg(feature = "tokio")]
+    pub fn note_activity(&mut self, node: NodeId, activity: super::behavior::Activity) {
+        self.outcome.behavior.activities.insert((node, activity));
+    }
+
+    /// Notes that the faults of `kind` on `node` have taken effect, if they were active in the last `duration` nanoseconds.
     pub fn fault_took_effect(&mut self, kind: FaultKind, node: NodeId, duration: u64) {
         let since_us = self.now.saturating_sub(duration) / 1_000;
         for hit in self.outcome.hits.values_mut().filter(|hit| hit.kind == kind && hit.nodes.contains(&node))

@@ -17,7 +17,7 @@ use super::paths::LINKS_MAX;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Result, SECOND, errno};
 use crate::kernel::descriptors::Device;
-use crate::kernel::interface::Host;
+use crate::kernel::interface::{Event, Host};
 
 pub(crate) const HOSTS_FILE: &str = "/etc/hosts";
 
@@ -306,6 +306,11 @@ impl Files {
             .collect()
     }
 
+    pub fn visited_paths(&self) -> Vec<PathBuf> {
+        let disks = self.disks.iter().filter(|disk| !disk.is_container());
+        disks.flat_map(|disk| &disk.files).filter_map(|file| file.source.clone()).collect()
+    }
+
     /// The path under which a host has a real file of an image.
     pub fn simulated_path(&self, host: Host, real: &Path) -> Option<Vec<u8>> {
         let is_wanted = |source: &&Source| source.image.as_ref().is_some_and(|(path, _)| path == real);
@@ -324,7 +329,9 @@ impl Files {
     pub(super) fn delay_lookup(&mut self, call: &mut Call, path: &[u8]) -> Result<()> {
         if self.program().is_some() && path == HOSTS_FILE.as_bytes() {
             call.kept = Some(Box::new(()));
-            let delay = self.machine(self.host()).conditions.lookup_delay;
+            let host = self.host();
+            self.trace(Event::LookedUp(host));
+            let delay = self.machine(host).conditions.lookup_delay;
             self.take_time(call, delay)?;
         }
         Ok(())

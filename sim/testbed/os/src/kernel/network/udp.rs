@@ -203,8 +203,9 @@ impl Network {
     fn send_datagram(&mut self, sender: Id, to: Host, datagram: Datagram) {
         let from = self.host_of(sender);
         let (at, link, mut random) = self.sample(from, to);
-        if random.percent(link.duplicate_percent) {
-            self.trace(Event::Duplicated(from, to));
+        let is_duplicated = random.percent(link.duplicate_percent);
+        self.trace(Event::Datagram { from, to, is_duplicated });
+        if is_duplicated {
             let copy = Payload::Datagram(Box::new(datagram.clone()));
             self.transmit(at + random.below(20 * link.latency.1), sender, to, copy);
         }

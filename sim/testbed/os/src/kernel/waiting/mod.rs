@@ -2,6 +2,7 @@
 //! when none can run.
 
 mod futex;
+mod load;
 mod random;
 mod sleep;
 mod threads;
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 
 pub(super) use futex::Futex;
+pub use load::Load;
 pub(super) use random::Random;
 pub(super) use sleep::{HORIZON, SPIN_SLEEP, SPINS_BETWEEN_SLEEPS, Waiter};
 use threads::Thread;
@@ -90,6 +92,7 @@ pub(crate) struct Scheduler {
     halt: Option<Halt>,
     tracer: Tracer,
     pub options: Options,
+    pub load: Load,
     random: Random,
     hosts: Vec<Machine>,
     processes: Vec<Process>,
@@ -125,6 +128,7 @@ impl Scheduler {
             halt: None,
             tracer,
             options: Options::default(),
+            load: Load::default(),
             random: Random(seed),
             hosts: Vec::new(),
             processes: vec![Process::default()],

@@ -1,0 +1,85 @@
+//! One fault that outlasts the programs' timeouts. Many bugs are in what a client does after it has given up.
+
+use super::aim::{self, Aim};
+use super::{start_up, swarm};
+use crate::description::config::Config;
+use crate::plan::{DURATION_MAX, Fault, FaultKind, Plan};
+use crate::rng::Rng;
+
+pub(crate) const USUAL_TIMEOUT_SECONDS: [u64; 3] = [10, 60, 600];
+/// One of this many consecutive seeds has an outage, so every short campaign gets one.
+const PERIOD: u64 = 4;
+/// The share of the operations and commands that are moved to the outage.
+const AIMED_PERCENT: u64 = 50;
+
+/// What a seed or a campaign chooses about an outage.
+pub(crate) struct Outage {
+    /// Consecutive numbers get different kinds.
+    pub number: u64,
+    /// The timeout that it outlasts.
+    pub timeout_seconds: u64,
+    /// See [`Aim`].
+    pub command_latencies: u64,
+}
+
+/// The enabled kinds that make a node unavailable. The most ordinary ones are listed twice.
+pub(crate) fn kinds(config: &Config) -> Vec<FaultKind> {
+    use FaultKind::*;
+    // Clients reach both sides of a partition, so it needs two nodes.
+    let has_two_nodes = !config.nodes.roles.is_empty() || config.nodes.sizes != [1];
+    let enabled = config.fault_kinds();
+    let all = [Kill, Pause, Crash, Partition, Reset, Kill, BlockIn, Pause, BlockOut];
+    all.into_iter().filter(|kind| enabled.contains(kind) && (*kind != Partition || has_two_nodes)).collect()
+}
+
+pub(crate) fn is_enabled(config: &Config) -> bool {
+    config.distributed().is_some_and(|it| it.outage_max.as_millis() > 0) && !kinds(config).is_empty()
+}
+
+pub(super) fn of_seed(config: &Config, seed: u64) -> Option<Outage> {
+    (seed % PERIOD == 1 && is_enabled(config)).then_some(Outage {
+        number: seed / PERIOD,
+        timeout_seconds: USUAL_TIMEOUT_SECONDS[0],
+        command_latencies: aim::COMMAND_LATENCIES,
+    })
+}
+
+/// The length of an outage after which a timeout has expired, even if it is checked late.
+pub(crate) fn length_ms(timeout_seconds: u64) -> u64 {
+    timeout_seconds * 1_100 + 1_000
+}
+
+/// Extends the fault phase by an outage, which must be [enabled](is_enabled). All that was planned for later follows its end.
+pub(crate) fn add(config: &Config, plan: &mut Plan, outage: Outage, rng: &mut Rng) {
+    let Outage { number, timeout_seconds, command_latencies } = outage;
+    let kinds = kinds(config);
+    let targets = swarm::targets(config, plan);
+    let Some(settings) = config.distributed().filter(|_| !targets.is_empty()) else { return };
+    let longest = settings.outage_max.min(DURATION_MAX.saturating_sub(config.fault_phase));
+    let duration_ms = length_ms(timeout_seconds).min(longest.as_millis() as u64);
+    let at_ms = plan.fault_phase_ms / 4 + rng.below(plan.fault_phase_ms / 2);
+    let drawn = swarm::fault(kinds[number as usize % kinds.len()], plan, &targets, rng);
+    let outage = Fault { at_ms, duration_ms, is_outage: true, ..drawn };
+
+    // The outage should interrupt a system that works.
+    plan.faults.retain(|fault| fault.at_ms > at_ms || fault.at_ms + fault.duration_ms < at_ms * 3 / 4);
+    let faults = plan.faults.iter_mut().map(|fault| &mut fault.at_ms);
+    for start_ms in faults.chain(plan.actions.iter_mut().map(|action| &mut action.at_ms)) {
+        *start_ms += if *start_ms > at_ms { duration_ms } else { 0 };
+    }
+    plan.starts_us().filter(|us| **us > at_ms * 1_000).for_each(|us| *us += duration_ms * 1_000);
+    plan.fault_phase_ms += duration_ms;
+    if !settings.has_precise_timers {
+        // Idle runtimes poll less often.
+        plan.timer_tick_us = start_up::LONGEST_TICK_US;
+    }
+    aim::at_faults(
+        config,
+        plan,
+        std::slice::from_ref(&outage),
+        Aim { percent: AIMED_PERCENT, command_latencies },
+        rng,
+    );
+    plan.faults.push(outage);
+    plan.faults.sort_by_key(|fault| fault.at_ms);
+}
