@@ -293,6 +293,12 @@ impl<W: Write> Campaign<'_, W> {
         if known == 0 {
             Progress::clear();
             failed.print(test, self.out)?;
+            if trial.origin == Origin::Guided && self.test.config.distributed().is_some() {
+                output::line(
+                    self.out,
+                    "  the campaign has changed the plan of this seed, so only `replay` repeats the run",
+                )?;
+            }
             // Shrinking finds out whether the outage matters.
             if let Some(advice) = story::outage(outcome).filter(|_| self.log.unshrunk.is_none()) {
                 output::line(self.out, format!("  {advice}"))?;
@@ -376,6 +382,13 @@ impl<W: Write> Campaign<'_, W> {
             if self.log.total.groups_of(&fingerprint).all(|needs| *needs != shrunk.needs) {
                 let path = path.with_extension(corpus::SHRUNK);
                 artifact.write(&path)?;
+                if shrunk.is_partial {
+                    Progress::clear();
+                    output::line(
+                        self.out,
+                        "shrinking has stopped at its limit, so the failure may need less than is listed",
+                    )?;
+                }
                 self.exhibit(&trial, &artifact, &path, &shrunk.outcome, Some(shrunk.needs));
             }
         } else if interrupt::is_requested() {

@@ -17,7 +17,7 @@ use super::warn;
 use crate::description::commands::Stage;
 use crate::description::config::Config;
 use crate::execution::test::Test;
-use crate::plan::Plan;
+use crate::plan::{DURATION_MAX, Fault, Plan};
 use crate::recording::artifact::Artifact;
 use crate::search::shrink;
 
@@ -117,7 +117,7 @@ impl<'a> Corpus<'a> {
         if version != PLANS_VERSION {
             return Ok(Vec::new());
         }
-        let phase_ms = 1..=self.test.config.fault_phase.as_millis() as u64;
+        let phase_ms = 1..=self.test.config.longest_phase_ms();
         let fits =
             |it: &Case<Plan>| phase_ms.contains(&it.plan.fault_phase_ms) && self.check(&it.plan).is_ok();
         let cases = std::iter::from_fn(|| reader.read().transpose()).take(PLANS_MAX);
@@ -152,23 +152,30 @@ impl<'a> Corpus<'a> {
 /// Names something in a plan that the test does not have, or does not promise to survive.
 fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
     let with_simpler = |kind| std::iter::successors(Some(kind), |kind| shrink::simpler_kind(*kind));
-    let scripted = config.scripted_faults.iter().map(|fault| fault.kind);
-    let kinds: Vec<_> = config.fault_kinds().into_iter().chain(scripted).flat_map(with_simpler).collect();
+    let kinds: Vec<_> = config.fault_kinds().into_iter().flat_map(with_simpler).collect();
+    // Shrinking makes a fault simpler and shorter.
+    let is_scripted = |fault: &Fault| {
+        let covers = |it: &Fault| {
+            it.duration_ms >= fault.duration_ms && with_simpler(it.kind).any(|kind| kind == fault.kind)
+        };
+        config.scripted_faults.iter().any(covers)
+    };
+    let random = || plan.faults.iter().filter(|fault| !is_scripted(fault));
     let mut targets = plan.faults.iter().filter(|fault| !fault.is_lasting).flat_map(|fault| &fault.nodes);
     let settings = config.kind.programs();
     // A singleton command does not count towards the limit.
     let invocations_max = settings.map_or(0, |it| {
         it.invocations_max + u64::from(it.commands.iter().any(|command| command.stage == Stage::Singleton))
     });
-    let longest_fault = settings.map_or(config.fault_phase, |it| it.outage_max.max(config.fault_phase));
+    let longest_fault = settings.map_or(DURATION_MAX, |it| it.outage_max.max(config.fault_phase));
     let misfits = [
         (
-            plan.outage().is_some_and(|it| u128::from(it.duration_ms) > longest_fault.as_millis()),
+            random().any(|it| u128::from(it.duration_ms) > longest_fault.as_millis()),
             "an outage beyond `max_outage`",
         ),
         (!config.nodes.admits(plan), "other hosts"),
         (plan.counts_from_zero != settings.is_some_and(|it| it.counts_from_zero), "other host names"),
-        (plan.faults.iter().any(|fault| !kinds.contains(&fault.kind)), "a kind of fault that is disabled"),
+        (random().any(|fault| !kinds.contains(&fault.kind)), "a kind of fault that is disabled"),
         (targets.any(|node| config.nodes.is_exempt(plan, *node)), "a fault on an exempt host"),
         (plan.actions.iter().any(|action| !config.actions.contains(&action.name)), "an unknown action"),
         (plan.holding.is_some() && !settings.is_some_and(|it| it.has_holds), "holds, which are disabled"),

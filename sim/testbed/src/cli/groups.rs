@@ -59,6 +59,8 @@ pub(super) struct Shrunk {
     pub outcome: Outcome,
     /// The number of runs that shrinking has used.
     pub runs: u64,
+    /// Whether a limit has ended the search.
+    pub is_partial: bool,
 }
 
 pub(super) struct Grouper {
@@ -96,6 +98,12 @@ impl Grouper {
             unless_interrupted(search.repeat(crate::search::shrink::quick_round))?;
         }
         let needs = needs(&search.best.plan, &search.outcome);
-        Ok(Some(Shrunk { needs, runs: search.runs, case: search.best, outcome: search.outcome }))
+        Ok(Some(Shrunk {
+            needs,
+            is_partial: search.is_over(),
+            runs: search.runs,
+            case: search.best,
+            outcome: search.outcome,
+        }))
     }
 }

@@ -63,6 +63,7 @@ pub(super) struct Tally {
     faults: BTreeMap<String, u64>,
     /// The kinds of the others.
     pub idle_faults: BTreeSet<String>,
+    longest_outage_ms: u64,
     assertions: Vec<Assertion>,
     properties: BTreeMap<String, Property>,
     /// The number of runs with each remark, and the seed of the first one.
@@ -200,6 +201,7 @@ impl Tally {
             from_snapshots: 0,
             uncopyable: BTreeSet::new(),
             idle_faults: BTreeSet::new(),
+            longest_outage_ms: 0,
             held: [0; 2],
             start_ups: BTreeSet::new(),
             uses_sdk: false,
@@ -252,6 +254,9 @@ impl Tally {
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
         for fault in outcome.effective_faults(plan) {
+            if fault.is_outage {
+                self.longest_outage_ms = self.longest_outage_ms.max(fault.duration_ms);
+            }
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
         outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));
@@ -363,6 +368,7 @@ impl Tally {
         self.start_ups.extend(other.start_ups);
         self.uncopyable.extend(other.uncopyable);
         self.idle_faults.extend(other.idle_faults);
+        self.longest_outage_ms = self.longest_outage_ms.max(other.longest_outage_ms);
         self.uses_sdk |= other.uses_sdk;
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
@@ -407,13 +413,14 @@ impl Tally {
         let remarks = self.remarks.iter().filter(move |(remark, _)| is_wanted(**remark));
         kinds.chain(remarks.flat_map(move |(remark, texts)| {
             let texts = texts.iter().filter(move |(_, (runs, _))| {
-                *remark != Remark::Persistent || (has_passed && *runs == self.runs)
+                !matches!(remark, Remark::Persistent | Remark::Unreached)
+                    || (has_passed && *runs == self.runs)
             });
             texts.map(|(text, (runs, seed))| Notice {
                 word: remark.word(),
                 text: eraft_checker::text::message(text),
                 extent: format!("{}, first seed {seed}", count(*runs, "run")),
-                can_fail: *remark == Remark::Tolerated,
+                can_fail: matches!(remark, Remark::Tolerated | Remark::Unreached),
             })
         }))
     }
@@ -513,6 +520,9 @@ impl Tally {
             ("events", format!("{}, digest {}", self.events, hex::text(self.digest))),
             ("faults", output::top_counts(&self.faults, details)),
         ]);
+        if self.longest_outage_ms > 0 {
+            facts.push(("outages", format!("up to {} s", self.longest_outage_ms as f64 / 1e3)));
+        }
         let idle: Vec<_> =
             self.idle_faults.iter().filter(|kind| !self.faults.contains_key(*kind)).cloned().collect();
         if !idle.is_empty() {

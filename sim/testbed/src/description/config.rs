@@ -11,6 +11,9 @@ use super::workload::Generate;
 use crate::plan::{DURATION_MAX, Fault, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
 use crate::rng::Rng;
 
+/// This outlasts a timeout of ten minutes.
+pub(crate) const DEFAULT_OUTAGE_MAX: Duration = Duration::from_secs(12 * 60);
+
 /// The guarantees that a sans-IO protocol expects from its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -199,6 +202,11 @@ impl Config {
     /// The shortest fault phase in which all scripted faults can end.
     pub fn scripted_ms(&self) -> u64 {
         self.scripted_faults.iter().map(|fault| fault.at_ms + fault.duration_ms).max().unwrap_or(0)
+    }
+
+    /// The longest fault phase of a plan without an outage.
+    pub fn longest_phase_ms(&self) -> u64 {
+        (self.fault_phase.as_millis() as u64).max(self.scripted_ms())
     }
 
     /// Whether a fault may stop a thread inside a disk operation. A test that allows a crash inside a sync has no global locks

@@ -337,6 +337,8 @@ impl<'a> Faults<'a> {
                 FaultKind::BlockOut => link.is_blocked |= !has_to,
                 FaultKind::Reset => link.is_reset = true,
                 FaultKind::Delay => link.latency.1 = link.latency.1.max(amount * MS),
+                // TCP loses its retransmissions too.
+                FaultKind::Loss if amount >= 100 && self.plan.refines_programs => link.is_blocked = true,
                 FaultKind::Loss => link.loss_percent = amount,
                 FaultKind::Duplicate => link.duplicate_percent = amount,
                 _ => {}

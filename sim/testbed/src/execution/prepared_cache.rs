@@ -3,6 +3,7 @@
 //! They depend only on the test, the testbed, and the real paths that the preparation has seen. A file that was missing shows in the
 //! change time of its directory. Any error only makes the preparation run again.
 
+use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -35,7 +36,7 @@ fn stamp(path: impl AsRef<Path>) -> Option<Stamp> {
 struct Contents<'a> {
     key: &'a str,
     inputs: Vec<(&'a str, Stamp)>,
-    files: &'a [u8],
+    preparation: Cow<'a, Outcome>,
 }
 
 /// The place of one test file in the cache.
@@ -57,15 +58,15 @@ impl Entry {
         Self { path: crate::images::cache_location().join(name), key, begun: SystemTime::now() }
     }
 
-    /// Returns the prepared files, unless they are missing, corrupt or out of date.
-    pub fn load(&self) -> Option<Vec<u8>> {
+    /// Returns the outcome of the preparation, unless it is missing, corrupt or out of date.
+    pub fn load(&self) -> Option<Outcome> {
         let bytes = fs::read(&self.path).ok()?;
         let (_, body) =
             bytes.split_first_chunk().filter(|(sum, body)| **sum == xxh3_64(body).to_le_bytes())?;
-        let Contents { key, inputs, files } = bincode::deserialize(body).ok()?;
+        let Contents { key, inputs, preparation } = bincode::deserialize(body).ok()?;
         let is_current =
             key == self.key && inputs.into_iter().all(|(path, recorded)| stamp(path) == Some(recorded));
-        is_current.then(|| files.to_vec())
+        is_current.then(|| preparation.into_owned())
     }
 
     pub fn store(&self, preparation: &Outcome) {
@@ -73,9 +74,9 @@ impl Entry {
         let begun_ns = self.begun.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as i128;
         let settled = |path: &str| stamp(path).filter(|it| it.changed_ns < begun_ns);
         let inputs: Option<Vec<_>> =
-            preparation.files.iter().map(|path| Some((path.as_str(), settled(path)?))).collect();
+            preparation.visited_paths.iter().map(|path| Some((path.as_str(), settled(path)?))).collect();
         if let Some(inputs) = inputs {
-            let _ = self.write(&Contents { key: &self.key, inputs, files: &preparation.attachment });
+            let _ = self.write(&Contents { key: &self.key, inputs, preparation: Cow::Borrowed(preparation) });
         }
     }
 

@@ -44,8 +44,15 @@ pub(crate) static RUNNING: OnceLock<Running> = OnceLock::new();
 /// Runs a case in the current process. An error is a failure of the testbed, not of the tested code.
 type Engine = dyn Fn(Job<'_>, Observer) -> Result<Observer, String> + Send + Sync;
 
-/// The file with the [`prepared`] files for the workers, if the test has any, or else the run that has failed to make them.
-type Preparation = Result<Option<File>, Box<Outcome>>;
+/// What the `prepare` commands have left, if the test has any, or else their run if it has failed.
+type Preparation = Result<Option<Prepared>, Box<Outcome>>;
+
+pub(crate) struct Prepared {
+    /// The [`prepared`] files, for the workers.
+    file: File,
+    /// Its warnings and the real files that it has read count for every run.
+    outcome: Outcome,
+}
 
 /// A complete test, for [`main`](crate::main). Create it from a [`Sim`](crate::Sim) with `into`.
 pub struct Test {
@@ -130,7 +137,7 @@ impl Test {
                 continues_on_unknown,
             );
             #[cfg(feature = "programs")]
-            if let Some(files) = cached.load() {
+            if let Some(outcome) = cached.load() {
                 if is_shown {
                     let _ = writeln!(
                         io::stderr(),
@@ -138,7 +145,7 @@ impl Test {
                         cached.path.display()
                     );
                 }
-                return keep_prepared(&files);
+                return keep_prepared(outcome);
             }
             let attachment = Attachment::Preparation { is_shown };
             let mut case = self.case(0);
@@ -150,7 +157,7 @@ impl Test {
             }
             #[cfg(feature = "programs")]
             cached.store(&outcome);
-            keep_prepared(&outcome.attachment)
+            keep_prepared(outcome)
         };
         self.prepared.get_or_init(run).as_ref().map_err(Clone::clone)
     }
@@ -158,7 +165,18 @@ impl Test {
     /// Runs a case in a new process.
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
         match self.prepare(case.plan.continues_on_unknown)? {
-            Ok(files) => self.execute_with(case, attachment, files.as_ref()),
+            Ok(None) => self.execute_with(case, attachment, None),
+            Ok(Some(prepared)) => {
+                let mut outcome = self.execute_with(case, attachment, Some(&prepared.file))?;
+                outcome.remarks.extend(prepared.outcome.remarks.iter().cloned());
+                // Artifacts of earlier releases do not list these files, which would then seem new.
+                if !outcome.files.is_empty() && case.plan.refines_programs {
+                    outcome.files.extend_from_slice(&prepared.outcome.files);
+                    outcome.files.sort_unstable();
+                    outcome.files.dedup();
+                }
+                Ok(outcome)
+            }
             Err(failed) => Ok(Outcome::clone(failed)),
         }
     }
@@ -293,14 +311,14 @@ impl Test {
     }
 }
 
-fn keep_prepared(files: &[u8]) -> Result<Preparation, RunError> {
-    let file = prepared::keep(files).map_err(|error| {
+fn keep_prepared(mut outcome: Outcome) -> Result<Preparation, RunError> {
+    let file = prepared::keep(&std::mem::take(&mut outcome.attachment)).map_err(|error| {
         RunError::Internal(format!(
             "cannot keep the prepared files in {}: {error}",
             std::env::temp_dir().display()
         ))
     })?;
-    Ok(Ok(Some(file)))
+    Ok(Ok(Some(Prepared { file, outcome })))
 }
 
 pub(crate) fn seconds_max() -> u32 {

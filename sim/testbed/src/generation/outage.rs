@@ -1,5 +1,7 @@
 //! One fault that outlasts the programs' timeouts. Many bugs are in what a client does after it has given up.
 
+use std::time::Duration;
+
 use super::aim::{self, Aim};
 use super::{start_up, swarm};
 use crate::description::config::Config;
@@ -55,7 +57,8 @@ pub(crate) fn add(config: &Config, plan: &mut Plan, outage: Outage, rng: &mut Rn
     let kinds = kinds(config);
     let targets = swarm::targets(config, plan);
     let Some(settings) = config.distributed().filter(|_| !targets.is_empty()) else { return };
-    let longest = settings.outage_max.min(DURATION_MAX.saturating_sub(config.fault_phase));
+    let longest =
+        settings.outage_max.min(DURATION_MAX.saturating_sub(Duration::from_millis(plan.fault_phase_ms)));
     let duration_ms = length_ms(timeout_seconds).min(longest.as_millis() as u64);
     let at_ms = plan.fault_phase_ms / 4 + rng.below(plan.fault_phase_ms / 2);
     let drawn = swarm::fault(kinds[number as usize % kinds.len()], plan, &targets, rng);

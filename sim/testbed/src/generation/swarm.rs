@@ -94,8 +94,20 @@ pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays:
     plan
 }
 
-/// Adds the scripted faults that `plan` lacks. This comes last, so that nothing ties them to an event.
+/// Adds the scripted faults that `plan` lacks, and keeps the others within their usual length. This comes last, so that nothing ties them to an event.
 pub(crate) fn add_scripted(config: &Config, plan: &mut Plan) {
+    // Random faults scale with the plan's phase, which a late scripted fault has extended.
+    let phase_ms = config.fault_phase.as_millis() as u64;
+    if config.scripted_ms() > phase_ms {
+        for fault in plan.faults.iter_mut().filter(|it| !it.is_outage && !config.scripted_faults.contains(it))
+        {
+            fault.duration_ms = fault.duration_ms.min(phase_ms);
+            if matches!(fault.kind, FaultKind::Delay | FaultKind::DiskSlow | FaultKind::DnsSlow) {
+                fault.amount = fault.amount.min(phase_ms as i64 / 4);
+            }
+        }
+        plan.switching.iter_mut().for_each(|it| it.hold_us_max = it.hold_us_max.min(phase_ms * 250));
+    }
     for fault in &config.scripted_faults {
         if !plan.faults.contains(fault) {
             plan.faults.push(fault.clone());

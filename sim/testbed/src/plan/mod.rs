@@ -114,8 +114,8 @@ pub(crate) struct Plan {
     /// Plans from release 0.1.4 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_root: bool,
-    /// Whether a thread that keeps reading a clock lets the others make their calls, and messages name the function of a Go panic.
-    /// Plans from release 0.1.5 and earlier run without these.
+    /// Whether a thread that keeps reading a clock lets the others make their calls, a loss of 100% stops TCP, and messages name the
+    /// function of a Go panic. Plans from release 0.1.5 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_programs: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

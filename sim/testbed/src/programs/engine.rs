@@ -1,6 +1,7 @@
 //! One run of a test of programs: its start-up, its plan and its checks.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::execution::test::seconds_max;
 use crate::execution::workers::SNAPSHOTS_VARIABLE;
 use crate::hosts::{Client, Driver, Main, Shared};
 use crate::lock::lock;
-use crate::plan::{DURATION_MAX, MS, Plan};
+use crate::plan::{DURATION_MAX, FaultKind, MS, Plan};
 use crate::recording::clients::Clients;
 use crate::recording::observer::{Observer, WORLD};
 use crate::recording::outcome::{Outcome, Remark};
@@ -145,7 +146,9 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
             let inputs = self.supervisor.run.installation.inputs.iter().cloned();
             let paths: BTreeSet<_> = inputs.chain(self.kernel.visited_paths()).collect();
-            observer.outcome.files = paths.iter().map(|path| path.to_string_lossy().into_owned()).collect();
+            let text = |path: PathBuf| path.to_string_lossy().into_owned();
+            observer.outcome.visited_paths = paths.into_iter().map(text).collect();
+            observer.outcome.files = self.kernel.real_files().into_iter().map(text).collect();
         }
         Ok(observer)
     }
@@ -213,6 +216,25 @@ impl<'a> Driver<'a, Programs<'a>> {
         Ok(())
     }
 
+    /// A scripted fault states a hypothesis, which a pass has not tested unless the fault took effect.
+    fn warn_of_idle_injections(&self, observer: &mut Observer) {
+        for fault in self.config.scripted_faults.iter().filter(|it| self.plan.faults.contains(it)) {
+            if observer.has_failed() || observer.outcome.effective_faults(self.plan).any(|it| it == fault) {
+                continue;
+            }
+            let reason = match fault.kind {
+                FaultKind::Partition => "clients reach both sides of a partition, so use `net.block_in`",
+                _ => "docs/testbed/FAULTS.md says what the hosts must do while it lasts",
+            };
+            let text = format!(
+                "the scripted {} on {} has had no effect; {reason}",
+                fault.kind.id(),
+                self.plan.names(&fault.nodes)
+            );
+            observer.remark(Remark::Unreached, text);
+        }
+    }
+
     fn record_load(&mut self, outcome: &mut Outcome, start_up_calls: u64) {
         let load = self.kernel.load();
         let calls_in = |seconds| load.calls.range(seconds).map(|(_, calls)| calls).sum::<u64>();
@@ -231,7 +253,14 @@ impl<'a> Driver<'a, Programs<'a>> {
         let (run, nodes) = (self.supervisor.run.clone(), self.shared.nodes.len());
         observer.outcome.fails_on_warnings = self.shared.fails_on_warnings;
         require_an_answer(observer);
-        if !self.plan.invocations.is_empty() && nodes > 1 && !run.has_traffic.load(Ordering::Relaxed) {
+        self.warn_of_idle_injections(observer);
+        // A fault may have blocked the only request of a run that it has ended early.
+        let is_explained = observer.has_failed() && !observer.outcome.hits.is_empty();
+        if !is_explained
+            && !self.plan.invocations.is_empty()
+            && nodes > 1
+            && !run.has_traffic.load(Ordering::Relaxed)
+        {
             let text =
                 "no host has sent anything to another one; check the host names and ports in the commands";
             observer.remark(Remark::Persistent, text.to_owned());

@@ -46,8 +46,8 @@ pub(super) fn can_mount(path: &Path) -> bool {
 
 /// Returns the absolute paths of the mounts that a test names at `place`. Relative ones begin in `directory`.
 pub(super) fn mounts(named: &[PathBuf], place: &Place, directory: &Path) -> Result<Vec<PathBuf>, Invalid> {
-    let absolute = |(number, mount)| {
-        let path = directory.join(mount);
+    let absolute = |(number, mount): (usize, &PathBuf)| {
+        let path = directory.join(without_placeholder(mount));
         let failed = |why: &dyn std::fmt::Display| {
             place.then("mounts").then(number).invalid(format!("cannot mount {}: {why}", path.display()))
         };
@@ -60,6 +60,11 @@ pub(super) fn mounts(named: &[PathBuf], place: &Place, directory: &Path) -> Resu
         std::path::absolute(&path).map_err(|error| failed(&error))
     };
     named.iter().enumerate().map(absolute).collect()
+}
+
+/// Relative paths already begin in the test's directory.
+fn without_placeholder(path: &Path) -> &Path {
+    path.strip_prefix("{{directory}}").unwrap_or(path)
 }
 
 /// The directories in which programs are looked up, in order.
@@ -75,7 +80,10 @@ pub(super) fn executable(name: &str, directory: &Path) -> Option<PathBuf> {
     let directories = if name.contains('/') { vec![directory.to_owned()] } else { directories().collect() };
     let is_executable =
         |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
-    std::path::absolute(directories.into_iter().map(|it| it.join(name)).find(is_executable)?).ok()
+    std::path::absolute(
+        directories.into_iter().map(|it| it.join(without_placeholder(name.as_ref()))).find(is_executable)?,
+    )
+    .ok()
 }
 
 /// The mounts that an executable needs, besides those of the system.

@@ -56,8 +56,10 @@ pub(crate) struct Outcome {
     /// The number of disk operations from the start of the plan to the final checks, and the time of the last one in microseconds.
     pub disk_operations: (u64, u64),
     pub crash: CrashReport,
-    /// In a failed or replayed run of programs, the real files that it has used. In a preparation, all real paths that it has seen.
+    /// In a failed or replayed run of programs, the real files that it has used.
     pub files: Vec<String>,
+    /// In a preparation, all real paths that it has looked up.
+    pub visited_paths: Vec<String>,
     /// What the user should know about the run, whatever its verdict.
     pub remarks: BTreeSet<(Remark, String)>,
     /// Whether the test turns the warnings of its campaign into failures.
@@ -85,6 +87,8 @@ pub(crate) enum Remark {
     Persistent,
     /// A warning that a program has crashed, or that its failure has been excused.
     Tolerated,
+    /// Like `Persistent`, for something that the test has asked for and that has not happened.
+    Unreached,
 }
 
 impl Remark {
@@ -92,7 +96,7 @@ impl Remark {
         match self {
             Self::Absent => "absent",
             Self::Unknown => "unknown",
-            Self::Warning | Self::Persistent | Self::Tolerated => "warning",
+            Self::Warning | Self::Persistent | Self::Tolerated | Self::Unreached => "warning",
             Self::Unproved => "unproved",
         }
     }

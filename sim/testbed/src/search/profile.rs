@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::description::config::Config;
+use crate::description::config::{Config, DEFAULT_OUTAGE_MAX};
 use crate::generation::aim;
 use crate::generation::outage::{self, USUAL_TIMEOUT_SECONDS};
 use crate::plan::{Fault, FaultKind, NodeId, Plan};
@@ -161,7 +161,7 @@ impl Profile {
     }
 
     /// Samples the timeout that the next outage outlasts, among those of the programs and the usual ones.
-    pub fn outage_timeout(&self, rng: &mut Rng) -> u64 {
+    pub fn outage_timeout(&self, config: &Config, rng: &mut Rng) -> u64 {
         let spent: u64 = self.costs.iter().map(|it| it.sum).sum();
         let budget = (spent / 4).clamp(OUTAGE_COST.0, OUTAGE_COST.1);
         let rate = self.calls_per_outage_second.get().unwrap_or(0);
@@ -170,7 +170,12 @@ impl Profile {
             *seconds <= USUAL_TIMEOUT_SECONDS[0]
                 || (is_gradual && !self.is_compute_bound && seconds * rate <= budget)
         };
-        let usual: Vec<u64> = USUAL_TIMEOUT_SECONDS.into_iter().filter(is_affordable).collect();
+        // A test that raises the limit wants such outages. The hours are steps on the way.
+        let limit = config.kind.programs().map_or(0, |it| it.outage_max.as_secs());
+        let raised = [3_600, 6 * 3_600, limit]
+            .into_iter()
+            .filter(|it| (DEFAULT_OUTAGE_MAX.as_secs() + 1..=limit).contains(it));
+        let usual: Vec<u64> = USUAL_TIMEOUT_SECONDS.into_iter().chain(raised).filter(is_affordable).collect();
         let own: Vec<u64> = self.timeout_seconds.iter().copied().filter(is_affordable).collect();
         let longest = usual.iter().chain(&own).copied().max();
         match longest.filter(|seconds| outage::length_ms(*seconds) > self.longest_outage_ms) {

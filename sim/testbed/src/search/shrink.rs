@@ -61,8 +61,12 @@ fn remove_wholesale(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunErr
     }
     search.each(|plan, outcome| edit(plan, |plan| drop_other_invocations(plan, outcome)))?;
     search.each(|plan, outcome| edit(plan, |plan| drop_switches(plan, outcome)))?;
+    let usual_ms = outage::USUAL_TIMEOUT_SECONDS.map(outage::length_ms);
     let phase_ms = search.subject.0.config.fault_phase.as_millis() as u64;
-    search.each(|plan, _| shorter_outage(plan, phase_ms))?;
+    search.each(|plan, _| shorter_outage(plan, [phase_ms].into_iter().chain(usual_ms)))?;
+    search.each(|plan, _| {
+        shorter_outage(plan, plan.outage().map(|it| it.duration_ms / 2).filter(|ms| *ms > phase_ms))
+    })?;
     search.each(|plan, outcome| {
         edit(plan, |plan| plan.faults = outcome.effective_faults(plan).cloned().collect())
     })?;
@@ -74,13 +78,12 @@ fn drop_other_invocations(plan: &mut Plan, outcome: &Outcome) {
     plan.invocations.retain(|it| outcome.failed_invocation.is_none_or(|failed| it.id == failed));
 }
 
-/// Returns plans whose outage is as short as other faults, or outlasts only a shorter one of the usual timeouts.
-fn shorter_outage(plan: &Plan, phase_ms: u64) -> Vec<Plan> {
+/// Returns plans whose outage is shortened to each of `lengths_ms`.
+fn shorter_outage(plan: &Plan, lengths_ms: impl IntoIterator<Item = u64>) -> Vec<Plan> {
     let Some(&Fault { at_ms, duration_ms, .. }) = plan.outage() else { return Vec::new() };
-    let lengths = [phase_ms].into_iter().chain(outage::USUAL_TIMEOUT_SECONDS.map(outage::length_ms));
     // Cutting out the middle keeps the distances of the commands to both ends.
     let shortened = |length_ms: u64| without_interval(plan, at_ms + length_ms / 2, duration_ms - length_ms);
-    lengths.filter(|length_ms| *length_ms < duration_ms).map(shortened).collect()
+    lengths_ms.into_iter().filter(|length_ms| *length_ms < duration_ms).map(shortened).collect()
 }
 
 /// Cuts `length_ms` out of the fault phase. All that was planned for that interval happens at its start.

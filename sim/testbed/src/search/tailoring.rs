@@ -46,8 +46,13 @@ impl Tailor {
         // A race needs commands that overlap each other, as those of the seed do.
         if !plan.has_switches() {
             add_interruptions(config, &mut plan, profile, rng);
-            let abrupt: Vec<Fault> =
-                plan.faults.iter().filter(|it| ABRUPT.contains(&it.kind)).cloned().collect();
+            let abrupt: Vec<Fault> = plan
+                .faults
+                .iter()
+                .chain(&config.scripted_faults)
+                .filter(|it| ABRUPT.contains(&it.kind))
+                .cloned()
+                .collect();
             aim::at_faults(
                 config,
                 &mut plan,
@@ -57,7 +62,7 @@ impl Tailor {
             );
         }
         if run_type == RunType::Outage {
-            let timeout_seconds = profile.outage_timeout(rng);
+            let timeout_seconds = profile.outage_timeout(config, rng);
             outage::add(config, &mut plan, Outage { number, timeout_seconds, command_latencies }, rng);
         }
         swarm::add_scripted(config, &mut plan);
@@ -73,7 +78,7 @@ fn add_interruptions(config: &Config, plan: &mut Plan, profile: &Profile, rng: &
         return;
     }
     plan.faults.retain(|_| rng.percent(KEPT_PERCENT));
-    let phase_ms = config.fault_phase.as_millis() as u64;
+    let phase_ms = config.longest_phase_ms();
     plan.fault_phase_ms = phase_ms;
     let timeouts_ms: Vec<u64> =
         profile.timeout_seconds.range(..=phase_ms / 2_000).map(|it| it * 1_000).collect();
@@ -179,6 +184,23 @@ mod tests {
         let longest =
             |rate| campaign(&config(""), rate).iter().filter_map(Plan::outage).map(|it| it.duration_ms).max();
         assert_eq!([100, 10_000, 25_000, 100_000].map(longest), [661_000, 67_000, 34_000, 12_000].map(Some));
+    }
+
+    #[test]
+    fn outages_grow_to_a_limit_above_the_default() {
+        let plans = campaign(&config("max_outage = '1h'"), 1);
+        assert_eq!(plans.iter().filter_map(Plan::outage).map(|it| it.duration_ms).max(), Some(3_600_000));
+    }
+
+    #[test]
+    fn late_scripted_fault_does_not_lengthen_the_random_ones() {
+        let config = config(
+            "max_outage = '0s'\n[[inject]]\nfault = 'node.kill'\nhosts = ['db1']\nat = '2m'\nduration = '1s'",
+        );
+        for plan in (0..50).map(|seed| swarm::plan(&config, GENERATE, seed)).chain(campaign(&config, 1)) {
+            assert_eq!(plan.fault_phase_ms, 121_000);
+            assert!(plan.faults.iter().all(|fault| fault.duration_ms <= 5_000));
+        }
     }
 
     #[test]

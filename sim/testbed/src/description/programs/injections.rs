@@ -13,7 +13,7 @@ pub(crate) struct Injection {
     fault: FaultKind,
     hosts: Vec<String>,
     at: Option<Time<0>>,
-    duration: Time,
+    duration: Option<Time>,
     by: Option<Time>,
     percent: Option<u64>,
 }
@@ -80,7 +80,9 @@ impl ProgramTest {
             "`net.link` needs both ends of the link; name two hosts",
         )?;
         let at_ms = injection.at.map_or(0, milliseconds);
-        let duration_ms = milliseconds(injection.duration);
+        let missing =
+            || place.invalid(r#"the fault needs `duration`; add duration = "8s", for example"#.to_owned());
+        let duration_ms = milliseconds(injection.duration.ok_or_else(missing)?);
         let is_in_time = u128::from(at_ms + duration_ms) <= DURATION_MAX.as_millis();
         require(is_in_time, place.then("duration"), "the fault must end within one day; shorten it")?;
         Ok(Fault { amount: injection.amount(place)?, ..Fault::new(kind, at_ms, duration_ms, nodes) })

@@ -1,14 +1,10 @@
 //! Derives the settings from which plans are generated.
 
-use std::time::Duration;
-
 use super::{FirstNode, Invalid, Place, ProgramTest, Protocol};
 use crate::description::commands::Command;
-use crate::description::config::{Config, Disks, Kind, ProgramSettings};
+use crate::description::config::{Config, DEFAULT_OUTAGE_MAX, Disks, Kind, ProgramSettings};
 
 const INVOCATIONS: u64 = 16;
-/// This outlasts a timeout of ten minutes.
-const OUTAGE_MAX: Duration = Duration::from_secs(12 * 60);
 
 /// Changes a setting, and blames the value at `place` if the test is then invalid.
 fn set(config: &mut Config, place: Place, change: impl FnOnce(&mut Config)) -> Result<(), Invalid> {
@@ -41,7 +37,7 @@ impl ProgramTest {
             },
             commands,
             invocations_max: INVOCATIONS,
-            outage_max: self.max_outage.map_or(OUTAGE_MAX, |it| it.0),
+            outage_max: self.max_outage.map_or(DEFAULT_OUTAGE_MAX, |it| it.0),
             crash_points: self.crash_points,
             has_switches,
             has_holds: has_switches && self.holds != Some(false),
@@ -65,7 +61,6 @@ impl ProgramTest {
             *setting = time.map_or(*setting, |time| time.0);
         }
         config.scripted_faults = self.scripted_faults()?;
-        config.fault_phase = config.fault_phase.max(Duration::from_millis(config.scripted_ms()));
         (config.calm, config.checks.recovery) =
             (self.calm_phase.map(|it| it.0), self.recovers_within.map(|it| it.0));
         let consistency = self.consistency.as_deref().map(str::parse).transpose();
