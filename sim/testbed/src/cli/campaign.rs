@@ -274,7 +274,15 @@ impl<W: Write> Campaign<'_, W> {
         let (seed, test, total) = (trial.seed, &self.test.config.name, &self.log.total);
         let known = total.count_failures(&violation.fingerprint);
         let (verdict, core_seconds, corpus_id) = (outcome.verdict(), outcome.core_seconds, trial.corpus_id());
-        let mut failed = Failed { seed, verdict, violation, commands: Vec::new(), core_seconds, corpus_id };
+        let mut failed = Failed {
+            seed,
+            verdict,
+            violation,
+            commands: Vec::new(),
+            core_seconds,
+            corpus_id,
+            outage: story::outage(outcome),
+        };
         let mut written = Ok(());
         if let Some(command) = self.command_to_repeat(trial).filter(|_| known > 0) {
             failed.commands.push(command);
@@ -300,7 +308,7 @@ impl<W: Write> Campaign<'_, W> {
                 )?;
             }
             // Shrinking finds out whether the outage matters.
-            if let Some(advice) = story::outage(outcome).filter(|_| self.log.unshrunk.is_none()) {
+            if let Some(advice) = failed.outage.as_ref().filter(|_| self.log.unshrunk.is_none()) {
                 output::line(self.out, format!("  {advice}"))?;
             }
             if self.arguments.github {

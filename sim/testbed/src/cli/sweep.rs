@@ -208,8 +208,15 @@ impl<'a, W: Write> Sweep<'a, W> {
         self.fails_intact |= case.plan.crash.as_ref().is_some_and(|crash| crash.losses.is_empty());
         let known = self.tally.count_failures(&violation.fingerprint);
         let (verdict, core_seconds) = (outcome.verdict(), outcome.core_seconds);
-        let mut failed =
-            Failed { seed: number, verdict, violation, commands: Vec::new(), core_seconds, corpus_id: None };
+        let mut failed = Failed {
+            seed: number,
+            verdict,
+            violation,
+            commands: Vec::new(),
+            core_seconds,
+            corpus_id: None,
+            outage: None,
+        };
         if known == 0 {
             self.exhibit(&mut failed, case, outcome)?;
         } else if known < ARTIFACTS_MAX {

@@ -109,6 +109,9 @@ pub(super) struct Failed {
     /// The hash of its case, if that comes from the corpus.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corpus_id: Option<u64>,
+    /// What the reports for CI say about the run's outage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,7 +127,9 @@ struct Assertion {
 
 impl Failed {
     pub fn run(&self) -> FailedRun {
-        FailedRun::new(self.seed, self.verdict, Some(&self.violation), &self.commands)
+        let mut violation = self.violation.clone();
+        violation.message.extend(self.outage.iter().map(|advice| format!("; {advice}")));
+        FailedRun::new(self.seed, self.verdict, Some(&violation), &self.commands)
     }
 
     pub fn print(&self, test: &str, out: &mut impl Write) -> Result<(), Failure> {
@@ -253,10 +258,14 @@ impl Tally {
         self.fails_on_warnings |= outcome.fails_on_warnings;
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
+        // A failure or a program's request for a quiet time may have cut the outage short.
+        if let Some(hit) =
+            plan.faults.iter().position(|it| it.is_outage).and_then(|place| outcome.hits.get(&place))
+        {
+            let ended = hit.ended.unwrap_or((outcome.sim_seconds * 1e6) as u64);
+            self.longest_outage_ms = self.longest_outage_ms.max(ended.saturating_sub(hit.began) / 1_000);
+        }
         for fault in outcome.effective_faults(plan) {
-            if fault.is_outage {
-                self.longest_outage_ms = self.longest_outage_ms.max(fault.duration_ms);
-            }
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
         outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));

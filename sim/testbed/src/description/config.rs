@@ -86,6 +86,9 @@ pub(crate) struct ProgramSettings {
     pub commands: Vec<Command>,
     pub invocations_max: u64,
     pub outage_max: Duration,
+    /// Whether the test sets `recovers_within`.
+    #[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "only programs have outages"))]
+    pub bounds_recovery: bool,
     /// In a crash test, the number of file operations of the workload command.
     pub crash_points: Option<u64>,
     pub has_switches: bool,
@@ -202,6 +205,17 @@ impl Config {
     /// The shortest fault phase in which all scripted faults can end.
     pub fn scripted_ms(&self) -> u64 {
         self.scripted_faults.iter().map(|fault| fault.at_ms + fault.duration_ms).max().unwrap_or(0)
+    }
+
+    /// The time after an outage in which nothing is checked yet. A program that doubles its pauses may need as long again to retry,
+    /// unless the test has promised less.
+    #[cfg(feature = "tokio")]
+    pub fn backoff_ms(&self, outage: &Fault) -> u64 {
+        use super::commands::Stage::{Prepare, Ready, Setup};
+        let Some(settings) = self.kind.programs().filter(|it| !it.bounds_recovery) else { return 0 };
+        let has_checks = self.clients > 0
+            || settings.commands.iter().any(|it| !matches!(it.stage, Prepare | Setup | Ready));
+        if has_checks { outage.duration_ms } else { 0 }
     }
 
     /// The longest fault phase of a plan without an outage.

@@ -230,12 +230,13 @@ impl Test {
         Ok(outcome)
     }
 
-    /// The length of the plan's outage, if it had lasted longer than other faults can by the time of a failure.
+    /// How long the plan's outage had lasted by the time of a failure, if that is longer than other faults can.
     fn outage_ms(&self, plan: &Plan, outcome: &Outcome) -> Option<u64> {
         let outage = plan.outage().filter(|_| outcome.violation.is_some())?;
-        let failed_ms = if outcome.is_cut_short() { u64::MAX } else { (outcome.sim_seconds * 1e3) as u64 };
+        let failed_ms =
+            if outcome.is_cut_short() { u64::MAX } else { (outcome.sim_seconds * 1e3).round() as u64 };
         let lasted_ms = failed_ms.saturating_sub(outcome.origin_ms + outage.at_ms).min(outage.duration_ms);
-        (u128::from(lasted_ms) > self.config.fault_phase.as_millis()).then_some(outage.duration_ms)
+        (u128::from(lasted_ms) > self.config.fault_phase.as_millis()).then_some(lasted_ms)
     }
 
     fn spawn_worker(&self, files: Option<&File>) -> io::Result<Worker> {

@@ -11,6 +11,8 @@ use crate::rng::Rng;
 pub(crate) const USUAL_TIMEOUT_SECONDS: [u64; 3] = [10, 60, 600];
 /// One of this many consecutive seeds has an outage, so every short campaign gets one.
 const PERIOD: u64 = 4;
+/// Its position changes after this many seeds, so that the parts of a split campaign all get outages.
+const ROTATION_SEEDS: u64 = 128;
 /// The share of the operations and commands that are moved to the outage.
 const AIMED_PERCENT: u64 = 50;
 
@@ -39,7 +41,8 @@ pub(crate) fn is_enabled(config: &Config) -> bool {
 }
 
 pub(super) fn of_seed(config: &Config, seed: u64) -> Option<Outage> {
-    (seed % PERIOD == 1 && is_enabled(config)).then_some(Outage {
+    let position = (1 + seed / ROTATION_SEEDS) % PERIOD;
+    (seed % PERIOD == position && is_enabled(config)).then_some(Outage {
         number: seed / PERIOD,
         timeout_seconds: USUAL_TIMEOUT_SECONDS[0],
         command_latencies: aim::COMMAND_LATENCIES,

@@ -94,7 +94,8 @@ pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays:
     plan
 }
 
-/// Adds the scripted faults that `plan` lacks, and keeps the others within their usual length. This comes last, so that nothing ties them to an event.
+/// Adds the scripted faults that `plan` lacks, and keeps the others within their usual length. This comes last, so that nothing
+/// ties a scripted fault to an event.
 pub(crate) fn add_scripted(config: &Config, plan: &mut Plan) {
     // Random faults scale with the plan's phase, which a late scripted fault has extended.
     let phase_ms = config.fault_phase.as_millis() as u64;

@@ -100,7 +100,7 @@ impl<S: Supervisor> Driver<'_, S> {
         lock(&sessions.clients).begin_plan(plan, origin);
         self.faults.schedule(origin);
         self.switch_from(origin);
-        let delay = if plan.tcp_backs_off {
+        let delay = if plan.has_backoff() {
             self.await_retransmissions(origin + plan.fault_phase_ms * MS)?
         } else {
             0
@@ -121,18 +121,22 @@ impl<S: Supervisor> Driver<'_, S> {
         Ok(())
     }
 
-    /// Runs the fault phase. Returns the time from its end until TCP has resumed all connections, which no program can shorten.
-    /// The calm phase and the deadlines for recovery begin only then.
+    /// Runs the fault phase. Returns the time from its end until TCP has resumed all connections, which no program can shorten,
+    /// and until programs have retried after an outage. The calm phase and the deadlines for recovery begin only then.
     fn await_retransmissions(&mut self, faults_end: u64) -> Result<u64, String> {
         if !self.run_until(faults_end)? {
             return Ok(0);
         }
-        let delay = self.kernel.backoff_left().next_multiple_of(MS);
+        let of_tcp = self.kernel.backoff_left().next_multiple_of(MS);
+        let retried_ms =
+            self.plan.outage().map_or(0, |it| it.at_ms + it.duration_ms + self.config.backoff_ms(it));
+        let delay = of_tcp.max(retried_ms.saturating_sub(self.plan.fault_phase_ms) * MS);
         self.faults.postpone(delay);
         self.supervisor.postpone(delay);
         if delay > 0 {
+            let cause = if delay == of_tcp { "TCP has" } else { "the programs may have" };
             let text =
-                format!("TCP has backed off, so the calm phase begins {} ms after the faults", delay / MS);
+                format!("{cause} backed off, so the calm phase begins {} ms after the faults", delay / MS);
             self.shared.observe(|observer| observer.outcome.notes.push((faults_end / 1_000 + 1, text)));
         }
         Ok(delay)

@@ -253,6 +253,12 @@ impl Plan {
         self.faults.iter().find(|fault| fault.is_outage)
     }
 
+    /// Whether the calm phase may begin later than the faults end.
+    #[cfg(feature = "tokio")]
+    pub fn has_backoff(&self) -> bool {
+        self.tcp_backs_off || self.outage().is_some()
+    }
+
     /// The start times of the operations and invocations of the fault phase, in microseconds.
     pub fn starts_us(&mut self) -> impl Iterator<Item = &mut u64> {
         let operations = self.operations.iter_mut().filter(|it| !it.is_final).map(|it| &mut it.at_us);

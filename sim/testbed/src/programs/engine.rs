@@ -243,7 +243,9 @@ impl<'a> Driver<'a, Programs<'a>> {
             // The partial seconds at both ends have the commands that are aimed at them, and the restarts.
             let first = (outcome.origin_ms + outage.at_ms) / 1_000 + 1;
             let seconds = (outage.duration_ms / 1_000).saturating_sub(1).max(1);
-            calls_in(first..first + seconds) / seconds
+            let after = first + seconds + 2;
+            let in_backoff = calls_in(after..after + self.config.backoff_ms(outage) / 1_000);
+            (calls_in(first..first + seconds) + in_backoff) / seconds
         });
         outcome.behavior.timeout_seconds = load.timeouts;
     }

@@ -47,7 +47,8 @@ impl<'a> Programs<'a> {
         self.runner.iter_mut().for_each(|runner| runner.begin_plan(plan, origin));
         // The limit is meant for the fault phase that the test has chosen, so an outage must not use it up.
         if let Some(outage) = plan.outage() {
-            let parts = (0..=OUTAGE_PARTS).rev();
+            // The wait for the programs' retries is as long again.
+            let parts = (0..=2 * OUTAGE_PARTS).rev();
             self.renewals = parts
                 .map(|part| origin + (outage.at_ms + outage.duration_ms * part / OUTAGE_PARTS) * MS)
                 .collect();

@@ -23,6 +23,6 @@ pub(crate) struct Behavior {
     pub commands_us: Vec<u64>,
     /// The number of system calls since the start-up.
     pub calls: u64,
-    /// The mean number of calls in a simulated second of the outage, if the plan has one.
+    /// If the plan has an outage, the calls that each of its seconds has cost, including the wait for retries after it.
     pub calls_per_outage_second: Option<u64>,
 }

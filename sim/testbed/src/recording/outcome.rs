@@ -30,7 +30,7 @@ pub(crate) struct Outcome {
     /// What the run has reached, if that was requested.
     pub reached: Reached,
     pub behavior: Behavior,
-    /// In a failed run, the length of a fault that has exceeded the test's `fault_phase`.
+    /// In a failed run, the time that an outage had lasted, if it exceeds the test's `fault_phase`.
     pub outage_ms: Option<u64>,
     /// The invocation whose command has failed the run, if one has.
     pub failed_invocation: Option<u32>,

@@ -19,13 +19,15 @@ const COMMANDS_MAX: usize = 256;
 const RUN_COST: u64 = 1_000;
 /// Breakpoints and single steps make a run with holds this many times as expensive as its calls.
 const HOLDS_FACTOR: u64 = 3;
-/// An outage may cost a quarter of what the campaign has spent, within these bounds. They are about 2 and 20 core-seconds.
+/// An outage may cost a quarter of what the campaign has spent, within these bounds.
 const OUTAGE_COST: (u64, u64) = (100_000, 1_000_000);
 /// An outage is at most this many times as long as an earlier one, which has shown its cost.
 const OUTAGE_GROWTH: u64 = 10;
 /// A program that computes without calls is more expensive than it seems. After a run that has taken this many core-seconds for
-/// each call of its cost, outages do not grow. Other programs stay far below it on any machine.
+/// each call of its cost, outages do not grow.
 const SECONDS_PER_CALL_MAX: f64 = 0.002;
+/// The calls of the start-up are not counted, so a run gets this much time besides.
+const START_UP_SECONDS: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum RunType {
@@ -113,7 +115,7 @@ impl Profile {
             self.calls_per_outage_second.sum += seconds * rate;
             self.longest_outage_ms = self.longest_outage_ms.max(outage.duration_ms);
             self.is_compute_bound |=
-                outcome.core_seconds > SECONDS_PER_CALL_MAX * (calls + 5 * RUN_COST) as f64;
+                outcome.core_seconds > START_UP_SECONDS + SECONDS_PER_CALL_MAX * calls as f64;
         }
     }
 
@@ -140,7 +142,8 @@ impl Profile {
         self.calls.count == 0 || self.activities.contains(&(node, needed))
     }
 
-    /// Chooses the type of the run with a `number`. Each type gets its share of the cost: one that is twice as expensive is chosen half as often.
+    /// Chooses the type of the run with a `number`. Each type gets its share of the cost: one that is twice as expensive is
+    /// chosen half as often.
     pub fn run_type(&self, config: &Config, number: u64) -> RunType {
         let calls = self.calls.get().unwrap_or(RUN_COST);
         let weighted = [RunType::Plain, RunType::Outage, RunType::Holds].map(|run_type| {

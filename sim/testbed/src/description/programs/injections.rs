@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::require;
 use super::{Invalid, Place, ProgramTest};
 use crate::description::values::Time;
-use crate::plan::{DURATION_MAX, Fault, FaultKind, NodeId, role_names};
+use crate::plan::{DURATION_MAX, Fault, FaultKind, NodeId, host_name, role_names};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -94,6 +94,12 @@ impl ProgramTest {
         let mut known = Vec::new();
         for (node, (table, number)) in (1..).zip(all) {
             let mut names = role_names(table.name(), table.count(), number);
+            // As in `Plan::host_names`, the name that messages use comes first.
+            if self.counts_from_zero() {
+                names.insert(0, host_name(node - 1));
+            } else {
+                names.push(host_name(node));
+            }
             if names.iter().any(|own| own == name) {
                 let message =
                     format!("no fault hits `{name}`, which is `exempt` or must complete; name another host");

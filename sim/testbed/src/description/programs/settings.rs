@@ -38,11 +38,12 @@ impl ProgramTest {
             commands,
             invocations_max: INVOCATIONS,
             outage_max: self.max_outage.map_or(DEFAULT_OUTAGE_MAX, |it| it.0),
+            bounds_recovery: self.recovers_within.is_some(),
             crash_points: self.crash_points,
             has_switches,
             has_holds: has_switches && self.holds != Some(false),
             has_precise_timers: self.precise_timers,
-            counts_from_zero: self.protocol == Protocol::Maelstrom && self.first_node != Some(FirstNode::N1),
+            counts_from_zero: self.counts_from_zero(),
         };
         set(&mut config, Place::key("sector_size"), |it| it.kind = Kind::Programs(settings.clone()))?;
         settings.invocations_max = self.invocations.unwrap_or(INVOCATIONS);
@@ -67,6 +68,10 @@ impl ProgramTest {
         config.checks.consistency =
             consistency.map_err(|error| Place::key("consistency").invalid(format!("{error}")))?;
         Ok(config)
+    }
+
+    pub(super) fn counts_from_zero(&self) -> bool {
+        self.protocol == Protocol::Maelstrom && self.first_node != Some(FirstNode::N1)
     }
 
     /// Whether the start-up waits for something other than commands and time.
