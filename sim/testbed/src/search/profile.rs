@@ -1,6 +1,6 @@
 //! What a campaign on several hosts has learned from its runs: what the hosts do, their timeouts, and what each type of run costs.
 //!
-//! Costs are counted in system calls, which take most of the CPU time. The same command therefore repeats the same runs.
+//! Costs are counted in system calls and not in CPU time, so that the same command repeats the same runs.
 
 use std::collections::BTreeSet;
 
@@ -173,7 +173,7 @@ impl Profile {
             *seconds <= USUAL_TIMEOUT_SECONDS[0]
                 || (is_gradual && !self.is_compute_bound && seconds * rate <= budget)
         };
-        // A test that raises the limit wants such outages. The hours are steps on the way.
+        // Outages should reach a raised limit. One hour and six hours keep each increase within `OUTAGE_GROWTH`.
         let limit = config.kind.programs().map_or(0, |it| it.outage_max.as_secs());
         let raised = [3_600, 6 * 3_600, limit]
             .into_iter()
