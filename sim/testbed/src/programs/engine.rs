@@ -70,7 +70,11 @@ pub(super) fn run<W: Workload>(
     }
     driver.run_checks()?;
     if driver.plan.refines_programs && !driver.shared.has_failed() {
+        let checked_at = kernel::now();
         driver.await_restarts(installation.command_timeout(driver.plan))?;
+        if kernel::now() > checked_at {
+            driver.run_commands(|runner, _| runner.repeat_health_checks())?;
+        }
     }
     if let Attachment::Inspection(request) = driver.attachment {
         return driver.inspect(request, |driver, line| driver.run_inspection(request.host, line));

@@ -91,7 +91,7 @@ impl Driver<'_, Programs<'_>> {
         // A worker never listens, so a fault may have stopped it long after its initialization.
         let is_awaited = |name| run.installation.test.hosts.iter().any(|it| it.depends_on.contains_key(name));
         let was_starting = |host| {
-            kernel::has_listened(host)
+            kernel::listen_count(host) > 0
                 || loops.contains_key(&host)
                 || lock(&run.broken_starts).contains(&host)
                 || run.hosts(host).is_some_and(|it| is_awaited(it.name()))

@@ -22,6 +22,8 @@ pub(super) struct Inbox {
     pub completed: BTreeSet<Host>,
     /// The services whose names have resolved at some time.
     pub registered: BTreeSet<Host>,
+    /// The services that have listened on a port and then exited with status 0, as a job with a temporary server does.
+    pub listening_jobs: BTreeSet<Host>,
     /// The last time at which a fault has restarted a service that has no health check.
     pub unchecked_restart: Option<u64>,
     /// Set once the checks have passed, and the run only waits for programs that are being restarted.

@@ -83,21 +83,19 @@ impl Launch {
 
     /// The main function of a node.
     pub async fn run_node(self: Arc<Self>, node: Node, run: Arc<Run>) -> Result<(), Error> {
+        let host = node.identity.host;
         // Nothing is ever written to this pipe, so a shell waits for its input.
-        let input =
-            run.hosts(node.identity.host).is_some_and(|it| it.stdin_open).then(io::pipe).transpose()?;
+        let input = run.hosts(host).is_some_and(|it| it.stdin_open).then(io::pipe).transpose()?;
         let input_descriptor = input.as_ref().map_or(0, |(reader, _)| reader.as_raw_fd());
-        if node.identity.restarts > 0
-            && run.is_service(node.identity.host)
-            && run.lacks_health_check(node.identity.host)
-        {
+        if node.identity.restarts > 0 && run.is_service(host) && run.lacks_health_check(host) {
             lock(&run.inbox).unchecked_restart = Some(kernel::now());
         }
         let mut instant_successes = 0;
         loop {
+            let earlier_listens = kernel::listen_count(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
             let started_at = kernel::now();
-            run.note_start(node.identity.host);
+            run.note_start(host);
             let listener = node.clone();
             let signals = tokio::task::spawn_local(async move {
                 loop {
@@ -110,17 +108,17 @@ impl Launch {
             });
             let status = tokio::task::spawn_blocking(move || child.wait()).await??;
             signals.abort();
-            kernel::set_registered(node.identity.host, false);
-            let is_terminating = node.shared.is_terminating(node.identity.host);
+            kernel::set_registered(host, false);
+            let is_terminating = node.shared.is_terminating(host);
             let has_policy =
                 self.restart == Restart::Always || (self.restart == Restart::OnFailure && !status.success());
             let fails_at_restart =
                 node.identity.restarts > 0 && !status.success() && kernel::now() - started_at < START_TIME;
-            let has_missed_service = kernel::has_missed_service(node.identity.host);
+            let has_missed_service = kernel::has_missed_service(host);
             if fails_at_restart && !has_missed_service && !is_terminating {
-                lock(&run.broken_starts).insert(node.identity.host);
+                lock(&run.broken_starts).insert(host);
             }
-            let restarts = has_policy || run.passes_on_kill(node.identity.host, status);
+            let restarts = has_policy || run.passes_on_kill(host, status);
             if !is_terminating && !restarts && !status.success() {
                 run.has_died_after_lookup.fetch_or(has_missed_service, Ordering::Relaxed);
                 return Err(self.describe_exit(&run, status).into());
@@ -129,46 +127,40 @@ impl Launch {
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
             let excuse = if has_policy { Excuse::Restart } else { Excuse::ChildKilled };
-            self.excuse(
-                &run,
-                node.identity.host,
-                status,
-                Some(if is_terminating { Excuse::Shutdown } else { excuse }),
-            );
-            if status.success() && !is_terminating && (!restarts || run.is_one_shot(node.identity.host)) {
-                run.note_completion(node.identity.host);
+            self.excuse(&run, host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
+            if status.success() && !is_terminating && (!restarts || run.is_one_shot(host)) {
+                run.note_completion(host);
             }
             if is_terminating || !restarts {
                 return Ok(());
             }
             let is_instant = kernel::now() - started_at < RESTART_DELAY.as_nanos() as u64;
             instant_successes = if is_instant && status.success() { instant_successes + 1 } else { 0 };
-            if instant_successes == LOOP_FAILURES && run.is_service(node.identity.host) {
-                let name = node.shared.lane(node.identity.host);
-                let quote = lock(&run.lines)
-                    .get(&node.identity.host)
-                    .map(|lines| lines.quote(true))
-                    .unwrap_or_default();
+            if instant_successes == LOOP_FAILURES && run.is_service(host) {
+                let name = node.shared.lane(host);
+                let quote = lock(&run.lines).get(&host).map(|lines| lines.quote(true)).unwrap_or_default();
                 let text = format!(
                     "{name} keeps exiting with status 0 right after its start, although a server must stay in the foreground{quote}"
                 );
                 node.shared.observe(|observer| observer.remark(Remark::Warning, text));
             }
-            tokio::time::sleep(self.count_failure(&run, node.identity.host, status, started_at)).await;
+            let has_failed = !status.success() || run.has_refused_to_serve(host, started_at, earlier_listens);
+            let failure = has_failed.then_some(status);
+            tokio::time::sleep(self.count_failure(&run, host, failure, started_at)).await;
         }
     }
 
     /// Returns the time until the next start.
-    fn count_failure(&self, run: &Run, host: Host, status: ExitStatus, started_at: u64) -> Duration {
+    fn count_failure(&self, run: &Run, host: Host, failure: Option<ExitStatus>, started_at: u64) -> Duration {
         let now = kernel::now();
         // Each start costs real time, so the pauses grow as Docker's do while the run only waits for them.
         let waited = lock(&run.inbox).restarts_awaited_since.map_or(0, |since| now - since);
         let delay = RESTART_DELAY + Duration::from_nanos(PAUSE_MAX.min(waited / 2));
         let mut all = lock(&run.failed_starts);
-        if status.success() {
+        let Some(status) = failure else {
             all.remove(&host);
             return delay;
-        }
+        };
         let failed = all.entry(host).or_default();
         failed.times.push(now);
         failed.last_start = started_at;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use eraft_testbed_os::kernel;
+use eraft_testbed_os::kernel::{self, Host};
 use eraft_testbed_os::process::renew_time_limit;
 
-use super::run::FailedStarts;
+use super::run::{FailedStarts, Run};
 use super::supervisor::Programs;
 use crate::execution::test::seconds_max;
 use crate::hosts::Driver;
@@ -21,12 +21,31 @@ const RECOVERY: (u64, u64) = (START_TIME, 150_000 * MS);
 pub(super) const START_TIME: u64 = 10_000 * MS;
 /// The longest pause between two attempts, as in Docker.
 pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
-/// Idle hosts cost real time too, so only one of this many seeds waits for a service whose start fails slowly.
-const PATIENT_PERIOD: u64 = 8;
-/// The default seed of `run` stays short, and the next one has an outage.
-const FIRST_PATIENT_SEED: u64 = 2;
-const PATIENCE: u64 = 60_000 * MS;
 const POLL: u64 = 200 * MS;
+
+/// How long a run waits for a service whose start fails slowly, given the test's `command_timeout`.
+///
+/// Idle hosts cost real time too, so few seeds wait. The default seed of `run` stays short, and the next one has an outage.
+fn patience(seed: u64, timeout: u64) -> u64 {
+    match seed {
+        // This outlasts the 127 s for which Linux tries to connect.
+        _ if seed % 32 == 10 => RECOVERY.1.min(3 * timeout),
+        _ if seed % 8 == 2 => timeout.min(60_000 * MS),
+        _ => 0,
+    }
+}
+
+impl Run {
+    /// Whether an exit with status 0 is a failed start: the service was a server, but now quits before it listens. Start scripts do
+    /// that when they find a stale PID file.
+    pub(super) fn has_refused_to_serve(&self, host: Host, started_at: u64, earlier_listens: u64) -> bool {
+        if kernel::listen_count(host) > earlier_listens {
+            lock(&self.inbox).listening_jobs.insert(host);
+        }
+        let was_server = earlier_listens > 0 && !lock(&self.inbox).listening_jobs.contains(&host);
+        self.is_service(host) && was_server && kernel::now() - started_at < START_TIME
+    }
+}
 
 impl FailedStarts {
     fn has_recovered(&self, now: u64) -> bool {
@@ -40,10 +59,11 @@ impl Driver<'_, Programs<'_>> {
         let (run, began) = (self.supervisor.run.clone(), kernel::now());
         let deadline = began + limit.as_nanos() as u64;
         lock(&run.inbox).restarts_awaited_since = Some(began);
-        let is_patient = self.plan.settings_seed % PATIENT_PERIOD == FIRST_PATIENT_SEED
-            && (0..self.shared.nodes.len()).any(|host| run.is_service(host) && !run.has_completed(host));
+        let has_services =
+            (0..self.shared.nodes.len()).any(|host| run.is_service(host) && !run.has_completed(host));
+        let patience = if has_services { patience(self.plan.settings_seed, deadline - began) } else { 0 };
         let restarted_by = lock(&run.inbox).unchecked_restart.map_or(began, |at| at + START_TIME);
-        let watched_until = deadline.min(if is_patient { began + PATIENCE } else { restarted_by });
+        let watched_until = deadline.min(restarted_by).max(began + patience);
         loop {
             let now = kernel::now();
             let mut failing = lock(&run.failed_starts).clone();

@@ -253,6 +253,19 @@ impl<'a> Runner<'a> {
         health.chain(self.steps(Stage::Check)).chain(chosen).collect()
     }
 
+    /// Queues the health checks of the running services again, unless the test has final commands. Those may have removed what a
+    /// health check needs, as a test suite does that drops its database.
+    pub fn repeat_health_checks(&mut self) {
+        let is_final = |it: &Command| matches!(it.stage, Stage::Check | Stage::Finally | Stage::Eventually);
+        if !self.settings.commands.iter().any(is_final) {
+            let mut checks = self.steps(Stage::Ready);
+            checks.retain(|&(host, command)| {
+                self.is_health_check(command) && self.run.is_service(host) && !self.run.has_completed(host)
+            });
+            self.enqueue(checks);
+        }
+    }
+
     /// Drops the invocations that have not started.
     pub fn cancel_workloads(&mut self) {
         self.pending.clear();

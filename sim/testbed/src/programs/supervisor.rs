@@ -94,7 +94,10 @@ impl Supervisor for Programs<'_> {
     }
 
     fn stop(&mut self, host: Host) {
-        if self.run.lacks_health_check(host) && !self.run.has_completed(host) && !kernel::has_listened(host) {
+        if self.run.lacks_health_check(host)
+            && !self.run.has_completed(host)
+            && kernel::listen_count(host) == 0
+        {
             self.first_starts_hit.insert(host);
         }
         self.runner.iter_mut().for_each(|runner| runner.stop(host));

@@ -498,9 +498,9 @@ pub fn has_missed_service(host: Host) -> bool {
     entry::with(|state| state.has_missed_service(host))
 }
 
-/// Whether a host has ever listened on a TCP port that other hosts can reach.
-pub fn has_listened(host: Host) -> bool {
-    entry::with(|state| state.has_listened(host))
+/// How often a host has begun to listen on a TCP port that other hosts can reach.
+pub fn listen_count(host: Host) -> u64 {
+    entry::with(|state| state.listen_count(host))
 }
 
 /// Like [`add_file`], for a symbolic link.

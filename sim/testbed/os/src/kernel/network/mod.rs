@@ -45,7 +45,7 @@ struct Interface {
     /// For a service, whether the DNS server knows its names.
     is_registered: bool,
     has_missed_service: bool,
-    has_listened: bool,
+    listen_count: u64,
 }
 
 pub(crate) struct Network {
@@ -89,7 +89,7 @@ impl Network {
             burst,
             is_registered: false,
             has_missed_service: false,
-            has_listened: false,
+            listen_count: 0,
         });
         self.interfaces.iter_mut().for_each(|interface| interface.links.resize(host + 1, Link::default()));
         host

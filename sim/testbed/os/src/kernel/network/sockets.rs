@@ -134,14 +134,14 @@ impl Network {
             Socket { local, .. } => {
                 let is_reachable = local.is_none_or(|it| !it.ip().is_loopback());
                 let host = self.host();
-                self.interfaces[host].has_listened |= is_reachable;
+                self.interfaces[host].listen_count += u64::from(is_reachable);
                 self.listen_tcp(id)
             }
         }
     }
 
-    pub fn has_listened(&self, host: crate::kernel::Host) -> bool {
-        self.interfaces[host].has_listened
+    pub fn listen_count(&self, host: crate::kernel::Host) -> u64 {
+        self.interfaces[host].listen_count
     }
 
     pub fn accept(
