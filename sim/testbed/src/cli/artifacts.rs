@@ -11,7 +11,7 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::{count, count_of};
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
-use eraft_testbed_core::{RunResult, files, output};
+use eraft_testbed_core::{Case, RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::parallel::unless_interrupted;
@@ -108,6 +108,18 @@ pub(super) fn print_remarks(out: &mut impl Write, outcome: &Outcome) -> Result<(
     Ok(())
 }
 
+/// The fix that `crash` suggests, if `case` is a run of a crash test that fails after its fault.
+fn crash_advice(test: &Test, case: &Case<Plan>) -> Result<Option<String>, Failure> {
+    if case.plan.crash.is_none() || case.plan.faults.is_empty() {
+        return Ok(None);
+    }
+    let outcome = test.execute(case, &Attachment::None)?;
+    if outcome.violation.is_none() || outcome.is_cut_short() {
+        return Ok(None);
+    }
+    Ok(crate::search::crash::advice(&AsSubject(test), case, &outcome)?)
+}
+
 fn refuse_overwriting(path: &Path, artifact: &Path, flag: &str) -> Result<(), Failure> {
     if path.canonicalize().is_ok_and(|path| artifact.canonicalize().is_ok_and(|input| input == path)) {
         return Err(Failure::usage(format!(
@@ -162,6 +174,13 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         records.iter().try_for_each(|record| output::line(out, record))?;
     }
     print_run(out, &artifact.case.plan, &outcome)?;
+    if !arguments.in_process
+        && outcome.violation.is_some()
+        && !outcome.is_cut_short()
+        && let Some(advice) = crash_advice(test, &artifact.case)?
+    {
+        output::line(out, eraft_checker::text::message(&advice))?;
+    }
     let events = &outcome.events;
     let difference = artifact.events.recorded().difference(&events.recorded());
     let may_hide_bug = difference.is_some() && artifact.violation.is_some() && outcome.violation.is_none();
@@ -296,16 +315,10 @@ pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write)
     let path = arguments.html.clone().unwrap_or_else(|| arguments.artifact.with_extension("html"));
     refuse_overwriting(&path, &arguments.artifact, "--html")?;
     let again = vec![paths::command("replay", &arguments.artifact)];
-    let outcome = test.execute(&artifact.case, &Attachment::Timeline(again))?;
+    let advice = crash_advice(test, &artifact.case)?;
+    let outcome = test.execute(&artifact.case, &Attachment::Timeline { again, advice: advice.clone() })?;
     print_run(out, &artifact.case.plan, &outcome)?;
-    #[cfg(feature = "programs")]
-    if artifact.case.plan.crash.is_some()
-        && !artifact.case.plan.faults.is_empty()
-        && outcome.violation.is_some()
-        && let Some(advice) = crate::search::crash::advice(&AsSubject(test), &artifact.case, &outcome)?
-    {
-        output::line(out, eraft_checker::text::message(&advice))?;
-    }
+    advice.iter().try_for_each(|advice| output::line(out, eraft_checker::text::message(advice)))?;
     if outcome.attachment.is_empty() {
         return Err(Failure::usage(
             "the process of the run died, so there is no timeline; `replay` shows its output",

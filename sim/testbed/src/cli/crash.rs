@@ -158,7 +158,7 @@ fn write_test(
     let path = directory.join(format!("crash-{hash:08x}.toml"));
     let fault_phase = Some(Time(Duration::from_millis(phase_ms)));
     let test = ProgramTest { crash_points: Some(points), fault_phase, ..description.clone() };
-    files::create_directory(directory)?;
+    paths::create_out(directory)?;
     files::write_text(&path, &text(&test)?)?;
     build(&path.to_string_lossy(), &test).map_err(|invalid| Failure::usage(invalid.message))
 }
@@ -234,7 +234,9 @@ impl Arguments {
         let mut last = run(self.description(inputs)?)?;
         // Commands that work without a file may only have probed for it, and a leftover would then hide a bug. Each round adds a
         // real path, so this ends.
-        while !last.has_worked() && inputs.add_missed(&last.outcome.crash.missed_copies) {
+        while (!last.has_worked() || inputs.has_repository())
+            && inputs.add_missed(&last.outcome.crash.missed_copies)
+        {
             last = run(self.description(inputs)?)?;
         }
         if last.outcome.violation.as_ref().is_some_and(|it| ["workload", "check"].contains(&&*it.oracle)) {

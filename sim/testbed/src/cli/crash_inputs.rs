@@ -84,7 +84,7 @@ impl Inputs {
         }
     }
 
-    /// Provides the entries that commands have `missed` in a run that has failed. Returns whether there was a new one.
+    /// Provides the entries that commands have `missed`. Returns whether there was a new one.
     pub fn add_missed(&mut self, missed: &BTreeSet<String>) -> bool {
         let mut is_added = false;
         for top in missed.iter().filter(|top| Path::new(top).exists()) {
@@ -99,6 +99,11 @@ impl Inputs {
             paths.iter().for_each(|path| is_added |= self.add(path));
         }
         is_added
+    }
+
+    /// Git works without the tracked files, but takes them for deleted.
+    pub fn has_repository(&self) -> bool {
+        self.copies.contains(".git")
     }
 
     /// A file that is left over from a real run of the command already has what a crash could lose.

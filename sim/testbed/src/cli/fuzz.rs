@@ -163,7 +163,11 @@ impl Arguments {
             return Log::resume(&path, test, self.seeds, self.shard);
         }
         let head = Head::new(test, self.seeds.unwrap_or_else(fresh_seeds), self.shard);
-        if self.caller == Caller::Fuzz { Log::create(&path, head) } else { Ok(Log::in_memory(head)) }
+        if self.caller != Caller::Fuzz {
+            return Ok(Log::in_memory(head));
+        }
+        paths::create_out(&self.directory())?;
+        Log::create(&path, head)
     }
 }
 

@@ -34,9 +34,9 @@ pub(super) struct Arguments {
     /// Save the host's files into this real directory, which must be new or empty.
     #[arg(long, value_name = "DIRECTORY", group = "action")]
     save: Option<PathBuf>,
-    /// The directory on the host that --save copies.
-    #[arg(long, value_name = "DIRECTORY", default_value = "/data", conflicts_with = "run")]
-    path: PathBuf,
+    /// The directory on the host that --save copies. The default is /data, or the working directory of an image without it.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "run")]
+    path: Option<PathBuf>,
     /// Run this shell command on the host, and print its output.
     #[arg(long, value_name = "COMMAND", group = "action")]
     run: Option<String>,
@@ -107,7 +107,8 @@ fn write_tree(tree: &Tree, top: &Path, directory: &Path) -> io::Result<Vec<Strin
 
 pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
     let (artifact, test) = super::artifacts::read(&arguments.artifact, tests)?;
-    let (plan, top) = (&artifact.case.plan, normal(&Path::new("/data").join(&arguments.path)));
+    let plan = &artifact.case.plan;
+    let path = arguments.path.as_ref().map(|path| normal(&Path::new("/data").join(path)));
     let (nodes, is_wanted) =
         (plan.nodes(), |names: Vec<String>| arguments.host.as_ref().is_some_and(|name| names.contains(name)));
     let host = nodes.iter().position(|node| is_wanted(plan.host_names(*node)));
@@ -126,7 +127,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
         )));
     }
     let at = arguments.at.map(|at| at.as_nanos() as u64);
-    let request = Inspection { host, at, command: arguments.run.clone(), path: top.clone() };
+    let request = Inspection { host, at, command: arguments.run.clone(), path: path.clone() };
     let outcome = test.execute(&artifact.case, &Attachment::Inspection(request))?;
     let note = |text: &str| _ = writeln!(io::stderr(), "{}", text::message(text));
     note(&format!("{} at {:.6} s:", plan.name(nodes[host]), outcome.sim_seconds));
@@ -149,13 +150,14 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     let Some(directory) = &arguments.save else { return Ok(0) };
     let tree: Tree =
         bincode::deserialize(&outcome.attachment).map_err(|error| Failure::internal(error.to_string()))?;
-    if !matches!(tree.first(), Some((_, Saved::Directory, _))) {
+    let Some((top, Saved::Directory, _)) = tree.first() else {
         return Err(Failure::usage(format!(
             "the host has no directory {} of its own; choose another --path",
-            top.display()
+            path.unwrap_or_else(|| "/data".into()).display()
         )));
-    }
-    let left_out = write_tree(&tree, &top, directory)
+    };
+    let top = Path::new(OsStr::from_bytes(top));
+    let left_out = write_tree(&tree, top, directory)
         .map_err(|error| Failure::usage(format!("cannot save the files: {error}")))?;
     left_out.iter().for_each(|link| note(&format!("note: the link {link} leads outside, and is left out")));
     let files = tree.iter().filter(|(_, content, _)| matches!(content, Saved::File(_))).count();

@@ -1,7 +1,9 @@
 //! The locations of artifacts and regressions, and the commands that are printed for them.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::files::{file_word, shell_word};
 
 /// If Cargo built this binary as a test, returns its target name and the directory of its profile.
@@ -36,6 +38,20 @@ pub(super) fn artifacts() -> PathBuf {
     let relative =
         std::env::current_dir().ok().and_then(|here| Some(directory.strip_prefix(here).ok()?.to_owned()));
     relative.unwrap_or(directory)
+}
+
+/// Creates the directory of `--out`, and checks that it accepts files.
+pub(super) fn create_out(directory: &Path) -> Result<(), Failure> {
+    let probe = directory.join(format!(".probe-{}", std::process::id()));
+    let result = fs::create_dir_all(directory).and_then(|()| fs::write(&probe, ""));
+    // A job in another container may have the same process ID, and have removed it.
+    _ = fs::remove_file(probe);
+    result.map_err(|error| {
+        Failure::usage(format!(
+            "cannot write the results to {}: {error}; choose another directory with --out",
+            directory.display()
+        ))
+    })
 }
 
 /// The directory of a test's regressions. Cargo runs tests in the root of their package.

@@ -92,7 +92,9 @@ impl Run {
         let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
         artifacts::print_run(out, &case.plan, &outcome)?;
         let artifact = Artifact::new(&test.config.name, self.seed, &case, &outcome);
-        let path = self.out.unwrap_or_else(paths::artifacts).join(artifact.file_name());
+        let directory = self.out.unwrap_or_else(paths::artifacts);
+        paths::create_out(&directory)?;
+        let path = directory.join(artifact.file_name());
         artifact.write(&path)?;
         output::line(out, format!("  {}", paths::command("explain", &path)))?;
         Ok(outcome.verdict().exit_code().into())

@@ -29,6 +29,8 @@ pub(super) struct Exhibit {
     pub needs: Option<Vec<String>>,
     pub seed: u64,
     pub message: String,
+    /// The fix that a crash test suggests. The message includes it.
+    pub advice: Option<String>,
     pub story: Vec<String>,
     pub artifact: PathBuf,
     pub commands: Vec<String>,
@@ -41,7 +43,17 @@ impl Exhibit {
             artifact.violation.clone().map(|it| (it.fingerprint, it.message)).unwrap_or_default();
         let commands = ["replay", "shrink"].map(|command| paths::command(command, path)).into();
         let (seed, artifact) = (artifact.found_by, path.to_owned());
-        Self { fingerprint, needs, seed, message, story, artifact, commands, has_timeline: false }
+        Self {
+            fingerprint,
+            needs,
+            seed,
+            message,
+            advice: None,
+            story,
+            artifact,
+            commands,
+            has_timeline: false,
+        }
     }
 }
 
@@ -54,7 +66,9 @@ pub(super) fn draw(test: &Test, directory: &Path, exhibits: &mut [Exhibit]) -> R
         let Some(Artifact { case, .. }) = is_missing.then(|| Artifact::read(&path)).transpose()? else {
             continue;
         };
-        let outcome = test.execute(&case, &Attachment::Timeline(exhibit.commands.clone()))?;
+        let timeline =
+            Attachment::Timeline { again: exhibit.commands.clone(), advice: exhibit.advice.clone() };
+        let outcome = test.execute(&case, &timeline)?;
         if !outcome.attachment.is_empty() {
             files::write_text(&path.with_extension("html"), &String::from_utf8_lossy(&outcome.attachment))?;
             (exhibit.story, exhibit.has_timeline) = (story::of(&case.plan, &outcome), true);

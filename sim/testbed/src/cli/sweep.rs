@@ -37,6 +37,8 @@ const REJECTS_OLD_STATE: &str = "the check also fails before the command has run
 const SHRINK_SECONDS: u64 = 20;
 /// One of this many crashes runs twice, to check that the execution repeats.
 const REPEATED_ONE_IN: u64 = 50;
+/// The most failed states that `--keep-going` tries again at later crash points.
+const RETRIES_MAX: u64 = 48;
 
 pub(super) struct Options {
     pub kind: FaultKind,
@@ -82,6 +84,9 @@ pub(super) struct Sweep<'a, W> {
     seen: SeenStates,
     /// The disks on which the check has not read the command's progress. It would do the same with any other progress.
     settled: &'a Mutex<BTreeSet<u64>>,
+    failed_disks: BTreeSet<u64>,
+    /// The number of runs that have repeated one of those disks.
+    retries: u64,
     last_ms: u64,
     causes: Causes,
     review: Review,
@@ -110,6 +115,8 @@ impl<'a, W: Write> Sweep<'a, W> {
             tally,
             seen: SeenStates::default(),
             settled,
+            failed_disks: BTreeSet::new(),
+            retries: 0,
             last_ms: first.crash.last_ms,
             causes: Causes::default(),
             review: Review::default(),
@@ -183,6 +190,27 @@ impl<'a, W: Write> Sweep<'a, W> {
                 covered.complete += u64::from(point.is_complete);
             }
             result?;
+            self.retry_failed_states(&listed, &is_late)?;
+        }
+        Ok(())
+    }
+
+    /// Two bugs can leave the same state, so a state that has failed runs again wherever it becomes possible again.
+    fn retry_failed_states(
+        &mut self,
+        listed: &[Listed],
+        is_late: &(impl Fn() -> bool + Sync),
+    ) -> Result<(), Failure> {
+        for crash in listed.iter().flat_map(|point| &point.recurring) {
+            if self.options.keeps_going
+                && self.retries < RETRIES_MAX
+                && self.failed_disks.contains(&crash.disk)
+            {
+                lock(self.settled).remove(&crash.disk);
+                let (done, result) = self.try_all(&[crash], is_late);
+                self.retries += done as u64;
+                result?;
+            }
         }
         Ok(())
     }
@@ -216,6 +244,7 @@ impl<'a, W: Write> Sweep<'a, W> {
             // Another job may have settled the disk meanwhile, and the results must not depend on the jobs.
             if let Some((disk, case, outcome)) = run.filter(|(disk, ..)| !lock(settled).contains(disk)) {
                 lock(settled).extend((!outcome.crash.has_read_progress).then_some(disk));
+                self.failed_disks.extend(outcome.violation.is_some().then_some(disk));
                 self.record(case, outcome)?;
             }
             let Tally { runs, failures, .. } = &self.tally;
@@ -356,6 +385,7 @@ impl<'a, W: Write> Sweep<'a, W> {
             output::line(self.out, eraft_checker::text::message(&advice))?;
             failed.violation.message += &format!("; {advice}");
             exhibit.message.clone_from(&failed.violation.message);
+            exhibit.advice = Some(advice);
         }
         self.tally.exhibits.push(exhibit);
         Ok(())
@@ -363,7 +393,7 @@ impl<'a, W: Write> Sweep<'a, W> {
 
     /// Says what the test has checked, and what it has sampled or skipped.
     fn coverage(&self, points: u64, [first, second]: [Covered; 2]) -> String {
-        let (crashes, all) = (self.tally.runs - 1, count(points, "crash point"));
+        let (crashes, all) = (self.tally.runs - 1 - self.retries, count(points, "crash point"));
         let is_crash = matches!(self.options.kind, FaultKind::Crash | FaultKind::Kill);
         let checked = count(crashes, if is_crash { "state" } else { "disk error" });
         if second.complete == points && self.is_partial {

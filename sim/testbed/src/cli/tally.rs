@@ -474,6 +474,8 @@ impl Tally {
             match property.status() {
                 status if status.is_missed() && fails_unreached => suite.add_failure(&name, status.word()),
                 _ if !self.properties.contains_key(&name) => {}
+                // A crash test has one check, and each of its failures is already a test case.
+                Status::Failed if self.checked.is_some() && property.claim == Claim::Command => {}
                 Status::Failed => {
                     suite.add_failure(&name, &format!("failed in {}", count(property.false_in, "run")))
                 }

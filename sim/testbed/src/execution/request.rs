@@ -45,8 +45,13 @@ pub(crate) enum Attachment {
     },
     /// The files of a host, or the output of a command.
     Inspection(Inspection),
-    /// The timeline, with the commands that reproduce the run.
-    Timeline(Vec<String>),
+    /// The HTML page of the run.
+    Timeline {
+        /// The commands that reproduce the run.
+        again: Vec<String>,
+        /// What other runs have shown about the cause of its failure.
+        advice: Option<String>,
+    },
     /// The [prepared](super::prepared) files. The output of their commands may be printed.
     Preparation {
         is_shown: bool,
@@ -62,5 +67,6 @@ pub(crate) struct Inspection {
     pub at: Option<u64>,
     /// The command to run. Without one, the files below `path` are saved.
     pub command: Option<String>,
-    pub path: PathBuf,
+    /// The default is `/data`, or else the working directory of a container.
+    pub path: Option<PathBuf>,
 }

@@ -279,15 +279,17 @@ impl Test {
         let trace = SharedBuffer::default();
         let sink = matches!(attachment, Attachment::Trace | Attachment::Replay { .. })
             .then(|| Box::new(trace.clone()) as Sink);
-        let drawing = matches!(attachment, Attachment::Timeline(_)).then(|| Drawing::new(&case.plan));
+        let drawing = matches!(attachment, Attachment::Timeline { .. }).then(|| Drawing::new(&case.plan));
         let mut observer = Observer::new(&self.config, first, sink, drawing);
         if matches!(attachment, Attachment::Coverage | Attachment::Trace) {
             observer.collect_coverage(first.seed);
         } else if matches!(
             attachment,
-            Attachment::Replay { .. } | Attachment::Timeline(_) | Attachment::Preparation { is_shown: true }
+            Attachment::Replay { .. }
+                | Attachment::Timeline { .. }
+                | Attachment::Preparation { is_shown: true }
         ) {
-            output::capture(!matches!(attachment, Attachment::Timeline(_)))
+            output::capture(!matches!(attachment, Attachment::Timeline { .. }))
                 .map_err(|error| error.to_string())?;
             observer.wants_output = true;
         }
@@ -295,7 +297,7 @@ impl Test {
         let lines = output::finish();
         let mut outcome = observer.finish();
         outcome.attachment.append(&mut lock(&trace.0));
-        if let (Attachment::Timeline(again), Some(mut drawing)) = (attachment, observer.drawing) {
+        if let (Attachment::Timeline { again, advice }, Some(mut drawing)) = (attachment, observer.drawing) {
             outcome.outage_ms = self.outage_ms(&case.plan, &outcome);
             let mut page = Page::default();
             // All runs of a crash test have one seed, and its reports call their numbers seeds.
@@ -303,6 +305,9 @@ impl Test {
             page.title = format!("{}, {word} {}", self.config.name, case.seed);
             (page.violation, page.story, page.again) =
                 (outcome.violation.clone(), story::of(&case.plan, &outcome), again.clone());
+            if let Some((violation, advice)) = page.violation.as_mut().zip(advice.as_ref()) {
+                violation.message += &format!("; {advice}");
+            }
             drawing.add_output(lines);
             outcome.attachment =
                 drawing.render(page, observer.now, &outcome, &self.config.leader_label).into_bytes();

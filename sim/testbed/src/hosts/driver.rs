@@ -145,7 +145,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
             continues_at_unknown: self.plan.continues_on_unknown,
             traces_calls: matches!(self.attachment, Attachment::Replay { strace: true, .. }),
             halts_immediately: self.plan.tests_applications,
-            traces_files: matches!(self.attachment, Attachment::Timeline(_)),
+            traces_files: matches!(self.attachment, Attachment::Timeline { .. }),
             captures: self.shared.capture.is_some(),
             timer_tick: self.plan.timer_tick_us * 1_000,
             refines_tcp: self.plan.refines_tcp,

@@ -1,5 +1,7 @@
 //! Looks at one host of a run that has been stopped: it saves the host's files, or runs a command there.
 
+use std::path::Path;
+
 use eraft_testbed_os::kernel;
 
 use super::{Driver, Error, Supervisor};
@@ -19,21 +21,31 @@ impl<S: Supervisor> Driver<'_, S> {
     pub fn inspect(
         &mut self,
         request: &Inspection,
+        working_directory: Option<&Path>,
         run_command: impl FnOnce(&mut Self, &str) -> Result<(), Error>,
     ) -> Result<Observer, String> {
         let ended = kernel::now();
         let result = match &request.command {
             Some(line) => run_command(self, line),
-            None => self.save(request),
+            None => self.save(request, working_directory),
         };
         let mut observer = self.finish(ended)?;
         observer.outcome.violation = result.err().map(|error| violation("inspection", "", error.to_string()));
         Ok(observer)
     }
 
-    fn save(&mut self, request: &Inspection) -> Result<(), Error> {
-        let files = self.kernel.save_tree(request.host, &request.path, SAVED_BYTES_MAX);
-        let files = files.ok_or("the files exceed 2 GiB; choose a smaller --path")?;
+    fn save(&mut self, request: &Inspection, working_directory: Option<&Path>) -> Result<(), Error> {
+        let mut save = |top| {
+            self.kernel
+                .save_tree(request.host, top, SAVED_BYTES_MAX)
+                .ok_or("the files exceed 2 GiB; choose a smaller --path")
+        };
+        let mut files = save(request.path.as_deref().unwrap_or("/data".as_ref()))?;
+        // The root would be the whole image.
+        let fallback = working_directory.filter(|it| request.path.is_none() && it.parent().is_some());
+        if let Some(directory) = fallback.filter(|_| files.is_empty()) {
+            files = save(directory)?;
+        }
         let bytes = bincode::serialize(&prepared::tree(files))?;
         self.shared.observe(|observer| observer.outcome.attachment = bytes);
         Ok(())

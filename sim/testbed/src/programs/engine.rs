@@ -77,7 +77,10 @@ pub(super) fn run<W: Workload>(
         }
     }
     if let Attachment::Inspection(request) = driver.attachment {
-        return driver.inspect(request, |driver, line| driver.run_inspection(request.host, line));
+        let directory = driver.supervisor.run.container(request.host).map(|it| it.directory.clone());
+        return driver.inspect(request, directory.as_deref(), |driver, line| {
+            driver.run_inspection(request.host, line)
+        });
     }
     let mut observer = driver.finish(kernel::now())?;
     driver.supervisor.run.read_last_statements(&mut observer);

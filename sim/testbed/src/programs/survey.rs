@@ -1,5 +1,7 @@
 //! Lists the crashes that a test should try at the crash points of one execution.
 
+use std::collections::BTreeMap;
+
 use eraft_testbed_os::kernel::{self, DiskChange, DiskNotes, Kernel, Loss, States, Wanted};
 use eraft_testbed_os::process::renew_time_limit;
 
@@ -29,6 +31,8 @@ pub(super) struct Surveyor {
     listed: Vec<Listed>,
     /// Repeated states must not use up this list. The sweep, which is another process, drops those of earlier lists.
     seen: SeenStates,
+    /// For each disk, the position in `listed` of the last point that can leave it.
+    last_places: BTreeMap<u64, usize>,
     size: usize,
     has_stores: bool,
     report: CrashReport,
@@ -38,8 +42,8 @@ pub(super) struct Surveyor {
 
 impl Surveyor {
     pub fn new(survey: Survey, origin: u64) -> Self {
-        let (listed, seen, size, has_stores, report, pending) = Default::default();
-        Self { survey, origin, listed, seen, size, has_stores, report, pending }
+        let (listed, seen, last_places, size, has_stores, report, pending) = Default::default();
+        Self { survey, origin, listed, seen, last_places, size, has_stores, report, pending }
     }
 
     /// `progress` tells the points apart at which the check learns different things about the command.
@@ -133,9 +137,15 @@ impl Surveyor {
     }
 
     fn add(&mut self, mut crashes: Vec<Candidate>, is_complete: bool) {
+        let place = self.listed.len();
+        // Sampled states come and go without a cause.
+        let corners = crashes.iter().filter(|_| !self.survey.is_thorough);
+        let recurs =
+            |it: &&Candidate| self.last_places.insert(it.disk, place).is_some_and(|last| last + 1 < place);
+        let recurring: Vec<_> = corners.filter(recurs).cloned().collect();
         self.seen.keep_new(&mut crashes);
-        self.size += crashes.iter().map(|it| 1 + it.crash.losses.len()).sum::<usize>();
-        self.listed.push(Listed { crashes, is_complete });
+        self.size += crashes.iter().chain(&recurring).map(|it| 1 + it.crash.losses.len()).sum::<usize>();
+        self.listed.push(Listed { crashes, recurring, is_complete });
     }
 
     /// Warns of the states that the crash points cannot show.

@@ -55,12 +55,14 @@ pub(crate) struct CrashReport {
 #[cfg(feature = "programs")]
 pub(crate) struct Listed {
     pub crashes: Vec<Candidate>,
+    /// The crashes that leave the disk of an earlier point, which the previous point could not leave. Another bug may cause them.
+    pub recurring: Vec<Candidate>,
     /// Whether these and the crashes of earlier points leave every state that is possible here.
     pub is_complete: bool,
 }
 
 /// A crash that a test should try.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[cfg(feature = "programs")]
 pub(crate) struct Candidate {
     /// Equal for the crashes that leave the same disk.

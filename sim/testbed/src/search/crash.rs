@@ -70,7 +70,6 @@ pub(crate) fn round(search: &mut Search<'_, impl Subject<Plan = Plan>>) -> Resul
 /// It is certain if one file or directory has lost changes, the crash passes without that loss, and the same loss is harmless one
 /// crash point earlier. The step between the two points then relies on those changes. A file needs both its name and its data, so the
 /// crash is also tried with the loss of the other of the two.
-#[cfg_attr(not(feature = "programs"), expect(dead_code, reason = "only the command `crash` needs it"))]
 pub(crate) fn advice(
     test: &AsSubject<'_>,
     case: &Case<Plan>,

@@ -55,7 +55,8 @@ pub(super) fn run<W: Workload>(
     script.map_or(Ok(()), |script| driver.run_script(script, &sessions))?;
     driver.run_plan(&mut sessions)?;
     if let Attachment::Inspection(request) = driver.attachment {
-        return driver.inspect(request, |_, _| Err("only the hosts of a test file can run commands".into()));
+        return driver
+            .inspect(request, None, |_, _| Err("only the hosts of a test file can run commands".into()));
     }
     let mut observer = driver.finish(kernel::now())?;
     lock(&sessions.clients).finish(&mut observer);

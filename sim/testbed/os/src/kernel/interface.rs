@@ -309,6 +309,8 @@ pub struct LastCall {
 pub struct Exit {
     /// The name of its executable.
     pub name: String,
+    /// The name under which it was started, such as that of a link to BusyBox.
+    pub started_as: Option<String>,
     /// Its status.
     pub status: ExitStatus,
     /// Who learns it.

@@ -267,7 +267,11 @@ impl Processes {
         let origin = self.tasks[number]
             .parent
             .map_or(Origin::Started, |_| self.parent(number).map_or(Origin::Daemon, |_| Origin::Child));
-        self.trace(Event::Ended(host, Exit { name, status: ExitStatus::from_raw(status), origin }));
+        let started_as = self.tasks[number].started_as.clone();
+        self.trace(Event::Ended(
+            host,
+            Exit { name, started_as, status: ExitStatus::from_raw(status), origin },
+        ));
         descriptors::close_table(self, number);
         self.release_children(number);
         let Some(parent) = self.tasks[number].parent else { return self.wake_host(host) };
