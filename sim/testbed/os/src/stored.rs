@@ -126,4 +126,6 @@ pub enum Attention {
     Listed,
     /// It has looked up a changed file or name.
     Examined,
+    /// It has opened a changed file.
+    Opened,
 }

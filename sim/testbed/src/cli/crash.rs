@@ -234,9 +234,12 @@ impl Arguments {
         let mut last = run(self.description(inputs)?)?;
         // Commands that work without a file may only have probed for it, and a leftover would then hide a bug. Each round adds a
         // real path, so this ends.
-        while (!last.has_worked() || inputs.has_repository())
-            && inputs.add_missed(&last.outcome.crash.missed_copies)
-        {
+        while !last.has_worked() || inputs.has_repository() {
+            let is_added = inputs.add_missed(&last.outcome.crash.missed_copies)
+                || (!last.has_worked() && inputs.add_missed(&inputs.missed_by_patterns()));
+            if !is_added {
+                break;
+            }
             last = run(self.description(inputs)?)?;
         }
         if last.outcome.violation.as_ref().is_some_and(|it| ["workload", "check"].contains(&&*it.oracle)) {
@@ -262,6 +265,7 @@ impl Arguments {
         }
         first.remarks.extend(crash_review::of_check(&self.check, &first.crash));
         if first.violation.is_some() {
+            first.remarks.extend(inputs.absolute_path_note(&description.directory));
             artifacts::print_run(out, &case.plan, &first)?;
             let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
             let path = options.directory.join(artifact.file_name());

@@ -1,6 +1,7 @@
 //! Decides which real files a crash test gets without being asked, and names what else differs from the user's shell.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::IsTerminal;
 use std::path::{Component, Path, PathBuf};
 
 use eraft_testbed_core::plural::count;
@@ -101,6 +102,61 @@ impl Inputs {
         is_added
     }
 
+    /// The real entries that a pattern such as `*.txt` matches, and that the commands lack. A lone `*` is usually SQL or arithmetic.
+    pub fn missed_by_patterns(&self) -> BTreeSet<String> {
+        let patterns: Vec<_> = words(&self.lines)
+            .filter_map(top_of)
+            .filter(|top| *top != "*")
+            .filter_map(|top| top.split_once('*'))
+            .collect();
+        let is_match = |name: &str| {
+            patterns
+                .iter()
+                .any(|(start, end)| name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)))
+        };
+        let is_provided = |name: &str| {
+            self.copies.contains(name)
+                || self.explicit.contains(name)
+                || self.mounts.contains(Path::new(name))
+        };
+        let entries = Path::new(".").read_dir().into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        names.filter(|name| !name.starts_with('.') && is_match(name) && !is_provided(name)).collect()
+    }
+
+    /// The note for commands that fail, and that use the absolute path of the working directory.
+    pub fn absolute_path_note(&self, here: &Path) -> Option<(Remark, String)> {
+        let text = format!(
+            "the commands cannot write to the real {}; use relative paths for the files that they change",
+            here.display()
+        );
+        self.lines.contains(&format!("{}/", here.display())).then_some((Remark::Note, text))
+    }
+
+    /// Warns of what the lines would do differently in the user's shell.
+    fn shell_differences(&self) -> Vec<(Remark, String)> {
+        let mut texts = Vec::new();
+        if let Some(name) = self.missed_by_patterns().first() {
+            texts.push(format!("a pattern with `*` matches real files that the commands lack, such as {name}; `--copy` adds them"));
+        }
+        let is_dash =
+            !self.has_image && Path::new("/bin/sh").canonicalize().is_ok_and(|it| it.ends_with("dash"));
+        if is_dash && self.lines.lines().any(|line| line.contains("&>") && !line.contains("bash")) {
+            texts.push(
+                "in `sh`, `&>` runs a command in the background and ignores its status; write `>FILE 2>&1`"
+                    .to_owned(),
+            );
+        }
+        let input = std::io::stdin();
+        if !input.is_terminal() && rustix::io::ioctl_fionread(&input).is_ok_and(|bytes| bytes > 0) {
+            texts.push(
+                "the commands do not get your standard input; put the pipe or `<FILE` inside the command"
+                    .to_owned(),
+            );
+        }
+        texts.into_iter().map(|text| (Remark::Warning, text)).collect()
+    }
+
     /// Git works without the tracked files, but takes them for deleted.
     pub fn has_repository(&self) -> bool {
         self.copies.contains(".git")
@@ -149,7 +205,7 @@ impl Inputs {
             !passed.contains_key(name) && !OWN_VARIABLES.contains(&name.as_str()) && !is_assigned(name)
         });
         let sources = self.copied_sources();
-        let mut remarks = Vec::new();
+        let mut remarks = self.shell_differences();
         for name in dropped {
             let text = format!(
                 "the variable {name} is set in your shell, but not for the commands; `--env {name}` passes it"
@@ -162,10 +218,12 @@ impl Inputs {
                 remarks.push((Remark::Note, text));
             }
         }
-        for (shim, other) in self.words.iter().filter(|_| !self.has_image).filter_map(|word| shim(word)) {
+        // A virtual environment precedes the shims in the user's shell too.
+        let sees_shims = !self.has_image && !self.words.iter().any(|word| word.ends_with("bin/activate"));
+        for (shim, other) in self.words.iter().filter(|_| sees_shims).filter_map(|word| shim(word)) {
             let other = other.map_or_else(|| "no such program".to_owned(), |it| it.display().to_string());
             let text = format!(
-                "your shell runs the shim {}, but the commands get {other}; for another one, put its directory into PATH",
+                "your shell runs the shim {}, but the commands get {other}; put the directory of the real program into PATH, as `pyenv which` or its equivalent prints it",
                 shim.display()
             );
             remarks.push((Remark::Note, text));

@@ -43,6 +43,10 @@ pub(super) struct Review {
     /// The fewest lines that it prints in one of those runs.
     fewest_lines: Option<usize>,
     outputs: BTreeSet<String>,
+    /// The files that the check finds with contents in all of those runs.
+    nonempty_files: Option<BTreeSet<String>>,
+    /// Real files that the check's listings may have lacked.
+    unlisted: String,
     attention: Attention,
     /// A server has opened its files before the check began.
     has_server: bool,
@@ -52,6 +56,11 @@ impl Review {
     pub fn add_baseline(&mut self, report: &CrashReport) {
         self.usual_lines.extend(report.check_output.iter().cloned());
         self.fewest_lines = Some(report.check_output.len().min(self.fewest_lines.unwrap_or(usize::MAX)));
+        let files = self.nonempty_files.get_or_insert_with(|| report.lengths.keys().cloned().collect());
+        files.retain(|file| report.lengths.get(file).is_some_and(|length| *length > 0));
+        if report.has_listed {
+            self.unlisted.clone_from(&report.unlisted);
+        }
         self.add_attention(report);
     }
 
@@ -81,6 +90,14 @@ impl Review {
                 "a passing check has printed fewer lines than it does without a fault".to_owned(),
             ));
         }
+        if let Some(file) =
+            self.nonempty_files.iter().flatten().find(|file| report.lengths.get(*file) == Some(&0))
+        {
+            let text = format!(
+                "the check has passed although {file} was empty, which it is neither before nor after the command"
+            );
+            remarks.push((Remark::Warning, text));
+        }
         if report.has_ignored_error {
             let text = "the command has exited with status 0 after a disk error";
             remarks.push(match report.has_read_status {
@@ -107,11 +124,19 @@ impl Review {
                 Remark::Warning,
                 "the check has never looked at anything that the command changes, so it could not fail",
             ),
+            // A test runner that finds no tests passes.
+            Attention::Listed | Attention::Examined if !self.unlisted.is_empty() => {
+                let text = format!(
+                    "the check has opened none of the changed files, and has listed a directory that lacks {}; if it searches for tests, name them with `--copy`",
+                    self.unlisted
+                );
+                return Some((Remark::Warning, text));
+            }
             Attention::Listed => (
                 Remark::Note,
                 "the check has listed or entered a directory that the command changes, but has looked at none of the changed files",
             ),
-            Attention::Examined => return None,
+            Attention::Examined | Attention::Opened => return None,
         };
         Some((remark, format!("{text}; compare the paths in both")))
     }

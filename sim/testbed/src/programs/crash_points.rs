@@ -88,15 +88,18 @@ impl Driver<'_, Programs<'_>> {
             }
             ended_at = ended_at.or(point.has(Cause::End).then(kernel::now));
             changed_at = if point.changes_files() { kernel::now() } else { changed_at };
+            self.follow_files(&point, &mut rewrite);
             if point.has(Cause::DiskError) {
                 self.note_error(&point, crash, &mut shortage);
             }
-            self.follow_files(&point, &mut rewrite);
             let progress = self.watch(|watch| watch.progress());
             surveyor.iter_mut().for_each(|it| it.visit(&mut self.kernel, number + 1, &point, progress));
         }
         self.kernel.watch_crash_points(HOST, false);
         self.kernel.release(0);
+        if plan.refines_programs {
+            self.watch(Watch::remove_colors);
+        }
         let mut printed = Tail::default();
         self.watch(|watch| printed.add(&watch.output));
         let has_succeeded = self.watch(|watch| watch.status.is_some_and(|it| it.success()));
@@ -137,8 +140,8 @@ impl Driver<'_, Programs<'_>> {
         {
             self.note("call", &format!("has run the command, which {}", processes::describe(status)));
         }
-        // A report is about the file at which a disk error has struck.
-        if notes.has_failed {
+        // A report is about the file at which a disk error has struck. The first errors may have been harmless.
+        if notes.has_failed && (rewrite.is_some() || !point.has(Cause::DiskError)) {
             return;
         }
         self.shared.observe(|observer| {
@@ -215,7 +218,11 @@ impl Driver<'_, Programs<'_>> {
     /// Records whether the check has read the command's changes and progress, and warns if it has looked for it under a wrong name.
     pub(super) fn check_lookups(&self, observer: &mut Observer) {
         observer.outcome.crash.has_read_progress = self.kernel.has_used_probe(HOST);
-        observer.outcome.crash.attention = self.kernel.disk_notes(HOST).attention;
+        let mut notes = self.kernel.disk_notes(HOST);
+        notes.lengths.retain(|path, _| !path.starts_with(DIRECTORY));
+        observer.outcome.crash.attention = notes.attention;
+        observer.outcome.crash.has_listed = notes.has_listed;
+        observer.outcome.crash.lengths = notes.lengths;
         let paths: Vec<_> =
             self.kernel.probed_names(HOST).into_iter().map(|name| format!("{DIRECTORY}/{name}")).collect();
         observer.outcome.crash.read_output.take_if(|_| paths.iter().all(|path| path != OUTPUT_FILE));

@@ -134,6 +134,23 @@ impl Watch {
         2 * self.output.len() as u64 + u64::from(self.status.is_some())
     }
 
+    /// Some programs color their output on any terminal, and the check's pattern would then never match.
+    pub fn remove_colors(&mut self) {
+        const ESCAPE: u8 = 0x1b;
+        let mut pieces = self.output.split(|byte| *byte == ESCAPE);
+        let mut plain = pieces.next().unwrap_or_default().to_vec();
+        for piece in pieces {
+            let parameters =
+                piece.iter().skip(1).take_while(|it| it.is_ascii_digit() || **it == b';').count();
+            match (piece.first(), piece.get(1 + parameters)) {
+                // `grep` also erases the rest of the line.
+                (Some(b'['), Some(b'm' | b'K')) => plain.extend(&piece[2 + parameters..]),
+                _ => plain.extend([ESCAPE].iter().chain(piece)),
+            }
+        }
+        self.output = plain;
+    }
+
     pub fn install_files(&self) {
         kernel::add_file(OUTPUT_FILE.as_ref(), Some(&self.output), 0o444);
         if let Some(status) = self.status {

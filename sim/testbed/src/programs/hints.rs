@@ -33,6 +33,17 @@ fn is_about_validity(line: &str) -> bool {
     CREDENTIALS.iter().any(|word| line.contains(word)) && VALIDITIES.iter().any(|word| line.contains(word))
 }
 
+/// Whether dash, BusyBox or bash has printed `line` for a command that it could not run. In a condition or a pipeline, that does not
+/// end the script.
+fn is_shell_error(line: &str) -> bool {
+    let has_place = line.starts_with("sh: ")
+        || line.split(": ").nth(1).is_some_and(|it| it.trim_start_matches("line ").parse::<u32>().is_ok());
+    has_place
+        && [": not found", ": command not found", ": unexpected operator"]
+            .iter()
+            .any(|end| line.ends_with(end))
+}
+
 impl Driver<'_, Programs<'_>> {
     pub(super) fn add_hints(&self, observer: &mut Observer) {
         let run = &self.supervisor.run;
@@ -58,7 +69,21 @@ impl Driver<'_, Programs<'_>> {
             let text = "the command's output is a pipe instead of a terminal, so a buffer may hide an acknowledgement that comes too early";
             observer.remark(Remark::Note, text.to_owned());
         }
+        let printed = || lock(&run.outputs).values().flat_map(|tail| tail.lines(false)).collect::<Vec<_>>();
+        let is_baseline = self.plan.crash.is_some() && self.plan.faults.is_empty();
+        for line in is_baseline.then(printed).into_iter().flatten().filter(|line| is_shell_error(line)) {
+            let is_of_bash = ["[[: ", "source: ", "operator"].iter().any(|it| line.contains(it));
+            let fix = if is_of_bash {
+                "; the commands run under `sh`, so use `bash -ec` for bash's syntax"
+            } else {
+                ""
+            };
+            observer.remark(Remark::Warning, format!("a shell has printed `{line}`{fix}"));
+        }
         let Some(violation) = &mut observer.outcome.violation else { return };
+        if is_baseline && output.to_lowercase().contains("read-only file system") {
+            violation.message += "; mounts are read-only, so name a file that changes with `--copy`, and use its relative path";
+        }
         let mut loops = lock(&run.failed_starts).clone();
         loops.retain(|_, it| it.times.len() >= LOOP_FAILURES);
         if let Some((host, it)) =
@@ -67,10 +92,7 @@ impl Driver<'_, Programs<'_>> {
             violation.message +=
                 &format!("; {} keeps restarting: {}{}", self.shared.lane(*host), it.exit, it.quote);
         }
-        let mention = lock(&run.outputs)
-            .values()
-            .flat_map(|tail| tail.lines(false))
-            .find(|line| is_about_validity(line));
+        let mention = printed().into_iter().find(|line| is_about_validity(line));
         if let Some(line) = mention.as_ref().filter(|line| !output.contains(*line)) {
             violation.message += &format!("; a program has printed `{line}`");
         }

@@ -51,6 +51,8 @@ enum Relevance {
     Created,
     /// An entry of a directory that was only listed, as Python does to find a module.
     Listed,
+    /// A directory that a crash test has created, and that the real home directory has. Most are caches.
+    CreatedInHome,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +64,8 @@ enum Remedy {
     MountAndRename,
     /// Mounting a program also adds it to the `PATH`.
     MountProgram,
+    /// The hosts have another home directory.
+    MountInHome,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +83,11 @@ impl Missing {
         };
         let what = if *path == self.real { "that".to_owned() } else { path.display().to_string() };
         let place = if is_crash_test { format!("with `{option}`") } else { format!("under `{key}`") };
-        let rest = if self.remedy == Remedy::MountAndRename { ", and use its absolute path" } else { "" };
+        let rest = match self.remedy {
+            Remedy::MountAndRename => ", and use its absolute path",
+            Remedy::MountInHome => ", and add `--env HOME`",
+            _ => "",
+        };
         format!("name {what} {place}{rest}")
     }
 
@@ -92,7 +100,13 @@ impl Missing {
     /// Whether `output` has its name, perhaps without the extension as for a module.
     fn is_named_in(&self, output: &str) -> bool {
         let words = output.split(|it| lookup::is_separator(it) || ":,[]/‘’".contains(it));
-        let names = [self.real.file_name(), self.real.file_stem()];
+        // A program's directory in the home directory has its name after a dot.
+        let program = self
+            .real
+            .file_name()
+            .filter(|_| self.remedy == Remedy::MountInHome)
+            .and_then(|name| name.to_str()?.strip_prefix('.'));
+        let names = [self.real.file_name(), self.real.file_stem(), program.map(OsStr::new)];
         words.map(|word| OsStr::new(word.trim_end_matches('.'))).any(|word| names.contains(&Some(word)))
     }
 }
@@ -136,10 +150,16 @@ impl Installation {
             .flat_map(|it| &it.created)
             .filter(|path| self.test.crash_points.is_some() && path.starts_with("/data"))
         {
-            let found = self
-                .counterpart(path)
-                .filter(|it| it.relevance == Relevance::Wanted && it.real.is_file() && !is_copied(path));
-            all.extend(found.map(|it| Missing { relevance: Relevance::Created, ..it }));
+            let Some(it) = self.counterpart(path).filter(|_| !is_copied(path)) else { continue };
+            if it.relevance == Relevance::Wanted && it.real.is_file() {
+                all.insert(Missing { relevance: Relevance::Created, ..it });
+            } else if it.relevance == Relevance::Optional && it.real.is_dir() {
+                all.insert(Missing {
+                    relevance: Relevance::CreatedInHome,
+                    remedy: Remedy::MountInHome,
+                    ..it
+                });
+            }
         }
         all
     }
@@ -255,13 +275,17 @@ pub(super) fn report(
         // The testbed's own results are in `target`.
         let is_shown = |name: &&str| !name.starts_with('.') && *name != "target";
         let names = with(Relevance::Listed).filter_map(|it| it.real.file_name()?.to_str()).filter(is_shown);
-        let names = Vec::from_iter(names.take(LISTED_MAX)).join(", ");
+        let mut names = Vec::from_iter(names);
+        names.sort_by_key(|name| !name.contains("test") && !name.contains("spec"));
+        names.truncate(LISTED_MAX);
+        let names = names.join(", ");
         if !names.is_empty() {
             let text = format!(
                 "a program has listed a directory that lacks real files such as {names}; `--copy` adds them"
             );
             observer.remark(Remark::Note, text);
         }
+        observer.outcome.crash.unlisted = names;
         let named = with(Relevance::Listed).filter(|it| it.is_named_in(output));
         let mut copies: BTreeSet<_> = with(Relevance::Wanted).chain(named).filter_map(Missing::top).collect();
         // Most created files are outputs, so they are the last explanation for a failure.

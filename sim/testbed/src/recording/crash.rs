@@ -1,6 +1,6 @@
 //! What a run of a crash test reports beyond its verdict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_testbed_os::stored::{Attention, Loss};
 use serde::{Deserialize, Serialize};
@@ -44,6 +44,11 @@ pub(crate) struct CrashReport {
     /// Whether a process was still running when the check began. The check may ask it instead of reading files.
     pub has_server: bool,
     pub attention: Attention,
+    /// Whether the check has listed a directory, and some of the real files that listings have lacked.
+    pub has_listed: bool,
+    pub unlisted: String,
+    /// The lengths of the files that the check has looked at.
+    pub lengths: BTreeMap<String, usize>,
     /// The last lines that the command has printed, if the check has looked at its output.
     pub read_output: Option<Vec<String>>,
     /// The last lines that the check has printed.

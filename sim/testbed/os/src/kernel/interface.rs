@@ -107,6 +107,10 @@ pub struct DiskNotes {
     pub last_synced: Option<String>,
     /// How programs have looked at the changes since [`Kernel::probe_directory`](super::Kernel::probe_directory).
     pub attention: Attention,
+    /// Whether they have listed a directory that may lack real files since then.
+    pub has_listed: bool,
+    /// The host's own files that they have looked up since then, each with its length at the first lookup.
+    pub lengths: BTreeMap<String, usize>,
 }
 
 /// Where the programs of a host have looked for files.

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use super::disk::{Disk, Inode, Name, Storage};
+use super::disk::{Disk, Inode, Kind, Name, Storage};
 use super::{Files, Found};
 use crate::kernel::interface::{Attention, DiskChange, Host, Searches};
 
@@ -14,6 +14,8 @@ use crate::kernel::interface::{Attention, DiskChange, Host, Searches};
 const MISSES_MAX: usize = 4_096;
 /// The most paths that are recorded below one missing name.
 const PATHS_MAX: usize = 256;
+/// The most files whose lengths are recorded.
+const LENGTHS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Lookups {
@@ -36,10 +38,12 @@ impl Disk {
 
     /// Notes that the resolution of `path` from the directory `start` has come to `name`.
     pub fn note_lookup(&mut self, name: &Name, found: Option<Inode>, start: Inode, path: &[u8]) {
-        let is_changed =
-            |inode| self.lookups.changed_files.contains(&inode) || self.files[inode].contents.stores != 0;
+        if let Some(inode) = found.filter(|_| self.probe.is_some()) {
+            self.note_length(inode);
+        }
         if self.probe.is_some()
-            && (self.lookups.changed_names.contains(name) || found.is_some_and(is_changed))
+            && (self.lookups.changed_names.contains(name)
+                || found.is_some_and(|inode| self.is_changed(inode)))
         {
             let is_last = path.rsplit(|it| *it == b'/').find(|it| !it.is_empty()) == Some(&name.1);
             let is_on_the_way = !is_last && found.is_none_or(|inode| self.files[inode].is_directory());
@@ -56,6 +60,27 @@ impl Disk {
         }
     }
 
+    fn is_changed(&self, inode: Inode) -> bool {
+        self.lookups.changed_files.contains(&inode) || self.files[inode].contents.stores != 0
+    }
+
+    fn note_length(&mut self, inode: Inode) {
+        let file = &self.files[inode];
+        let is_own = file.kind == Kind::Regular && file.storage == Storage::Disk && file.source.is_none();
+        if is_own
+            && self.notes.lengths.len() < LENGTHS_MAX
+            && let Some(path) = self.shown_path(inode)
+        {
+            self.notes.lengths.entry(path).or_insert(file.contents.len());
+        }
+    }
+
+    pub fn note_open(&mut self, inode: Inode) {
+        if self.probe.is_some() && self.is_changed(inode) {
+            self.notes.attention = Attention::Opened;
+        }
+    }
+
     pub fn note_listing(&mut self, directory: Inode) {
         let mut changed =
             self.lookups.changed_names.range((directory, Vec::new())..(directory + 1, Vec::new()));
@@ -64,6 +89,7 @@ impl Disk {
         }
         if self.may_lack_files(directory) {
             self.lookups.listed.insert(directory);
+            self.notes.has_listed |= self.probe.is_some();
         }
     }
 

@@ -241,6 +241,7 @@ impl Files {
     pub(super) fn open_inode(&mut self, (host, inode): Found, flags: i32) -> Result {
         let (generation, failures) = (self.generation(host), self.inode((host, inode)).contents.failures);
         self.inode((host, inode)).holds += 1;
+        self.disks[host].note_open(inode);
         self.report_use((host, inode), if flags & O_PATH == 0 { libc::IN_OPEN } else { 0 });
         let kept =
             flags & !(O_CREAT | O_EXCL | O_TRUNC | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NONBLOCK);
