@@ -213,6 +213,9 @@ impl<'a> Driver<'a, Programs<'a>> {
         }
         let (mut checks, plan) = (Vec::new(), self.plan);
         self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
+        if !checks.is_empty() {
+            self.await_servers()?;
+        }
         let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
         let (limit_ms, began) = (plan.crash.as_ref().map_or(0, |it| it.check_limit_ms), kernel::now());
         self.run_commands(|runner, _| {

@@ -62,6 +62,7 @@ impl Driver<'_, Programs<'_>> {
         let output = quoted.unwrap_or_default().1.to_owned();
         missing::report(&missing, &output, self.config.kind.is_crash_test(), observer);
         self.warn_of_missing_health_checks(observer);
+        self.warn_of_exited_servers(observer);
         if self.config.kind.is_crash_test()
             && self.plan.refines_programs
             && !run.installation.launches().any(|it| it.wants_terminal)
@@ -123,6 +124,21 @@ impl Driver<'_, Programs<'_>> {
                 "; a fault has stopped {} during its first start, before it listened on a port; if it was still initializing, a health check would keep faults out of that",
                 self.shared.lane(host)
             );
+        }
+    }
+
+    fn warn_of_exited_servers(&self, observer: &mut Observer) {
+        let run = &self.supervisor.run;
+        for host in
+            (0..self.shared.nodes.len()).filter(|host| run.is_service(*host) && !run.is_one_shot(*host))
+        {
+            if run.has_completed(host) && kernel::listen_count(host) > 0 {
+                let text = format!(
+                    "{} has listened on a port and then exited with status 0, although a server must stay in the foreground",
+                    self.shared.lane(host)
+                );
+                observer.remark(Remark::Warning, text);
+            }
         }
     }
 

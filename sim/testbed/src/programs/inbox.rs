@@ -24,6 +24,8 @@ pub(super) struct Inbox {
     pub registered: BTreeSet<Host>,
     /// The services that have listened on a port and then exited with status 0, as a job with a temporary server does.
     pub listening_jobs: BTreeSet<Host>,
+    /// How often each host had listened on a port when its main program last started or ended.
+    pub earlier_listens: BTreeMap<Host, u64>,
     /// The last time at which a fault has restarted a service that has no health check.
     pub unchecked_restart: Option<u64>,
     /// Set once the checks have passed, and the run only waits for programs that are being restarted.

@@ -9,6 +9,8 @@ pub(super) const LAST_OUTPUT: &str = "; its last output was: ";
 const TAIL_BYTES: usize = 4_096;
 /// The number of lines, and of characters in each, that a message quotes of a command.
 const COMMAND_QUOTE: (usize, usize) = (3, 200);
+/// An error that is more lines from the end probably has another cause.
+const ERROR_DISTANCE_MAX: usize = 6;
 const PROGRAM_QUOTE_BYTES: usize = 300;
 /// Labels are only found in this much of an incomplete line.
 const KEPT_BYTES_MAX: usize = 1 << 16;
@@ -53,9 +55,18 @@ impl Tail {
         lines.into_iter().map(|line| line.trim().chars().take(COMMAND_QUOTE.1).collect()).collect()
     }
 
-    /// What follows the quote in the messages of a run of `plan`.
-    pub fn panic_suffix(&self, plan: &Plan) -> String {
-        self.go_panic().filter(|_| plan.refines_programs).unwrap_or_default()
+    /// Adds the cause of a failure to a `quote` that lacks it, unless the digest of `plan` depends on the older message.
+    pub fn with_cause(&self, quote: String, plan: &Plan) -> String {
+        let cause = self.go_panic().or_else(|| self.omitted_error(&quote));
+        quote + &cause.filter(|_| plan.refines_programs).unwrap_or_default()
+    }
+
+    /// Finds an error above the `quote`. Programs such as curl and psql end with general advice.
+    fn omitted_error(&self, quote: &str) -> Option<String> {
+        let is_error =
+            |line: &String| ["error:", "fatal:", "curl: ("].iter().any(|it| line.to_lowercase().contains(it));
+        let error = self.lines(true).into_iter().rev().take(ERROR_DISTANCE_MAX).find(is_error)?;
+        (!quote.contains(&error)).then(|| format!("; before that: {error}"))
     }
 
     /// Names the function in which a Go program has panicked, if it has.
@@ -151,5 +162,13 @@ mod tests {
             assert_eq!(lines.quote(true), "; its last output was: Error: ledger is short");
             assert!(!lines.quote(false).contains("ledger"), "{stack}");
         }
+    }
+
+    #[test]
+    fn omitted_error_is_the_one_above_general_advice() {
+        let mut tail = Tail::default();
+        tail.add(b"psql: error: refused\n\tIs it running?\n");
+        assert_eq!(tail.omitted_error("Is it running?").unwrap(), "; before that: psql: error: refused");
+        assert_eq!(tail.omitted_error(&tail.quote(true)), None);
     }
 }

@@ -92,7 +92,7 @@ impl Launch {
         }
         let mut instant_successes = 0;
         loop {
-            let earlier_listens = kernel::listen_count(host);
+            let earlier_listens = run.note_listens(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
             let started_at = kernel::now();
             run.note_start(host);
@@ -109,6 +109,7 @@ impl Launch {
             let status = tokio::task::spawn_blocking(move || child.wait()).await??;
             signals.abort();
             kernel::set_registered(host, false);
+            run.note_listens(host);
             let is_terminating = node.shared.is_terminating(host);
             let has_policy =
                 self.restart == Restart::Always || (self.restart == Restart::OnFailure && !status.success());
@@ -176,13 +177,9 @@ impl Launch {
         let host = kernel::current_host().unwrap_or_default();
         self.excuse(run, host, status, run.shared.excuse_of(host));
         let lines = lock(&run.lines).remove(&host).unwrap_or_default();
-        let function = lines.errors.panic_suffix(&run.shared.plan);
-        format!(
-            "{} {}{}{function}",
-            self.arguments[0],
-            processes::describe(status),
-            lines.quote(run.shared.plan.follows_conventions)
-        )
+        let plan = &run.shared.plan;
+        let quote = lines.errors.with_cause(lines.quote(plan.follows_conventions), plan);
+        format!("{} {}{quote}", self.arguments[0], processes::describe(status))
     }
 
     fn excuse(&self, run: &Run, host: Host, status: ExitStatus, excuse: Option<Excuse>) {

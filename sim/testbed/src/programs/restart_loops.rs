@@ -21,6 +21,8 @@ const RECOVERY: (u64, u64) = (START_TIME, 150_000 * MS);
 pub(super) const START_TIME: u64 = 10_000 * MS;
 /// The longest pause between two attempts, as in Docker.
 pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
+/// The longest time for which the checks wait until a restarted server listens again.
+const LISTEN_WAIT: u64 = 30_000 * MS;
 const POLL: u64 = 200 * MS;
 
 /// How long a run waits for a service whose start fails slowly, given the test's `command_timeout`.
@@ -36,6 +38,23 @@ fn patience(seed: u64, timeout: u64) -> u64 {
 }
 
 impl Run {
+    /// Notes that the ports on which a host has listened so far are closed, and returns their number.
+    pub(super) fn note_listens(&self, host: Host) -> u64 {
+        let listens = kernel::listen_count(host);
+        lock(&self.inbox).earlier_listens.insert(host, listens);
+        listens
+    }
+
+    /// Whether a service has been a server, but has not listened since its last start.
+    fn is_server_down(&self, host: Host) -> bool {
+        let listens = kernel::listen_count(host);
+        let is_job = self.has_completed(host) || lock(&self.inbox).listening_jobs.contains(&host);
+        self.is_service(host)
+            && !is_job
+            && listens > 0
+            && lock(&self.inbox).earlier_listens.get(&host) == Some(&listens)
+    }
+
     /// Whether an exit with status 0 is a failed start: the service was a server, but now quits before it listens. Start scripts do
     /// that when they find a stale PID file.
     pub(super) fn has_refused_to_serve(&self, host: Host, started_at: u64, earlier_listens: u64) -> bool {
@@ -48,12 +67,31 @@ impl Run {
 }
 
 impl FailedStarts {
+    fn is_loop_since(&self, time: u64) -> bool {
+        self.times.iter().filter(|at| **at >= time).count() >= LOOP_FAILURES
+    }
+
     fn has_recovered(&self, now: u64) -> bool {
         now >= self.restart_at + (2 * self.longest_lifetime).clamp(RECOVERY.0, RECOVERY.1)
     }
 }
 
 impl Driver<'_, Programs<'_>> {
+    /// Gives the restarted servers that have no health check the time to listen again, unless they keep failing.
+    pub(super) fn await_servers(&mut self) -> Result<(), String> {
+        let (run, began) = (self.supervisor.run.clone(), kernel::now());
+        let keeps_failing =
+            |host| lock(&run.failed_starts).get(&host).is_some_and(|it| it.is_loop_since(began));
+        let is_awaited =
+            |host| run.lacks_health_check(host) && run.is_server_down(host) && !keeps_failing(host);
+        while (0..self.shared.nodes.len()).any(is_awaited) && kernel::now() < began + LISTEN_WAIT {
+            if !self.run_until(kernel::now() + POLL)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Continues the run until each program that has failed has recovered, and fails it if one keeps exiting for `limit`.
     pub(super) fn await_restarts(&mut self, limit: Duration) -> Result<(), String> {
         let (run, began) = (self.supervisor.run.clone(), kernel::now());
@@ -68,14 +106,13 @@ impl Driver<'_, Programs<'_>> {
             let now = kernel::now();
             let mut failing = lock(&run.failed_starts).clone();
             failing.retain(|host, it| !it.has_recovered(now) && !run.has_completed(*host));
-            let is_loop = |it: &FailedStarts| {
-                it.last_start >= deadline
-                    && it.times.iter().filter(|at| **at >= began).count() >= LOOP_FAILURES
-            };
+            let is_loop = |it: &FailedStarts| it.last_start >= deadline && it.is_loop_since(began);
             if let Some((host, it)) = failing.iter().find(|(_, it)| is_loop(it)) {
                 let text = format!(
-                    "is still in a restart loop {limit:?} after the faults (`command_timeout`): {}{}",
-                    it.exit, it.quote
+                    "is still in a restart loop {limit:?} after the faults (`command_timeout`): {}{}{}",
+                    it.exit,
+                    it.quote,
+                    self.slow_dependency_hint(*host).unwrap_or_default()
                 );
                 self.violate(*host, "exit", "restart loop", &text);
             }
@@ -88,6 +125,22 @@ impl Driver<'_, Programs<'_>> {
                 return Ok(());
             }
         }
+    }
+
+    /// Names a service that `host` depends on, and that may still be starting.
+    fn slow_dependency_hint(&self, host: Host) -> Option<String> {
+        let run = &self.supervisor.run;
+        let depends_on = &run.hosts(host)?.depends_on;
+        let is_starting = |other| {
+            (kernel::listen_count(other) == 0 && !run.has_completed(other)) || run.is_server_down(other)
+        };
+        let slow = (0..self.shared.nodes.len())
+            .filter(|other| run.lacks_health_check(*other) && is_starting(*other))
+            .find(|other| run.hosts(*other).is_some_and(|it| depends_on.contains_key(it.name())))?;
+        Some(format!(
+            "; {} is not listening yet, so if it starts slowly, give it a health check or raise `command_timeout`",
+            self.shared.lane(slow)
+        ))
     }
 
     /// Warns of each program that has kept failing since the faults ended, in a run that has not awaited its restarts.

@@ -572,7 +572,7 @@ impl<'a> Runner<'a> {
     /// Ends a message about a command with its last output.
     fn take_tail(&self, label: u32) -> String {
         let tail = lock(&self.run.inbox).tails.remove(&label).unwrap_or_default();
-        tail.quote(self.shared.plan.follows_conventions) + &tail.panic_suffix(&self.shared.plan)
+        tail.with_cause(tail.quote(self.shared.plan.follows_conventions), &self.shared.plan)
     }
 
     fn limit(&self) -> String {

@@ -11,6 +11,7 @@ use crate::kernel::files::HOSTS_FILE;
 use crate::kernel::interface::Host;
 
 const LOCALHOST: &str = "127.0.0.1 localhost\n";
+const LOCALHOST_V6: &str = "::1 localhost ip6-localhost ip6-loopback\n";
 const NAME_SERVICES_FILE: &str = "/etc/nsswitch.conf";
 const NAME_SERVICES: &str = "passwd: files\ngroup: files\nhosts: files";
 const RESOLVER: &str = "nameserver 127.0.0.11\noptions ndots:0";
@@ -122,7 +123,11 @@ impl Processes {
             self.install_interface_files(host);
         }
         if self.setups[host].service.is_some() {
-            let text = format!("{LOCALHOST}{} {}\n", self.ipv4_address(host), self.machine(host).names[0]);
+            let text = format!(
+                "{LOCALHOST}{LOCALHOST_V6}{} {}\n",
+                self.ipv4_address(host),
+                self.machine(host).names[0]
+            );
             let now = self.wall_time(host);
             self.install_system_file(host, HOSTS_FILE, &text, now);
         }

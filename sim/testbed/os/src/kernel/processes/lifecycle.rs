@@ -30,6 +30,10 @@ const SIMULATED: i32 = CSIGNAL
 /// The soft limit of a program's descriptors. Some programs try to close every possible one.
 const DESCRIPTORS_DEFAULT: u64 = 65_536;
 
+/// The commands on a service get IDs above this one. A health check would otherwise take the ID in a stale PID file, long before
+/// Docker runs the first one.
+const MAIN_ID_MAX: usize = 10_000;
+
 /// The arguments of `clone`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Cloning {
@@ -42,11 +46,17 @@ pub(crate) struct Cloning {
 }
 
 impl Processes {
-    /// The ID 1 is that of `init`.
-    fn next_id(&mut self) -> usize {
-        let population = &mut self.populations[self.network.host()];
+    /// The ID 1 is that of `init`. Each start of a service has a new PID namespace, so the IDs in its main program repeat.
+    fn next_id(&mut self, is_in_main: bool) -> usize {
+        let host = self.network.host();
+        let is_service = self.setups[host].service.is_some();
+        let population = &mut self.populations[host];
         population.ids += 1;
-        population.ids + 1
+        if is_service && is_in_main && population.last_main_id < MAIN_ID_MAX {
+            population.last_main_id += 1;
+            return population.last_main_id;
+        }
+        population.ids + if is_service { MAIN_ID_MAX } else { INIT }
     }
 
     /// Adds a thread that is about to return from `clone`.
@@ -86,9 +96,13 @@ impl Processes {
 
     /// Forks the template for a thread in this process. Returns the number of the program.
     pub fn spawn(&mut self, descriptors: &[RawFd], label: u32) -> io::Result<usize> {
-        let (id, has_init) = (self.next_id(), self.container(self.host()).map(|it| it.has_init));
+        let has_init = self.container(self.host()).map(|it| it.has_init);
         let has_main = !self.programs_of(self.host(), |it| self.tasks[it].main.is_some()).is_empty();
         let is_main = has_init.is_some() && label == 0 && !has_main;
+        if is_main {
+            self.populations[self.network.host()].last_main_id = INIT;
+        }
+        let id = self.next_id(is_main);
         let (id, template) = (
             if is_main && has_init == Some(false) { INIT } else { id },
             self.template.as_mut().ok_or(io::ErrorKind::Unsupported)?,
@@ -162,8 +176,11 @@ impl Processes {
         if !matches!(real & !CLONE_SETTLS, 0 | CLONE_VM | THREAD_FLAGS) {
             return unknown(EINVAL, format!("the flags {}", names::flags(names::CLONE_FLAGS, real)));
         }
-        let (tracee, id) =
-            (self.traced().tracee.fork(real, stack, thread_pointer).map_err(Stop::Errno)?, self.next_id());
+        let is_in_main = self.task().main.is_some();
+        let (tracee, id) = (
+            self.traced().tracee.fork(real, stack, thread_pointer).map_err(Stop::Errno)?,
+            self.next_id(is_in_main),
+        );
         call.memory.write(when(CLONE_PARENT_SETTID, parent_id), id as u32);
         tracee.memory().write(when(CLONE_CHILD_SETTID, child_id), id as u32);
         self.note_mappings(flags & CLONE_VM == 0);

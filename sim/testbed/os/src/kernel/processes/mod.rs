@@ -116,6 +116,8 @@ struct Population {
     programs: Vec<usize>,
     /// The number of process and thread IDs that have been assigned.
     ids: usize,
+    /// The last ID within a service's main program and its descendants.
+    last_main_id: usize,
     /// The number of those without a label that threads in this process have started.
     starts: u64,
     readings: readings::Readings,
