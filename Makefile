@@ -181,6 +181,8 @@ deb: release ## build a Debian package in target/
 # Zig links against the symbols of an older glibc than this machine's. The pyproject.toml files have the settings of the wheels.
 DIST_TARGET := x86_64-unknown-linux-gnu
 DIST_TOOLS := maturin==1.17.3 cargo-zigbuild==0.24.1 ziglang==0.17.1
+# Zig strips the symbol table together with the debug information, and a package with settings of its own does not inherit `strip`.
+KEEP_SYMBOLS := --config=profile.release.package.eraft.strip=false
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 archive = tar -czf target/dist/$(1)-$(VERSION)-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE
 dist: export PATH := $(CURDIR)/target/dist-tools/bin:$(PATH)
@@ -190,7 +192,7 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
-	  cargo zigbuild --release $$FULL_SPEED --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
+	  cargo zigbuild --release $$FULL_SPEED $(KEEP_SYMBOLS) --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
 	RUSTFLAGS='--cfg madsim' CARGO_INCREMENTAL=0 CARGO_PROFILE_SIM_STRIP=none \
 	  cargo zigbuild --profile sim --locked --target $(DIST_TARGET).2.28 -p eraft-sim
 	for name in eraft eraft-check eraft-etcd eraft-testbed; do \
