@@ -139,11 +139,14 @@ impl Launch {
             instant_successes = if is_instant && status.success() { instant_successes + 1 } else { 0 };
             if instant_successes == LOOP_FAILURES && run.is_service(host) {
                 let name = node.shared.lane(host);
-                let quote = lock(&run.lines).get(&host).map(|lines| lines.quote(true)).unwrap_or_default();
+                let quote = run.quote_last_attempt(host);
                 let text = format!(
                     "{name} keeps exiting with status 0 right after its start, although a server must stay in the foreground{quote}"
                 );
                 node.shared.observe(|observer| observer.remark(Remark::Warning, text));
+            }
+            if status.success() && kernel::listen_count(host) > earlier_listens {
+                lock(&run.inbox).listening_jobs.insert(host);
             }
             let has_failed = !status.success() || run.has_refused_to_serve(host, started_at, earlier_listens);
             let failure = has_failed.then_some(status);
@@ -168,7 +171,7 @@ impl Launch {
         failed.longest_lifetime = failed.longest_lifetime.max(now - started_at);
         failed.restart_at = now + delay.as_nanos() as u64;
         failed.exit = format!("{} {}", self.arguments[0], processes::describe(status));
-        failed.quote = lock(&run.lines).get(&host).map(|lines| lines.quote(true)).unwrap_or_default();
+        failed.quote = run.quote_last_attempt(host);
         delay
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use eraft_testbed_os::kernel::{self, Host};
 use eraft_testbed_os::process::renew_time_limit;
 
+use super::lines::Lines;
 use super::run::{FailedStarts, Run};
 use super::supervisor::Programs;
 use crate::execution::test::seconds_max;
@@ -45,6 +46,12 @@ impl Run {
         listens
     }
 
+    /// Ends a message about a program that restarts with its last output, and with the error before that.
+    pub(super) fn quote_last_attempt(&self, host: Host) -> String {
+        let quote = |lines: &Lines| lines.errors.with_cause(lines.quote(true), &self.shared.plan);
+        lock(&self.lines).get(&host).map(quote).unwrap_or_default()
+    }
+
     /// Whether a service has been a server, but has not listened since its last start.
     fn is_server_down(&self, host: Host) -> bool {
         let listens = kernel::listen_count(host);
@@ -58,9 +65,6 @@ impl Run {
     /// Whether an exit with status 0 is a failed start: the service was a server, but now quits before it listens. Start scripts do
     /// that when they find a stale PID file.
     pub(super) fn has_refused_to_serve(&self, host: Host, started_at: u64, earlier_listens: u64) -> bool {
-        if kernel::listen_count(host) > earlier_listens {
-            lock(&self.inbox).listening_jobs.insert(host);
-        }
         let was_server = earlier_listens > 0 && !lock(&self.inbox).listening_jobs.contains(&host);
         self.is_service(host) && was_server && kernel::now() - started_at < START_TIME
     }

@@ -248,9 +248,11 @@ impl<'a> Runner<'a> {
             self.pending.clear();
             self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver());
         }
-        let health =
-            self.steps(Stage::Ready).into_iter().filter(|(_, command)| self.is_health_check(*command));
-        health.chain(self.steps(Stage::Check)).chain(chosen).collect()
+        self.health_checks().into_iter().chain(self.steps(Stage::Check)).chain(chosen).collect()
+    }
+
+    fn health_checks(&self) -> Vec<(Host, usize)> {
+        self.steps(Stage::Ready).into_iter().filter(|(_, command)| self.is_health_check(*command)).collect()
     }
 
     /// Queues the health checks of the running services again, unless the test has final commands. Those may have removed what a
@@ -258,10 +260,8 @@ impl<'a> Runner<'a> {
     pub fn repeat_health_checks(&mut self) {
         let is_final = |it: &Command| matches!(it.stage, Stage::Check | Stage::Finally | Stage::Eventually);
         if !self.settings.commands.iter().any(is_final) {
-            let mut checks = self.steps(Stage::Ready);
-            checks.retain(|&(host, command)| {
-                self.is_health_check(command) && self.run.is_service(host) && !self.run.has_completed(host)
-            });
+            let mut checks = self.health_checks();
+            checks.retain(|&(host, _)| self.run.is_service(host) && !self.run.has_completed(host));
             self.enqueue(checks);
         }
     }
