@@ -94,7 +94,7 @@ impl Review {
             self.nonempty_files.iter().flatten().find(|file| report.lengths.get(*file) == Some(&0))
         {
             let text = format!(
-                "the check has passed although {file} was empty, which it is neither before nor after the command"
+                "the check has passed although {file} was empty; the file has contents before and after the command, so the check should probably require them, as `test -s` does"
             );
             remarks.push((Remark::Warning, text));
         }

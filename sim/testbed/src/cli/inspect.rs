@@ -34,7 +34,7 @@ pub(super) struct Arguments {
     /// Save the host's files into this real directory, which must be new or empty.
     #[arg(long, value_name = "DIRECTORY", group = "action")]
     save: Option<PathBuf>,
-    /// The directory on the host that --save copies. The default is /data, or the working directory of an image without it.
+    /// The directory on the host that --save copies. The default is /data, or the image's working directory if the host has no /data.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "run")]
     path: Option<PathBuf>,
     /// Run this shell command on the host, and print its output.
