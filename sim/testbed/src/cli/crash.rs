@@ -158,7 +158,6 @@ fn write_test(
     let path = directory.join(format!("crash-{hash:08x}.toml"));
     let fault_phase = Some(Time(Duration::from_millis(phase_ms)));
     let test = ProgramTest { crash_points: Some(points), fault_phase, ..description.clone() };
-    paths::create_out(directory)?;
     files::write_text(&path, &text(&test)?)?;
     build(&path.to_string_lossy(), &test).map_err(|invalid| Failure::usage(invalid.message))
 }
@@ -255,6 +254,7 @@ impl Arguments {
         let mut options = self.options(self.out.clone().unwrap_or_else(paths::artifacts));
         let lines = [self.setup.as_deref().unwrap_or_default(), &self.line(), &self.check];
         let mut inputs = Inputs::new(&lines, &self.copy, self.image.is_some());
+        paths::create_out(&options.directory)?;
         let Baseline { description, test: undisturbed, case, outcome: mut first } =
             self.baseline(&mut inputs, &options)?;
         self.print_inputs(&inputs, out)?;
