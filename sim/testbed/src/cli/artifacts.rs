@@ -11,12 +11,12 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::{count, count_of};
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
-use eraft_testbed_core::{Case, RunResult, files, output};
+use eraft_testbed_core::{RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
 use super::parallel::unless_interrupted;
-use super::paths;
 use super::progress::Progress;
+use super::{crash_advice, paths};
 use crate::execution::request::{Attachment, Request};
 use crate::execution::test::{AsSubject, Test};
 use crate::plan::Plan;
@@ -108,18 +108,6 @@ pub(super) fn print_remarks(out: &mut impl Write, outcome: &Outcome) -> Result<(
     Ok(())
 }
 
-/// The fix that `crash` suggests, if `case` is a run of a crash test that fails after its fault.
-fn crash_advice(test: &Test, case: &Case<Plan>) -> Result<Option<String>, Failure> {
-    if case.plan.crash.is_none() || case.plan.faults.is_empty() {
-        return Ok(None);
-    }
-    let outcome = test.execute(case, &Attachment::None)?;
-    if outcome.violation.is_none() || outcome.is_cut_short() {
-        return Ok(None);
-    }
-    Ok(crate::search::crash::advice(&AsSubject(test), case, &outcome)?)
-}
-
 fn refuse_overwriting(path: &Path, artifact: &Path, flag: &str) -> Result<(), Failure> {
     if path.canonicalize().is_ok_and(|path| artifact.canonicalize().is_ok_and(|input| input == path)) {
         return Err(Failure::usage(format!(
@@ -175,9 +163,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     }
     print_run(out, &artifact.case.plan, &outcome)?;
     if !arguments.in_process
-        && outcome.violation.is_some()
-        && !outcome.is_cut_short()
-        && let Some(advice) = crash_advice(test, &artifact.case)?
+        && let Some(advice) = crash_advice::of_run(test, &artifact.case, &outcome)?
     {
         output::line(out, eraft_checker::text::message(&advice))?;
     }
@@ -315,7 +301,14 @@ pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write)
     let path = arguments.html.clone().unwrap_or_else(|| arguments.artifact.with_extension("html"));
     refuse_overwriting(&path, &arguments.artifact, "--html")?;
     let again = vec![paths::command("replay", &arguments.artifact)];
-    let advice = crash_advice(test, &artifact.case)?;
+    // The run that draws the timeline must already know the advice.
+    let advice = match artifact.case.plan.crash {
+        Some(_) => {
+            let outcome = test.execute(&artifact.case, &Attachment::None)?;
+            crash_advice::of_run(test, &artifact.case, &outcome)?
+        }
+        None => None,
+    };
     let outcome = test.execute(&artifact.case, &Attachment::Timeline { again, advice: advice.clone() })?;
     print_run(out, &artifact.case.plan, &outcome)?;
     advice.iter().try_for_each(|advice| output::line(out, eraft_checker::text::message(advice)))?;

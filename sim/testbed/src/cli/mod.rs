@@ -5,6 +5,7 @@ mod campaign;
 mod corpus;
 #[cfg(feature = "programs")]
 mod crash;
+mod crash_advice;
 #[cfg(feature = "programs")]
 mod crash_causes;
 #[cfg(feature = "programs")]

@@ -13,6 +13,7 @@ use eraft_testbed_core::shrink::{Effort, RUNS_MAX, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunResult, output};
 use eraft_testbed_os::interrupt;
 
+use super::crash_advice::{DOWN_MS, OldState, REJECTS_OLD_STATE};
 use super::crash_causes::Causes;
 use super::crash_review::Review;
 use super::progress::Progress;
@@ -31,9 +32,6 @@ use crate::recording::outcome::{Outcome, Remark, can_repeat};
 use crate::recording::story;
 use crate::search;
 
-/// The time for which the host is down.
-const DOWN_MS: u64 = 10;
-const REJECTS_OLD_STATE: &str = "the check also fails before the command has run; a fault can leave that state, so the check must accept it";
 const SHRINK_SECONDS: u64 = 20;
 /// One of this many crashes runs twice, to check that the execution repeats.
 const REPEATED_ONE_IN: u64 = 50;
@@ -59,7 +57,15 @@ impl Options {
         first_point: u64,
         is_thorough: bool,
     ) -> Result<Outcome, Failure> {
-        let survey = Some(Survey { kind: self.kind, first_point, is_thorough, samples: self.samples });
+        // Sampled states come and go without a cause.
+        let lists_recurring = self.keeps_going && !is_thorough;
+        let survey = Some(Survey {
+            kind: self.kind,
+            first_point,
+            is_thorough,
+            samples: self.samples,
+            lists_recurring,
+        });
         let plan = Plan { crash: Some(Crash { survey, ..Crash::default() }), ..case.plan.clone() };
         Ok(test.execute(&Case { seed: case.seed, plan }, &Attachment::None)?)
     }
@@ -133,22 +139,14 @@ impl<'a, W: Write> Sweep<'a, W> {
         sweep.conclude(points, passes)
     }
 
-    /// Runs the check on the state from before the command, which a kill at point 0 leaves.
     fn check_old_state(&mut self, first: &Outcome) -> Result<(), Failure> {
-        // A check after a disk error may count on the setup's server.
-        if first.crash.has_server && !matches!(self.options.kind, FaultKind::Crash | FaultKind::Kill) {
-            return Ok(());
-        }
-        let faults = vec![Fault::new(FaultKind::Kill, 0, DOWN_MS, self.case.plan.members.clone())];
-        let crash = Some(Crash { check_limit_ms: self.options.check_limit_ms, ..Crash::default() });
-        let case = Case { seed: self.case.seed, plan: Plan { faults, crash, ..self.case.plan.clone() } };
-        let outcome = self.test.execute(&case, &Attachment::None)?;
-        self.tally.core_seconds += outcome.core_seconds;
-        self.review.add_baseline(&outcome.crash);
-        // After a disk error the command always ends, so such a check may need its status.
-        let needs_status = outcome.crash.has_read_progress
-            && matches!(self.options.kind, FaultKind::DiskFull | FaultKind::DiskError);
-        self.rejects_old_state = outcome.violation.is_some() && !needs_status;
+        let Options { kind, check_limit_ms, .. } = *self.options;
+        let old_state =
+            OldState::check((self.test, self.case), kind, first.crash.has_server, check_limit_ms)?;
+        let Some(old_state) = old_state else { return Ok(()) };
+        self.tally.core_seconds += old_state.outcome.core_seconds;
+        self.review.add_baseline(&old_state.outcome.crash);
+        self.rejects_old_state = old_state.is_rejected();
         if self.rejects_old_state {
             self.tally.add_remark(Remark::Note, REJECTS_OLD_STATE.to_owned(), (1, 0));
         }
@@ -202,10 +200,7 @@ impl<'a, W: Write> Sweep<'a, W> {
         is_late: &(impl Fn() -> bool + Sync),
     ) -> Result<(), Failure> {
         for crash in listed.iter().flat_map(|point| &point.recurring) {
-            if self.options.keeps_going
-                && self.retries < RETRIES_MAX
-                && self.failed_disks.contains(&crash.disk)
-            {
+            if self.retries < RETRIES_MAX && self.failed_disks.contains(&crash.disk) {
                 lock(self.settled).remove(&crash.disk);
                 let (done, result) = self.try_all(&[crash], is_late);
                 self.retries += done as u64;

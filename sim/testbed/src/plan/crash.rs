@@ -35,6 +35,9 @@ pub(crate) struct Survey {
     pub is_thorough: bool,
     /// The number of random states at a point that has too many.
     pub samples: u32,
+    /// Whether it also lists the states that become possible again at a later point.
+    #[serde(default)]
+    pub lists_recurring: bool,
 }
 
 impl Crash {

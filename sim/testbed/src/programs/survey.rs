@@ -138,8 +138,7 @@ impl Surveyor {
 
     fn add(&mut self, mut crashes: Vec<Candidate>, is_complete: bool) {
         let place = self.listed.len();
-        // Sampled states come and go without a cause.
-        let corners = crashes.iter().filter(|_| !self.survey.is_thorough);
+        let corners = crashes.iter().filter(|_| self.survey.lists_recurring);
         let recurs =
             |it: &&Candidate| self.last_places.insert(it.disk, place).is_some_and(|last| last + 1 < place);
         let recurring: Vec<_> = corners.filter(recurs).cloned().collect();
