@@ -302,12 +302,11 @@ pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write)
     refuse_overwriting(&path, &arguments.artifact, "--html")?;
     let again = vec![paths::command("replay", &arguments.artifact)];
     // The run that draws the timeline must already know the advice.
-    let advice = match artifact.case.plan.crash {
-        Some(_) => {
-            let outcome = test.execute(&artifact.case, &Attachment::None)?;
-            crash_advice::of_run(test, &artifact.case, &outcome)?
-        }
-        None => None,
+    let advice = if artifact.case.plan.crash.is_some() && !artifact.case.plan.faults.is_empty() {
+        let outcome = test.execute(&artifact.case, &Attachment::None)?;
+        crash_advice::of_run(test, &artifact.case, &outcome)?
+    } else {
+        None
     };
     let outcome = test.execute(&artifact.case, &Attachment::Timeline { again, advice: advice.clone() })?;
     print_run(out, &artifact.case.plan, &outcome)?;
