@@ -4,7 +4,7 @@ use eraft_testbed_core::{Case, RunError};
 
 use crate::execution::request::Attachment;
 use crate::execution::test::{AsSubject, Test};
-use crate::plan::crash::Crash;
+use crate::plan::crash::{Crash, is_disk_error};
 use crate::plan::{Fault, FaultKind, Plan};
 use crate::recording::outcome::Outcome;
 use crate::search;
@@ -43,10 +43,6 @@ impl OldState {
         let needs_status = self.outcome.crash.has_read_progress && is_disk_error(self.kind);
         self.outcome.violation.is_some() && !needs_status
     }
-}
-
-fn is_disk_error(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::DiskFull | FaultKind::DiskError)
 }
 
 /// Runs `case` with other faults, which come at point 0.

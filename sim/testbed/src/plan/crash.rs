@@ -40,6 +40,11 @@ pub(crate) struct Survey {
     pub lists_recurring: bool,
 }
 
+/// Whether a crash test with this fault makes a call fail, instead of stopping the command.
+pub(crate) fn is_disk_error(kind: FaultKind) -> bool {
+    matches!(kind, FaultKind::DiskFull | FaultKind::DiskError)
+}
+
 impl Crash {
     pub(super) fn validate(plan: &Plan) -> Result<(), String> {
         let kinds = [FaultKind::Crash, FaultKind::Kill, FaultKind::DiskFull, FaultKind::DiskError];

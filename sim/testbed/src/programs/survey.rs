@@ -7,7 +7,7 @@ use eraft_testbed_os::process::renew_time_limit;
 
 use super::crash_watch::{Cause, HOST, Point};
 use crate::execution::test::seconds_max;
-use crate::plan::crash::{Crash, Survey};
+use crate::plan::crash::{Crash, Survey, is_disk_error};
 use crate::plan::{FaultKind, MS};
 use crate::recording::crash::{Candidate, CrashReport, Listed, SeenStates};
 use crate::recording::observer::Observer;
@@ -56,7 +56,7 @@ impl Surveyor {
             .iter()
             .filter(|it| **it == Cause::Changed(DiskChange::Store) || it.is_operation())
             .count() as u64;
-        if matches!(self.survey.kind, FaultKind::DiskFull | FaultKind::DiskError) {
+        if is_disk_error(self.survey.kind) {
             return self.add_errors(kernel, number, point);
         }
         let is_output = point.causes == [Cause::Output];
