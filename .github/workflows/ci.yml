@@ -1,4 +1,4 @@
-# The first tier runs on every push, with a job for each part. The second tier, and the oldest supported Rust, run every night.
+# The first tier runs on every push, with a job for each part. The second tier, new seeds and the oldest supported Rust run every night.
 name: CI
 
 on:
@@ -38,6 +38,10 @@ jobs:
         with:
           key: ${{ matrix.part || 'all' }}
       - run: .ci/run "$TIER"
+      - name: Fuzz new seeds
+        if: ${{ !cancelled() && !matrix.part }}
+        # Each run of the workflow has its own range of a million seeds.
+        run: target/sim/sim/eraft-sim fuzz --seeds "$((GITHUB_RUN_NUMBER * 1000000)).." --seconds 900 --keep-going --github
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

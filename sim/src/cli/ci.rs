@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn junit_counts_and_escapes() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("junit.xml");
+        let path = directory.path().join("missing/junit.xml");
         let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
         let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
         junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &[]).unwrap();

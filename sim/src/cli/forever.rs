@@ -129,16 +129,18 @@ pub(super) fn execute(
             )?;
         }
     }
-    Ok(fuzz::code_of(&summary))
+    // The summary lacks the findings of earlier builds.
+    let has_failure = state.findings.iter().any(|finding| finding.line.verdict.exit_code() == 1);
+    Ok(if has_failure { 1 } else { fuzz::code_of(&summary) })
 }
 
 impl<W: Write> Desk<'_, W> {
     fn work(&mut self, watch: &Watch<'_>, state: &mut State) -> Result<(), Failure> {
-        if state.versions != Versions::current() {
+        if state.is_rerun_due || state.versions != Versions::current() {
             let news = forever::again(self.simulate, self.campaign, state, watch)?;
             self.tell(news, watch, state)?;
             if !watch.is_over() {
-                state.versions = Versions::current();
+                (state.versions, state.is_rerun_due) = (Versions::current(), false);
             }
         }
         while !watch.is_over() {

@@ -8,17 +8,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Args;
+use eraft_testbed_core::files::create_directory;
 use eraft_testbed_core::seeds::{Seeds, Shard};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::ci;
 use super::output::{self, Output, Stream};
+use super::records::check_writable;
 use super::summary::{self, Statistics};
 use super::{Failure, check_mutant, read_scenario};
 use crate::artifact::{file_word, scenario_words};
 use crate::coverage::Coverage;
 use crate::fuzz::{
-    Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers, results,
+    Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers,
+    results,
 };
 use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
@@ -65,7 +68,7 @@ pub(super) struct Arguments {
     /// --out links each failure to its timeline. Use --resume to continue later.
     #[arg(long, conflicts_with = "junit", env = "ERAFT_FOREVER")]
     forever: bool,
-    /// Resume the campaign whose results are in --out.
+    /// Resume the campaign whose results are in --out. They must be those of this build, except with --forever.
     #[arg(long, env = "ERAFT_RESUME")]
     resume: bool,
     #[command(flatten)]
@@ -93,6 +96,15 @@ pub(super) struct Ci {
 }
 
 impl Ci {
+    /// Creates the directories of the reports and checks that they are writable, so that no campaign runs in vain.
+    pub(super) fn prepare(&self) -> Result<(), Failure> {
+        for path in self.junit.iter().chain(&self.summary) {
+            path.parent().map_or(Ok(()), create_directory)?;
+            check_writable(path)?;
+        }
+        Ok(())
+    }
+
     /// Writes the results of a finished campaign in every form that was asked for.
     pub(super) fn tell(
         &self,
@@ -170,6 +182,14 @@ impl Arguments {
                 );
                 return Err(Failure::usage(format!("{}: {why}", results.display())));
             }
+            let (then, now) = (results::build_of(&results)?, Build::current());
+            if then != now {
+                return Err(Failure::usage(format!(
+                    "{}: --resume: these results were written by {then}, but this is {now}; omit --resume to start \
+                     again, or choose another --out",
+                    results.display()
+                )));
+            }
             campaign.done = done;
         }
         Ok((campaign, head))
@@ -209,6 +229,7 @@ pub(super) fn execute(
 ) -> Result<u8, Failure> {
     let (campaign, head) = arguments.campaign()?;
     let output = Output::or_default(arguments.output);
+    arguments.ci.prepare()?;
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
         return super::forever::execute(&campaign, arguments.resume, &arguments.ci, simulate, output, out);

@@ -7,9 +7,9 @@ use clap::Args;
 
 use super::Failure;
 use super::fuzz::{Ci, code_of};
-use super::output::{self, Output};
+use super::output::{self, Output, Stream};
 use super::summary::{self, Statistics};
-use crate::fuzz::{Summary, merge, summarise};
+use crate::fuzz::{Build, Summary, merge, results, summarise};
 use crate::outcome::Verdict;
 
 /// At most this many runs that did not pass are shown; a campaign with a mutant may have thousands.
@@ -34,6 +34,11 @@ pub(super) struct Arguments {
 
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
     let (head, runs, lacking) = merge(&arguments.directories)?;
+    if let Some(build) = results::common_build(&arguments.directories)?.filter(|it| *it != Build::current()) {
+        let warning = format!("eraft-sim: warning: these are the results of {build}, not of this build");
+        output::line(&mut Stream(std::io::stderr()), warning)?;
+    }
+    arguments.ci.prepare()?;
     let summary = Summary { is_interrupted: !lacking.is_empty(), ..summarise(&head, &runs) };
     let statistics = Statistics::of(&head, &runs);
     arguments.ci.tell(&runs, &summary, &statistics)?;

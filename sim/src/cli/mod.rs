@@ -10,6 +10,7 @@ mod explain;
 mod finding;
 mod forever;
 mod fuzz;
+mod interrupt;
 mod layer_totals;
 mod list;
 mod merge;
@@ -27,8 +28,6 @@ mod summary;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use eraft::mutants::{CATALOGUE, Layer, Mutant};
@@ -40,6 +39,7 @@ use crate::failure::Failure;
 use crate::fuzz::{Source, layers};
 use crate::runner::Simulate;
 use crate::scenario::suggestion;
+use interrupt::end_on_interrupt;
 
 /// The deterministic simulator of eraft.
 #[derive(Debug, Parser)]
@@ -190,17 +190,6 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
 /// Returns the requested number of threads, or the number of CPUs.
 fn jobs(asked: Option<u16>) -> usize {
     asked.map_or_else(crate::parallel::processors, usize::from)
-}
-
-/// The first Ctrl-C sets `stop`, so that a search returns its results so far. The second one exits the process.
-fn end_on_interrupt(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
-    let named = |error: std::io::Error| Failure::internal(format!("cannot install signal handlers: {error}"));
-    for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        let code = 128 + signal;
-        signal_hook::flag::register_conditional_shutdown(signal, code, stop.clone()).map_err(named)?;
-        signal_hook::flag::register(signal, stop.clone()).map_err(named)?;
-    }
-    Ok(())
 }
 
 /// Reads a scenario file. Those of the default campaign are built in, so its commands also work outside a checkout.

@@ -465,6 +465,10 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
     assert!(run(true).unwrap_err().message.contains("another campaign is writing here"));
     drop(claim);
     assert!(!run(true).unwrap().1.contains("it panicked"), "it is no news any more");
+    attribute_to_another_build(&place.path("out/forever.json"));
+    let head = crate::fuzz::Head::of(&campaign);
+    let state = crate::forever::State::read(&campaign.out, &head).unwrap().unwrap();
+    assert_eq!((state.summary().runs, state.findings.len(), state.is_rerun_due), (0, 1, true));
     let words = "fuzz @fake.toml --forever --seeds 0..9 --out @out";
     assert_eq!(place.run(words, fake, &mut Vec::new()).unwrap_err().code, 2);
 }
@@ -474,4 +478,41 @@ fn a_campaign_without_time_is_refused() {
     let words = ["eraft-sim", "fuzz", "a.toml", "--seconds"];
     assert!(Cli::try_parse_from(words.into_iter().chain(["0"])).is_err());
     assert!(Cli::try_parse_from(words.into_iter().chain(["1"])).is_ok());
+}
+
+/// Makes a file look as if other sources of the same commit had written it.
+fn attribute_to_another_build(path: &Path) {
+    let text = std::fs::read_to_string(path).unwrap();
+    std::fs::write(path, text.replace(env!("ERAFT_BUILD_SOURCES"), "edited")).unwrap();
+}
+
+#[test]
+fn resume_and_merge_refuse_the_results_of_another_build() {
+    let place = Place::new();
+    let run = |words: &str| place.run(words, fake, &mut Vec::new());
+    let fuzz =
+        |part: u8| run(&format!("fuzz @fake.toml --seeds 0..4 --shard {part}/2 --resume --out @{part}"));
+    assert_eq!([fuzz(1), fuzz(2), fuzz(2), run("merge @1 @2")].map(Result::unwrap), [0; 4]);
+    attribute_to_another_build(&place.path("2/results-2-of-2.jsonl"));
+    for refused in [fuzz(2), run("merge @1 @2")].map(Result::unwrap_err) {
+        assert!(refused.code == 2 && refused.message.contains("sources edited"), "{refused:?}");
+    }
+    // Earlier releases recorded no build.
+    for path in ["1/results-1-of-2.jsonl", "2/results-2-of-2.jsonl"].map(|name| place.path(name)) {
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, text.replace("\"build\"", "\"ignored\"")).unwrap();
+    }
+    assert_eq!((fuzz(1).unwrap_err().code, run("merge @1 @2").unwrap()), (2, 0));
+}
+
+#[test]
+fn report_directories_are_created_or_refused_before_the_first_run() {
+    let place = Place::new();
+    let run = |words: &str| place.run(words, fake, &mut Vec::new());
+    let fuzz = "fuzz @fake.toml --seeds 0..2 --out @out";
+    assert_eq!(run(&format!("{fuzz} --junit @fake.toml/fuzz.xml")).unwrap_err().code, 2);
+    assert!(!place.path("out").exists());
+    run(&format!("{fuzz} --junit @a/fuzz.xml --summary @b/fuzz.json")).unwrap();
+    run("merge @out --summary @c/fuzz.json").unwrap();
+    assert!(["a/fuzz.xml", "b/fuzz.json", "c/fuzz.json"].iter().all(|name| place.path(name).exists()));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::Versions;
-use crate::fuzz::{Head, Line, Run, Summary, Tally};
+use crate::fuzz::{Build, Head, Line, Run, Summary, Tally};
 use crate::outcome::Verdict;
 
 /// The version of the file's form.
@@ -83,7 +83,15 @@ pub struct State {
     pub findings: Vec<Finding>,
     /// The number of failing runs whose fingerprints were not kept because the list of findings was full.
     pub further: u64,
+    /// The totals of the runs of `build`, which took the campaign over after `build_seconds`.
     tally: Tally,
+    #[serde(default)]
+    build: Build,
+    #[serde(default)]
+    build_seconds: f64,
+    /// Whether `build` has yet to run the kept seeds.
+    #[serde(default)]
+    pub(crate) is_rerun_due: bool,
 }
 
 impl State {
@@ -100,6 +108,9 @@ impl State {
             findings: Vec::new(),
             further: 0,
             tally: Tally::default(),
+            build: Build::current(),
+            build_seconds: 0.0,
+            is_rerun_due: false,
         }
     }
 
@@ -111,7 +122,8 @@ impl State {
     /// The size limit of a state file.
     const BYTES_MAX: usize = 1 << 30;
 
-    /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file.
+    /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file. The totals of
+    /// another build are discarded; its findings and kept seeds remain.
     pub fn read(out: &Path, head: &Head) -> Result<Option<Self>, StateError> {
         let path = Self::path(out);
         let wrong = |why: String| StateError(format!("{}: {why}", path.display()));
@@ -121,7 +133,7 @@ impl State {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             text => text.map_err(|error| wrong(error.to_string()))?,
         };
-        let state: Self = serde_json::from_str(&text).map_err(|error| {
+        let mut state: Self = serde_json::from_str(&text).map_err(|error| {
             wrong(format!("not a campaign state file that this eraft-sim can read: {error}"))
         })?;
         if state.forever_format != FORMAT {
@@ -133,6 +145,11 @@ impl State {
         }
         if let Some(why) = head.difference(&state.head) {
             return Err(wrong(format!("state of another campaign: {why}; choose another --out")));
+        }
+        if state.build != Build::current() {
+            state.tally = Tally::default();
+            (state.build, state.build_seconds) = (Build::current(), state.seconds);
+            state.is_rerun_due = true;
         }
         Ok(Some(state))
     }
@@ -184,9 +201,8 @@ impl State {
 
     /// The summary of the campaign so far.
     pub fn summary(&self) -> Summary {
-        self.tally
-            .clone()
-            .summary(self.head.mutant.as_deref(), Duration::from_secs_f64(self.seconds.max(0.0)))
+        let seconds = self.seconds - self.build_seconds;
+        self.tally.clone().summary(self.head.mutant.as_deref(), Duration::from_secs_f64(seconds.max(0.0)))
     }
 }
 

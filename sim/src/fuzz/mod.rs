@@ -3,6 +3,7 @@
 //!
 //! Neither the result of a seed nor the output depends on the number of jobs or on which job runs the seed.
 
+mod build;
 #[cfg(madsim)]
 pub(crate) mod layers;
 mod line;
@@ -22,6 +23,7 @@ use eraft::random::Draws;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
+pub(crate) use build::Build;
 pub use line::{Line, replay_command, shrink_command};
 pub use results::{Head, ResultsError, Run, Writer, merge};
 #[cfg_attr(

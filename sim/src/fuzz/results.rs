@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use eraft_testbed_core::results::{self, LogError, Reader};
 use serde::{Deserialize, Serialize};
 
-use super::{Campaign, Line};
+use super::{Build, Campaign, Line};
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
 use crate::outcome::Outcome;
@@ -106,6 +106,15 @@ impl Head {
     }
 }
 
+/// The first line of a results file.
+#[derive(Serialize, Deserialize)]
+struct FirstLine {
+    #[serde(flatten)]
+    head: Head,
+    #[serde(default)]
+    build: Build,
+}
+
 /// The result of one run, with the statistics that a campaign aggregates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
@@ -186,6 +195,30 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
     Ok((head, runs, reader.is_over()))
 }
 
+/// Returns the build that wrote a results file.
+pub(crate) fn build_of(path: &Path) -> Result<Build, ResultsError> {
+    let (FirstLine { build, .. }, _) = Reader::open(path)?;
+    Ok(build)
+}
+
+/// Returns the build that wrote the results in `directories`, if there are any. Results of different builds are an error.
+pub(crate) fn common_build(directories: &[PathBuf]) -> Result<Option<Build>, ResultsError> {
+    let paths = directories.iter().map(|directory| files(directory)).collect::<Result<Vec<_>, _>>()?.concat();
+    let Some((first, others)) = paths.split_first() else { return Ok(None) };
+    let build = build_of(first)?;
+    for path in others {
+        let other = build_of(path)?;
+        if other != build {
+            return Err(ResultsError(format!(
+                "{} was written by {other}, but {} by {build}; run all shards with one build",
+                path.display(),
+                first.display()
+            )));
+        }
+    }
+    Ok(Some(build))
+}
+
 /// Renames the results file of an interrupted or running campaign so that a new one does not overwrite it.
 /// Returns the new path, if a file was renamed. Results of a finished campaign may be overwritten, for
 /// example by a nightly job.
@@ -195,6 +228,7 @@ pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<Pa
 
 /// Merges the shards of one campaign. Also returns a description of each missing or unfinished shard.
 pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), ResultsError> {
+    common_build(directories)?;
     let mut all: Option<Head> = None;
     let mut parts: BTreeMap<(u64, u64), (PathBuf, Vec<Run>)> = BTreeMap::new();
     let mut never_run = BTreeMap::new();
@@ -279,7 +313,8 @@ impl Writer {
     /// Creates a results file that contains `runs`. It replaces any existing file only once it is fully
     /// written, so a full disk does not destroy the old results.
     pub fn create(directory: &Path, head: &Head, runs: &[Run]) -> Result<Self, ResultsError> {
-        Ok(Self(results::Writer::create(&directory.join(file_name(head.shard)), head, runs)?))
+        let first = FirstLine { head: head.clone(), build: Build::current() };
+        Ok(Self(results::Writer::create(&directory.join(file_name(head.shard)), &first, runs)?))
     }
 
     #[cfg(all(test, madsim))]

@@ -291,3 +291,16 @@ fn transaction_needs_no_forget_entry_when_other_clients_use_its_primary() {
     let entries = scale("--groups 4 --loads txn --seconds 1")("entries/op");
     assert!(entries < 4.15, "{entries} log entries per transaction");
 }
+
+/// GNU `timeout` signals the process, and then its group.
+#[test]
+fn fuzz_writes_its_report_after_two_signals_in_quick_succession() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#""$0" fuzz "$1" --seconds 60 --jobs 1 --junit fuzz.xml &
+        while kill -0 $! && [ ! -e artifacts/results.jsonl ]; do sleep 0.05; done
+        kill $!; sleep 0.01; kill $!; wait $!"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_eraft-sim")]).arg(root().join("scenarios/standard.toml"));
+    let output = shell.current_dir(&directory).output().unwrap();
+    assert!(directory.path().join("fuzz.xml").exists(), "{output:?}");
+}

@@ -8,6 +8,7 @@ use eraft_checker::text::{escaped, xml_safe};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use crate::failure::Failure;
+use crate::files::create_directory;
 use crate::verdict::{Verdict, Violation};
 
 /// A run that did not pass.
@@ -106,11 +107,12 @@ impl Suite {
     }
 }
 
-/// Writes a JUnit file.
+/// Writes a JUnit file, and creates its directory if necessary.
 pub fn junit(path: &Path, name: &str, suites: impl IntoIterator<Item = Suite>) -> Result<(), Failure> {
     let mut report = Report::new(name);
     report.add_test_suites(suites.into_iter().map(|suite| suite.suite));
     let text = report.to_string().map_err(|error| Failure::internal(error.to_string()))?;
+    path.parent().map_or(Ok(()), create_directory)?;
     std::fs::write(path, text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
