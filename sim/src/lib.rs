@@ -19,6 +19,8 @@ pub mod forever;
 pub mod fuzz;
 pub mod mutants;
 mod recorded;
+#[cfg(madsim)]
+mod recurrence;
 pub mod runner;
 #[doc(hidden)]
 pub mod script;

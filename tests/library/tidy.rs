@@ -130,7 +130,7 @@ const SIM_LAYERS: Layers = &[
     &["scenario", "schedule", "words", "recorded", "failed_write"],
     &["scene", "artifact", "runner", "drills"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
-    &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison"],
+    &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence"],
     &["cli", "main"],
 ];
 

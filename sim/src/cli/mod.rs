@@ -19,6 +19,7 @@ mod mutants;
 mod new;
 mod output;
 mod records;
+mod recurrence;
 mod replay;
 mod run;
 mod scale;
@@ -71,7 +72,7 @@ enum Command {
     Run(run::Arguments),
     /// Test the whole store, or the given scenarios, with many seeds in parallel.
     Fuzz(fuzz::Arguments),
-    /// Replay an artifact and check that it reproduces the recorded run.
+    /// Replay an artifact and check that it reproduces the recorded run, or whether its bug is fixed.
     Replay(replay::Arguments),
     /// Reduce an artifact to a minimal plan that causes the same violation.
     Shrink(shrink::Arguments),

@@ -22,9 +22,13 @@ use crate::trace::{Reader, TRACE_VERSION};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 if the digest and the violation match the artifact, and with 1 otherwise. With \
-                  --until, only the events up to that time are compared.\n\nExamples:\n  \
+                  --until, only the events up to that time are compared.\n\n\
+                  With --check-fix or --seeds, exits with 1 if the failure recurs, with 0 if it does not, and with 125 \
+                  if the runs cannot tell, as `git bisect run` expects.\n\nExamples:\n  \
                         cargo sim replay artifacts/kv-17-raft-election-safety.json\n  \
-                        cargo sim replay FILE --until 12.5s --trace run.trace"
+                        cargo sim replay FILE --until 12.5s --trace run.trace\n  \
+                        cargo sim replay FILE --check-fix\n  \
+                        cargo sim replay FILE --seeds 0..20 --from 0s,1s,2s"
 )]
 pub(super) struct Arguments {
     /// The artifact: the JSON file that a failing run wrote.
@@ -37,6 +41,8 @@ pub(super) struct Arguments {
     /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
+    #[command(flatten)]
+    other_seeds: super::recurrence::Options,
 }
 
 /// What a replay found.
@@ -64,7 +70,7 @@ struct Report {
 
 /// Reads a time such as `12.5s`, `1500ms` or `12.5`, as reports have it in seconds, which `humantime` refuses; returns
 /// milliseconds.
-fn parse_time(text: &str) -> Result<u64, String> {
+pub(super) fn parse_time(text: &str) -> Result<u64, String> {
     let wrong = || format!("`{text}` is not a valid time; expected a value such as 12.5s or 1500ms");
     let (number, factor) = match text.strip_suffix("ms") {
         Some(number) => (number, 1.0),
@@ -79,6 +85,10 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
+    if arguments.other_seeds.is_requested() {
+        let output = Output::or_default(arguments.output);
+        return arguments.other_seeds.execute(&arguments.artifact, &arguments.records, simulate, output, out);
+    }
     let artifact = match AnyArtifact::read(&arguments.artifact)? {
         AnyArtifact::Cluster(artifact) => artifact,
         AnyArtifact::Finding(_) if arguments.until.is_some() || arguments.records.is_requested() => {
@@ -246,6 +256,12 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             "another build wrote the artifact, and its plan was rerun on this one; check out the original commit to \
              get the same digest"
                 .to_owned(),
+        ));
+    }
+    if report.violation_same == Some(false) {
+        facts.push((
+            "note",
+            "one run does not show that the bug is fixed; add --check-fix to try other seeds".to_owned(),
         ));
     }
     output::facts(out, &facts)

@@ -158,7 +158,7 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
             }
         }
     }
-    for line in lines.iter().filter(|line| !line.contains('…')) {
+    for line in lines.iter().filter(|line| !line.contains('…') && !line.contains("--help")) {
         let command = line.split(['#', '|', '>']).next().unwrap_or_default().replace("$(FUZZ_SEEDS)", "0..9");
         for command in command.split("&&").filter(|command| command.contains("cargo sim ")) {
             let words: Vec<String> =
@@ -515,4 +515,36 @@ fn report_directories_are_created_or_refused_before_the_first_run() {
     run(&format!("{fuzz} --junit @a/fuzz.xml --summary @b/fuzz.json")).unwrap();
     run("merge @out --summary @c/fuzz.json").unwrap();
     assert!(["a/fuzz.xml", "b/fuzz.json", "c/fuzz.json"].iter().all(|name| place.path(name).exists()));
+}
+
+#[test]
+fn check_fix_tells_a_fixed_bug_from_one_that_moved_to_another_seed() {
+    let fixed: Simulate = |request, options| fake(&RunRequest { seed: 19, ..request.clone() }, options);
+    let moved: Simulate =
+        |request, options| fake(&RunRequest { seed: request.seed + 5, ..request.clone() }, options);
+    let hidden: Simulate = |request, options| {
+        let mut outcome = fake(request, options)?;
+        outcome.violation.iter_mut().for_each(|violation| violation.oracle = "sim.exit".to_owned());
+        Ok(outcome)
+    };
+    let place = Place::new();
+    place.run("run @fake.toml --seed 13 --out @out", fake, &mut Vec::new()).unwrap();
+    let replay = |flags: &str, simulate: Simulate| {
+        let mut out = Vec::new();
+        let code =
+            place.run(&format!("replay @out/fake-13-sim-panic.json -o plain {flags}"), simulate, &mut out);
+        (code.unwrap_or_else(|failure| failure.code), String::from_utf8(out).unwrap())
+    };
+    let broken: Simulate = |_, _| Err(RunError::Internal("broken".to_owned()));
+    let codes = [fake, moved, fixed, hidden, broken].map(|simulate| replay("--check-fix", simulate).0);
+    assert_eq!(codes, [1, 1, 0, 125, 125]);
+    assert_eq!(replay("--check-fix --jobs 1", moved), replay("--check-fix --jobs 8", moved));
+    let (_, said) = replay("--seeds 0..40", moved);
+    assert!(said.contains("2 of 40 runs") && said.contains("--seeds 8\n"), "{said}");
+    assert_eq!(replay("--seeds 0..2 --trace @run.trace", fake).0, 2);
+    let path = place.path("out/fake-13-sim-panic.json");
+    let mut artifact = Artifact::read(&path).unwrap();
+    artifact.plan.configuration.checks.push("sim.unknown".to_owned());
+    artifact.write(&path).unwrap();
+    assert_eq!(replay("--check-fix", fixed).0, 125);
 }

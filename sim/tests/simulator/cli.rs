@@ -304,3 +304,48 @@ fn fuzz_writes_its_report_after_two_signals_in_quick_succession() {
     let output = shell.current_dir(&directory).output().unwrap();
     assert!(directory.path().join("fuzz.xml").exists(), "{output:?}");
 }
+
+/// Runs a command that finds a mutant, and returns a copy of its artifact without the mutant, as after a fix.
+fn fixed_artifact(command: &[&str], directory: &Path) -> String {
+    let flags =
+        ["--mutant", "replication.quorum_off_by_one", "--out", directory.to_str().unwrap(), "-o", "json"];
+    let report = lines(&eraft_sim(&[command, &flags].concat())).remove(0);
+    let found = report["artifact"].as_str().unwrap();
+    assert_eq!(eraft_sim(&["replay", found, "--check-fix"]).status.code(), Some(1));
+    let mut artifact: Value = serde_json::from_slice(&std::fs::read(found).unwrap()).unwrap();
+    artifact["mutant"] = Value::Null;
+    let fixed = directory.join("fixed.json");
+    std::fs::write(&fixed, artifact.to_string()).unwrap();
+    fixed.display().to_string()
+}
+
+#[test]
+fn check_fix_accepts_the_artifacts_of_clusters_and_schedulers() {
+    for command in [&["run", SCENARIO][..], &["core"]] {
+        let directory = tempfile::tempdir().unwrap();
+        let fixed = fixed_artifact(command, directory.path());
+        let output = eraft_sim(&["replay", &fixed, "--check-fix", "--seeds", "1"]);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+    }
+}
+
+#[test]
+fn replay_from_a_moment_changes_only_later_events_and_repeats() {
+    let directory = tempfile::tempdir().unwrap();
+    let artifact = fixed_artifact(&["run", SCENARIO], directory.path());
+    let traced = |name: &str, flags: &[&str]| {
+        let path = directory.path().join(name).display().to_string();
+        eraft_sim(&[&["replay", &artifact, "--trace", &path], flags].concat());
+        path
+    };
+    let reseeded = |name, seed| traced(name, &["--seeds", seed, "--from", "1s"]);
+    let first = reseeded("first", "0");
+    let difference_ms = |other: String| {
+        let report = lines(&eraft_sim(&["diff", &first, &other, "-o", "json"])).remove(0);
+        report["left"][0]["at_ns"].as_u64().map(|ns| ns / 1_000_000)
+    };
+    assert_eq!(difference_ms(reseeded("again", "0")), None);
+    for at in [traced("recorded", &[]), reseeded("other", "1")].map(difference_ms) {
+        assert!(matches!(at, Some(1_000..1_500)), "{at:?}");
+    }
+}

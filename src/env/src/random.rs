@@ -22,19 +22,38 @@ pub struct Draws {
     domain: u64,
     /// The number of calls of [`Draws::own_site`] so far, by the name of the site. Clones share it.
     owners: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    #[cfg(madsim)]
+    salt: Option<fn() -> u64>,
 }
 
 impl Draws {
     /// Creates the random number source for `domain` from `seed`.
     pub fn new(seed: u64, domain: &str) -> Self {
-        Self { seed, domain: xxh3_64(domain.as_bytes()), owners: Arc::default() }
+        Self {
+            seed,
+            domain: xxh3_64(domain.as_bytes()),
+            owners: Arc::default(),
+            #[cfg(madsim)]
+            salt: None,
+        }
+    }
+
+    /// Mixes the current value of `salt` into the seed of each sample, so that the simulator can reseed a run while it
+    /// executes. A value of 0 changes nothing.
+    #[cfg(madsim)]
+    #[doc(hidden)]
+    pub fn salted(self, salt: fn() -> u64) -> Self {
+        Self { salt: Some(salt), ..self }
     }
 
     /// Returns sample number `ordinal` at `site`. A site is a name plus a number that identifies a node, link or
     /// client.
     pub fn draw(&self, site: &str, number: u64, ordinal: u64) -> Draw {
+        let seed = self.seed;
+        #[cfg(madsim)]
+        let seed = seed ^ self.salt.map_or(0, |salt| salt());
         let mut key = [0; 32];
-        key[..8].copy_from_slice(&self.seed.to_le_bytes());
+        key[..8].copy_from_slice(&seed.to_le_bytes());
         key[8..16].copy_from_slice(&self.domain.to_le_bytes());
         key[16..24].copy_from_slice(&xxh3_64(site.as_bytes()).to_le_bytes());
         key[24..].copy_from_slice(&number.to_le_bytes());

@@ -35,7 +35,7 @@ impl Points {
         let limits = chances.keys().filter_map(|id| Limit::named(id));
         let forced = limits.map(|limit| (limit.id(), 1)).collect();
         Self {
-            draws: Draws::new(seed, "buggify"),
+            draws: crate::reseed::draws(seed, "buggify"),
             chances: Point::ALL.iter().filter_map(known).collect(),
             is_over: AtomicBool::new(false),
             state: Mutex::new(State { forced, ..State::default() }),

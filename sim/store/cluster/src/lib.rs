@@ -5,6 +5,8 @@
 pub mod buggify;
 pub mod disk;
 pub mod net;
+#[doc(hidden)]
+pub mod reseed;
 pub mod timing;
 #[allow(missing_docs, reason = "only eraft-sim uses this module")]
 pub mod world;

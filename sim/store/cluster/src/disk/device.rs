@@ -175,7 +175,7 @@ pub(super) struct State {
 
 impl Device {
     pub(super) fn new(node: NodeId, seed: u64, config: DiskConfig, time: TimeHandle) -> Self {
-        let draws = Draws::new(seed, "disk");
+        let draws = crate::reseed::draws(seed, "disk");
         Self { node, time, draws, config, state: Mutex::default() }
     }
 

@@ -144,7 +144,7 @@ impl State {
     pub(super) fn new(seed: u64, config: NetConfig, time: TimeHandle) -> Self {
         Self {
             time,
-            draws: Draws::new(seed, "net"),
+            draws: crate::reseed::draws(seed, "net"),
             config,
             ledger: Ledger::default(),
             decisions: Decisions::default(),

@@ -7,7 +7,6 @@ use eraft_client::ClientOptions;
 use eraft_env::Surroundings;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
-use eraft_env::random::Draws;
 use eraft_env::timers::Clock;
 use madsim::runtime::NodeHandle;
 
@@ -75,7 +74,7 @@ impl World {
 
     /// The environment of a client. `domain` separates its random choices from those of other clients.
     pub fn client_surroundings(&self, domain: &str, number: u64) -> Surroundings {
-        let draws = Draws::new(self.seed, &format!("{domain} {number}"));
+        let draws = crate::reseed::draws(self.seed, &format!("{domain} {number}"));
         let buggify = Buggify::new(self.points.clone(), Party::Client(number));
         Surroundings { link: self.net.link(), clock: Clock::default(), draws, buggify }
     }

@@ -11,7 +11,6 @@ use eraft_base::types::NodeId;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
 use eraft_env::observe::Observer;
-use eraft_env::random::Draws;
 use eraft_env::timers::Clock;
 use eraft_env::{BoxFuture, Surroundings};
 use eraft_machine::StateMachine;
@@ -510,7 +509,7 @@ impl Start {
                 _ => Buggify::new(world.points.clone(), Party::Node(id)),
             },
             // Every start has other draws, as a real process would.
-            draws: Draws::new(self.seed, &format!("{id} start {incarnation}")),
+            draws: crate::reseed::draws(self.seed, &format!("{id} start {incarnation}")),
         };
         // Repeating a recovery changes nothing, so a foreign node does it at every start.
         let is_foreign = world.mistake_of(id) == Some(Mistake::OtherCluster { is_recovered: true });

@@ -167,6 +167,18 @@ impl Counterexample {
         }
     }
 
+    /// A whole seed of the same scheduler, or `None` for a model.
+    #[doc(hidden)]
+    pub fn with_seed(&self, seed: u64) -> Option<Self> {
+        let scheduler = match self.0 {
+            Plan::Raft { .. } => Scheduler::Raft,
+            Plan::Shard { .. } => Scheduler::Shard,
+            Plan::Seed { scheduler, .. } => scheduler,
+            Plan::Model { .. } => return None,
+        };
+        Some(Self(Plan::Seed { scheduler, seed }))
+    }
+
     /// The number of steps.
     pub fn steps(&self) -> usize {
         match &self.0 {
