@@ -13,6 +13,7 @@ mod fuzz;
 mod interrupt;
 mod layer_totals;
 mod list;
+mod logs;
 mod merge;
 mod model;
 mod mutants;
@@ -57,9 +58,8 @@ use interrupt::end_on_interrupt;
     disable_help_subcommand = true
 )]
 struct Cli {
-    /// Print node logs with simulated timestamps: error, warn, info, debug, or a filter like eraft::replica=debug.
-    #[arg(long, global = true, value_name = "LEVEL", env = "ERAFT_LOG_LEVEL")]
-    log_level: Option<String>,
+    #[command(flatten)]
+    logs: logs::Logs,
     #[command(subcommand)]
     command: Command,
 }
@@ -126,18 +126,9 @@ pub fn main(simulate: Simulate) -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    if let Some(level) = &cli.log_level
-        && let Err(error) = log(level)
-    {
-        let _ = writeln!(
-            std::io::stderr(),
-            "eraft-sim: {}",
-            untrusted::message(&format!("--log-level {level}: {error}"))
-        );
-        return ExitCode::from(2);
-    }
     let mut out = output::Stream(std::io::stdout().lock());
-    let result = crate::runner::catch(|| execute(cli.command, simulate, &mut out)).unwrap_or_else(|panic| {
+    let command = || cli.logs.start().and_then(|()| execute(cli.command, simulate, &mut out));
+    let result = crate::runner::catch(command).unwrap_or_else(|panic| {
         Err(Failure::internal(format!("internal error: {} at {}", panic.message, panic.location)))
     });
     match result {
@@ -147,14 +138,6 @@ pub fn main(simulate: Simulate) -> ExitCode {
             ExitCode::from(failure.code)
         }
     }
-}
-
-/// Sends node logs to standard error.
-fn log(level: &str) -> Result<(), String> {
-    let filter = tracing_subscriber::EnvFilter::try_new(level).map_err(|error| error.to_string())?;
-    let lines =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false);
-    lines.try_init().map_err(|error| error.to_string())
 }
 
 fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result<u8, Failure> {

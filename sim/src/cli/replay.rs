@@ -176,6 +176,7 @@ fn event(
     let path = match options.trace.as_ref().filter(|path| path.is_file()) {
         Some(path) => path.clone(),
         None => {
+            super::logs::mute();
             let path = file.path().to_owned();
             runner::run(simulate, request, &RunOptions { trace: Some(path.clone()), ..options.clone() })?;
             path

@@ -138,6 +138,7 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
         "docs/operate/ERAFT.md",
         "docs/test/FAILING_SEED.md",
         "docs/test/FUZZING.md",
+        "docs/test/INSIDE_A_RUN.md",
         "docs/test/SIMULATOR.md",
         "README.md",
     ] {

@@ -349,3 +349,23 @@ fn replay_from_a_moment_changes_only_later_events_and_repeats() {
         assert!(matches!(at, Some(1_000..1_500)), "{at:?}");
     }
 }
+
+#[test]
+fn logs_have_elections_with_run_time_and_node_names_and_change_no_digest() {
+    let scenario = "scenarios/dense/migration.toml";
+    let digest = run(&[scenario])["digest"].clone();
+    let logged = |flags: &[&str]| {
+        let output = eraft_sim(&[&["run", scenario, "-o", "json"], flags].concat());
+        assert_eq!(lines(&output)[0]["digest"], digest);
+        text(&output.stderr)
+    };
+    let all = logged(&["--log-level", "debug"]);
+    assert!(all.contains("eraft::sim: phase liveness") && !all.contains("madsim") && !all.contains("n1001"));
+    let group = logged(&["--log-level", "node=info,apply=debug", "--log-node", "g100"]);
+    assert!(group.contains("role=\"leader\"") && group.contains("eraft::apply"), "{group}");
+    for line in group.lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        assert!(words[0].parse::<f64>().unwrap() < 600.0 && words[1].starts_with("g100n"), "{line}");
+    }
+    assert_eq!(eraft_sim(&["run", scenario, "--log-node", "leader"]).status.code(), Some(2));
+}

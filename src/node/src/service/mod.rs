@@ -36,7 +36,6 @@ pub(crate) use listen::{Authenticator, traffic};
 #[doc(hidden)] // shared with eraft-etcd
 pub use listen::{ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, ResponseLimit, grpc_frame};
 pub use pipeline::answered::REQUESTS_PER_STREAM_MAX;
-#[cfg(not(madsim))]
 pub(crate) use pipeline::measured::command_of;
 pub use pipeline::requests::DEADLINE_MS_MAX;
 pub use pipeline::served::{Action, Refusal, Served, of_reply};

@@ -32,6 +32,7 @@ use super::outsiders::Outsider;
 use super::recovery::RECOVERED_NAME;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
+use crate::observer::logs::with_node_log;
 use crate::outcome::Violation;
 use crate::scenario::places::{self, Place};
 
@@ -529,7 +530,8 @@ impl Start {
             Some(supervisor) => supervisor.start_process(id, &mut self.options.replica),
             None => (Asked::default(), Box::pin(std::future::pending()) as BoxFuture<()>),
         };
-        let (options, observer, ctrlers) = (self.options, watcher, None);
+        let observer = with_node_log(self.options.identity.service, watcher);
+        let (options, ctrlers) = (self.options, None);
         let result = match Place::of(id) {
             Place::Alone if world.api_limits().is_some() => {
                 super::limits::serve(world, options, asked, volume, surroundings, observer, shutdown).await

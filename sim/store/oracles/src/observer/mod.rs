@@ -10,6 +10,8 @@ mod group;
 mod health;
 mod kv;
 mod ledger;
+#[doc(hidden)]
+pub mod logs;
 mod lost;
 #[doc(hidden)]
 pub mod records;
@@ -196,6 +198,7 @@ impl Watcher {
         let mut state = self.lock();
         if self.admits(&state, at_ns) {
             state.recorder.record(at_ns, node, kind, text.as_bytes(), || text.to_owned());
+            logs::note(node, kind, text);
             if let Some(stage) = &state.stage {
                 scene::note(&mut stage.lock(), at_ns / 1_000, node, kind, text);
             }
@@ -428,6 +431,7 @@ impl State {
         if self.violation.is_none() {
             let text = format!("{}: {}", violation.oracle, violation.message);
             self.recorder.record(at_ns, "world", "violation", text.as_bytes(), || text.clone());
+            logs::note("world", "violation", &text);
             if let Some(stage) = &self.stage {
                 scene::note(&mut stage.lock(), at_ns / 1_000, "world", "violation", &text);
             }

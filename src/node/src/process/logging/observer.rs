@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tracing::Level;
 
+#[cfg(not(madsim))]
 use super::lines::name_term;
 use crate::replica::Service;
 use crate::service::command_of;
@@ -97,6 +98,7 @@ impl LogObserver {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if *last != Some(now) {
             *last = Some(now);
+            #[cfg(not(madsim))]
             name_term(now.term);
             let leader = leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
             let RoleState { role, term, .. } = now;
@@ -162,6 +164,7 @@ impl Observer for LogObserver {
             Event::Opened { raft, applied, .. } => {
                 let last = raft.log().last();
                 let term = raft.hard().term.0;
+                #[cfg(not(madsim))]
                 name_term(term);
                 tracing::info!(target: TARGET, %node, term, last = last.index.0, applied = applied.index.0, "opened");
             }

@@ -1,15 +1,10 @@
 //! The names of requests and outcomes in metrics and logs.
 
-#[cfg(not(madsim))]
 use bytes::Bytes;
-#[cfg(not(madsim))]
 use prost::Message as _;
 
-#[cfg(not(madsim))]
 use crate::replica::{Service, entry_trace};
-#[cfg(not(madsim))]
 use eraft_env::trace::CommandId;
-#[cfg(not(madsim))]
 use eraft_proto::kv::{Command, command};
 
 use eraft_proto::kv::{Lookup, RefusedReason, Reply, WriteKind, lookup, mutation, reply, request};
@@ -17,7 +12,6 @@ use eraft_proto::txn::Step;
 use eraft_proto::txn::step::Kind;
 
 /// Returns the ID of the client command in a log entry of `service`, or `None` if the entry is not a session command.
-#[cfg(not(madsim))]
 pub(crate) fn command_of(service: Service, entry: &Bytes) -> Option<CommandId> {
     match Command::decode(entry_trace::client_command(service, entry)?).ok()?.operation? {
         command::Operation::Execute(execute) => Some(CommandId::of(&execute)),
