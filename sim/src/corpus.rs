@@ -1,16 +1,16 @@
 //! The corpus of regression artifacts.
 //!
 //! An artifact without a mutant records a fixed bug, so its plan must pass. An artifact with a mutant must keep failing
-//! with the same violation, and so must one in the subdirectory [`OPEN`]. The stored plan is always used, even
-//! if its seed now generates a different plan.
+//! with the same violation, and pass without the mutant. One in the subdirectory [`OPEN`] must keep failing. The stored plan is
+//! always used, even if its seed now generates a different plan.
 
 use std::path::{Path, PathBuf};
 
 use eraft_testbed_core::files;
 
-use crate::artifact::{Artifact, ArtifactError};
+use crate::artifact::{Artifact, ArtifactError, RunRequest};
 use crate::digest::Trail;
-use crate::outcome::{Outcome, Verdict};
+use crate::outcome::{Outcome, Verdict, Violation};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::shrink::operations_of;
 
@@ -52,15 +52,18 @@ impl Entry {
         let request = self.artifact.request().map_err(|error| RunError::Internal(error.to_string()))?;
         let outcome = runner::run(simulate, &request, &RunOptions::default())?;
         let found = outcome.violation.as_ref();
-        let words =
-            |violation: &crate::outcome::Violation| format!("{}: {}", violation.oracle, violation.message);
+        let words = |violation: &Violation| format!("{}: {}", violation.oracle, violation.message);
         let wanted = self.artifact.violation.as_ref().map_or("nothing", |violation| &violation.fingerprint);
         let is_same = found.is_some_and(|violation| violation.fingerprint == wanted);
         let ending = || found.map_or_else(|| outcome.verdict.word().to_owned(), words);
         let wrong = match &self.artifact.mutant {
-            Some(mutant) => {
-                (!is_same).then(|| format!("{mutant} is no longer found as {wanted}: {}", ending()))
-            }
+            Some(mutant) if !is_same => Some(format!(
+                "{mutant} is no longer found as {wanted}: {}; use `corpus renew` to find a seed that still fails",
+                ending()
+            )),
+            Some(_) if self.is_open() => None,
+            Some(mutant) => violation_without_mutant(simulate, &request)?
+                .map(|found| format!("fails without {mutant} too: {}", words(&found))),
             None if !self.is_open() => (outcome.verdict != Verdict::Pass).then(ending),
             None if outcome.verdict == Verdict::Pass => Some(format!(
                 "this open failure now passes; if its bug is fixed, move the artifact out of {OPEN}/, and otherwise replace it \
@@ -81,6 +84,16 @@ impl Entry {
     }
 }
 
+/// Runs `request` on the correct code. A vacuous run is no violation here, because a fault may wait for the mutant's effect.
+pub(crate) fn violation_without_mutant(
+    simulate: Simulate,
+    request: &RunRequest,
+) -> Result<Option<Violation>, RunError> {
+    let correct = RunRequest { mutant: None, ..request.clone() };
+    let Outcome { verdict, violation, .. } = runner::run(simulate, &correct, &RunOptions::default())?;
+    Ok(violation.filter(|_| verdict != Verdict::Vacuous))
+}
+
 /// All entries in `directory` by name, followed by its open failures.
 pub fn entries(directory: &Path) -> Result<Vec<Entry>, ArtifactError> {
     let read = |path: PathBuf| Artifact::read(&path).map(|artifact| Entry { path, artifact });
@@ -91,11 +104,15 @@ pub fn entries(directory: &Path) -> Result<Vec<Entry>, ArtifactError> {
 
 /// Puts `artifact` into the corpus, without the traces, which a replay regenerates. Never replaces another artifact.
 pub fn add(directory: &Path, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
+    files::add_to_corpus(directory, &artifact.file_name(), &without_traces(artifact).text()?)
+}
+
+pub(crate) fn without_traces(artifact: &Artifact) -> Artifact {
     let mut small = artifact.clone();
     small.trace_tail.clear();
     small.history_tail.clear();
     small.trail = Trail::default();
-    files::add_to_corpus(directory, &small.file_name(), &small.text()?)
+    small
 }
 
 /// Entries that are not needed, because a smaller entry shows the same finding.

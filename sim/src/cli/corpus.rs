@@ -19,7 +19,8 @@ const DIRECTORY: &str = "scenarios/regressions";
 #[derive(Debug, Args)]
 #[command(
     after_help = "An artifact without a mutant records a fixed bug and must pass. An artifact with a mutant must \
-                  still fail with the same violation, and so must a known failure in the subdirectory open/.\n\n\
+                  still fail with the same violation, and pass without the mutant. A known failure in the subdirectory \
+                  open/ must still fail.\n\n\
                   Examples:\n  cargo sim corpus run\n  cargo sim corpus add artifacts/kv-17-sim-liveness.min.json\n  \
                   cargo sim corpus prune --dry-run"
 )]
@@ -38,7 +39,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Serialize)]
 struct Entry<'a> {
     artifact: &'a Path,
-    /// `ok`, `open`, `wrong`, `added`, `removed` or `redundant`.
+    /// `ok`, `open`, `wrong`, `added`, `renewed`, `removed` or `redundant`.
     state: &'static str,
     /// Why the result is unexpected, or which parts of the plan this build no longer reproduces.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,6 +63,8 @@ enum Command {
         #[arg(long, env = "ERAFT_OPEN")]
         open: bool,
     },
+    /// Record an artifact again, with a seed under which its mutant or open failure still shows.
+    Renew(super::renew::Arguments),
     /// Remove a mutant's artifact if a smaller one shows the same violation.
     Prune {
         /// List the redundant artifacts without removing them.
@@ -87,6 +90,12 @@ pub(super) fn execute(
                 let words = format!("added {}; describe it in {ledger}, with seed {seed}", added.display());
                 arguments.say(out, Entry { artifact: &added, state: "added", why: None }, &words)?;
             }
+            Ok(0)
+        }
+        Command::Renew(renew) => {
+            let seed = super::renew::execute(renew, simulate)?;
+            let words = format!("renewed {} with seed {seed}", renew.artifact.display());
+            arguments.say(out, Entry { artifact: &renew.artifact, state: "renewed", why: None }, &words)?;
             Ok(0)
         }
         Command::Prune { dry_run } => {

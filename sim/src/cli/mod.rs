@@ -21,6 +21,7 @@ mod new;
 mod output;
 mod records;
 mod recurrence;
+mod renew;
 mod replay;
 mod run;
 mod scale;

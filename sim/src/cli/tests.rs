@@ -549,3 +549,28 @@ fn check_fix_tells_a_fixed_bug_from_one_that_moved_to_another_seed() {
     artifact.write(&path).unwrap();
     assert_eq!(replay("--check-fix", fixed).0, 125);
 }
+
+#[test]
+fn corpus_artifact_with_a_mutant_fails_only_under_it_and_can_be_renewed() {
+    /// The mutant fails `SHIFT` seeds before those at which the bug did.
+    fn fixed<const SHIFT: u64>(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+        let seed = if request.mutant.is_some() { request.seed + SHIFT } else { 19 };
+        fake(&RunRequest { seed, mutant: None, ..request.clone() }, options)
+    }
+    let regressed: Simulate =
+        |request, options| fake(&RunRequest { mutant: None, ..request.clone() }, options);
+    let place = Place::new();
+    let code = |words: &str, simulate: Simulate| {
+        place.run(words, simulate, &mut Vec::new()).unwrap_or_else(|failure| failure.code)
+    };
+    code("run @fake.toml --seed 13 --out @out", fake);
+    let (run, renew) = ("corpus run --dir @out", "corpus renew @out/fake-13-sim-panic.json");
+    assert_eq!(code(renew, fixed::<0>), 2);
+    assert_eq!(code(&format!("{renew} --mutant kv.no_dedup"), fixed::<0>), 0);
+    assert_eq!([fixed::<0>, fixed::<5>, regressed].map(|simulate| code(run, simulate)), [0, 1, 1]);
+    assert_eq!(code(renew, regressed), 1);
+    assert_eq!(code(&format!("{renew} --seeds 0..8"), fixed::<5>), 1);
+    assert_eq!([code(renew, fixed::<5>), code(run, fixed::<5>)], [0, 0]);
+    let renewed = Artifact::read(&place.path("out/fake-13-sim-panic.json")).unwrap();
+    assert_eq!((renewed.seed, renewed.found_by()), (8, 13));
+}
