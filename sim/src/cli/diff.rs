@@ -1,15 +1,15 @@
 //! The `diff` command, which finds the first event that differs between two traces.
 
-use std::fs::File;
-use std::io::{BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
-use crate::trace::{Divergence, Reader, Record, TraceError, diff};
+use super::trace::{named, open};
+use crate::trace::{Divergence, Record, diff};
 
 /// Events shown before and after the first difference.
 const CONTEXT_RECORDS: usize = 5;
@@ -39,15 +39,6 @@ struct Report {
     /// The events after the common prefix, in the first and in the second trace.
     left: Vec<Record>,
     right: Vec<Record>,
-}
-
-fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
-    let file = File::open(path).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
-    Reader::new(BufReader::new(file)).map_err(|error| named(path, &error))
-}
-
-fn named(path: &Path, error: &TraceError) -> Failure {
-    Failure::usage(format!("{}: {error}", path.display()))
 }
 
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {

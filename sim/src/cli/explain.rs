@@ -1,4 +1,4 @@
-//! The `explain` command, which renders an artifact as an HTML timeline.
+//! The `explain` command, which renders an artifact or a seed as an HTML timeline.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,19 @@ use crate::runner::Simulate;
 #[derive(Debug, Args)]
 #[command(
     after_help = "The HTML file is self-contained and works offline. Shrink the artifact first for a readable \
-                  timeline.\n\nExample:\n  \
-                  cargo sim shrink FILE -o small.json && cargo sim explain small.json --html small.html"
+                  timeline.\n\nExamples:\n  \
+                  cargo sim shrink FILE -o small.json && cargo sim explain small.json --html small.html\n  \
+                  cargo sim explain scenarios/dense/raft.toml --seed 3 --html run.html"
 )]
 pub(super) struct Arguments {
-    /// The artifact: the JSON file that a failing run wrote.
+    /// The artifact: the JSON file that a failing run wrote. With --seed, a scenario file.
     artifact: PathBuf,
+    /// Draw this seed of a scenario, whether it passes or fails.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Enable a mutant in the run of --seed.
+    #[arg(long, value_name = "ID", requires = "seed")]
+    mutant: Option<String>,
     /// The HTML file to write.
     #[arg(long, value_name = "FILE", env = "ERAFT_HTML")]
     html: PathBuf,
@@ -49,6 +56,30 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
+    let has_extension = |wanted: &str| arguments.artifact.extension().is_some_and(|it| it == wanted);
+    let refused = |why: &str| Err(Failure::usage(format!("{}: {why}", arguments.artifact.display())));
+    match arguments.seed {
+        Some(_) if has_extension("json") => refused("an artifact has its own seed; omit --seed"),
+        None if has_extension("toml") => refused("not an artifact; to draw a run of a scenario, add --seed"),
+        Some(seed) => explain_seed(arguments, seed, simulate, out),
+        None => explain_artifact(arguments, simulate, out),
+    }
+}
+
+fn explain_seed(
+    arguments: &Arguments,
+    seed: u64,
+    simulate: Simulate,
+    out: &mut impl Write,
+) -> Result<u8, Failure> {
+    super::check_mutant(arguments.mutant.as_deref())?;
+    let sources = super::drills::runnable(vec![super::read_scenario(&arguments.artifact)?])?;
+    check_writable(&arguments.html)?;
+    let request = sources[0].request(seed, arguments.mutant.as_deref());
+    write(arguments, &explain::draw_run(simulate, &request, None)?, &[], out)
+}
+
+fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Write) -> Result<u8, Failure> {
     let artifact = match AnyArtifact::read(&arguments.artifact)? {
         AnyArtifact::Cluster(artifact) => artifact,
         AnyArtifact::Finding(finding) => return explain_finding(arguments, &finding, out),

@@ -27,6 +27,7 @@ mod run;
 mod scale;
 mod shrink;
 mod summary;
+mod trace;
 
 use std::io::Write;
 use std::path::Path;
@@ -79,7 +80,7 @@ enum Command {
     Shrink(shrink::Arguments),
     /// Run mutation tests: measure how quickly each mutant is detected, and by which oracle.
     Mutants(mutants::Arguments),
-    /// Render an artifact's run as an HTML timeline.
+    /// Render an artifact's run, or any seed of a scenario, as an HTML timeline.
     Explain(explain::Arguments),
     /// Manage and replay the corpus of regression artifacts.
     Corpus(corpus::Arguments),
@@ -87,6 +88,8 @@ enum Command {
     Merge(merge::Arguments),
     /// Show the first event that differs between two traces.
     Diff(diff::Arguments),
+    /// Print a trace as JSON Lines.
+    Trace(trace::Arguments),
     /// List scenarios, faults, invariants and mutants.
     List(list::Arguments),
     /// Print the JSON schema of scenario files, for completion and validation in editors.
@@ -153,6 +156,7 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
         Command::Corpus(arguments) => corpus::execute(&arguments, simulate, out)?,
         Command::Merge(arguments) => merge::execute(&arguments, out)?,
         Command::Diff(arguments) => diff::execute(&arguments, out)?,
+        Command::Trace(arguments) => trace::execute(&arguments, out)?,
         Command::List(arguments) => list::execute(&arguments, out)?,
         Command::Schema => {
             writeln!(out, "{:#}", crate::scenario::schema())?;

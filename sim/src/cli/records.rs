@@ -21,7 +21,7 @@ pub(super) fn check_writable(path: &Path) -> Result<(), Failure> {
 
 #[derive(Debug, Args)]
 pub(super) struct Records {
-    /// Write a binary trace of every event to this file, for `diff`.
+    /// Write a binary trace of every event to this file, for `diff` and `trace`.
     #[arg(long, value_name = "FILE", env = "ERAFT_TRACE")]
     pub(super) trace: Option<PathBuf>,
     /// Write the client history to this file, for eraft-check.

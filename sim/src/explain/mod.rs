@@ -1,4 +1,4 @@
-//! Renders a failing run as an HTML timeline of messages, node states and the violation (`explain`).
+//! Renders a run as an HTML timeline of messages, node states and the violation (`explain`).
 //!
 //! The artifact is replayed with a [`Scene`], which records the events that are normally only hashed into the
 //! digest. Recording adds no events, so the digest is unchanged.
@@ -39,11 +39,22 @@ pub fn draw(
     request: &RunRequest,
     label: &str,
 ) -> Result<Drawing, RunError> {
+    draw_run(simulate, request, Some((artifact, label)))
+}
+
+/// Runs and renders `request`. `recorded` is its artifact with the display name, if it has one.
+pub(crate) fn draw_run(
+    simulate: Simulate,
+    request: &RunRequest,
+    recorded: Option<(&Artifact, &str)>,
+) -> Result<Drawing, RunError> {
+    let (artifact, label) = recorded.unzip();
     let (nodes, clients) = request.plan.configuration.names();
     let stage = Stage::new(Scene::new(nodes.into_iter().chain(clients)));
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
     let outcome = runner::run(simulate, request, &options)?;
-    let Artifact { shrunk_from, original_seed, .. } = *artifact;
+    let (shrunk_from, original_seed) =
+        artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     // A run that has not been shrunk has too many calls to list.
     let calls = if shrunk_from.is_some() { calls::of(simulate, request)? } else { None };
@@ -69,7 +80,7 @@ pub fn draw(
         page: page::content(&shown, label, calls).page(&scene, &operations),
         messages: scene.flights.len(),
         operations: operations.len(),
-        is_same: outcome.digest == artifact.digest,
+        is_same: artifact.is_none_or(|artifact| outcome.digest == artifact.digest),
     })
 }
 

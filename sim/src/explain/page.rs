@@ -32,13 +32,13 @@ const ROLES: [(&str, Colour); 4] = [
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
 /// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
-    content(artifact, file, None).page(scene, operations)
+    content(artifact, Some(file), None).page(scene, operations)
 }
 
-/// Describes the run of `artifact`, with the clients' `calls` if they are known.
+/// Describes the run of `artifact`, with the clients' `calls` if they are known, and its `file` if it has one.
 pub(super) fn content<'a>(
     artifact: &'a Artifact,
-    file: &str,
+    file: Option<&str>,
     calls: Option<Vec<ClientEvent>>,
 ) -> Content<'a> {
     let violation = artifact.violation.as_ref();
@@ -103,11 +103,12 @@ fn names(nodes: &[String]) -> BTreeMap<u64, &str> {
 }
 
 /// The commands that show the same again.
-fn again(artifact: &Artifact, file: &str) -> Vec<String> {
-    let mut commands = vec![replay_command(Path::new(file))];
+fn again(artifact: &Artifact, file: Option<&str>) -> Vec<String> {
+    let file = file.map(Path::new);
+    let mut commands = Vec::from_iter(file.map(replay_command));
     if artifact.shrunk_from.is_none() {
         commands.extend(artifact.request().ok().map(|request| request.command()));
-        commands.push(shrink_command(Path::new(file)));
+        commands.extend(file.map(shrink_command));
     }
     commands
 }

@@ -369,3 +369,27 @@ fn logs_have_elections_with_run_time_and_node_names_and_change_no_digest() {
     }
     assert_eq!(eraft_sim(&["run", scenario, "--log-node", "leader"]).status.code(), Some(2));
 }
+
+#[test]
+fn trace_prints_events_with_raft_states_as_json_lines() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    run(&[SCENARIO, "--trace", path]);
+    let events = lines(&eraft_sim(&["trace", path]));
+    assert_eq!(events.last().unwrap()["event"], events.len());
+    let elected = events.iter().find(|event| event["state"]["role"] == "leader").unwrap();
+    let (node, state) = (&elected["node"], &elected["state"]);
+    assert_eq!([&state["vote"], &state["leader"], &state["last"]["term"]], [node, node, &state["term"]]);
+    assert!(events.iter().any(|event| event["kind"] == "applied" && event["applied"] == state["last"]));
+    assert!(refused(&["trace", SCENARIO], 2).contains("not a trace"));
+}
+
+#[test]
+fn explain_draws_a_passing_seed() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let command = ["explain", SCENARIO, "--html", file.path().to_str().unwrap(), "-o", "json"];
+    assert!(refused(&command, 2).contains("add --seed"));
+    let report = lines(&eraft_sim(&[&command[..], &["--seed", "1"]].concat())).remove(0);
+    assert!(report["messages"].as_u64() > Some(0) && report["operations"].as_u64() > Some(0), "{report}");
+    assert!(std::fs::read_to_string(&file).unwrap().contains("the run passes"));
+}

@@ -114,7 +114,8 @@ pub(super) fn core(raft: &Raft, number: &mut impl FnMut(u64)) {
 /// The words for the numbers of [`core`], in order.
 const CORE_WORDS: [&str; 9] =
     ["term", "vote", "role", "leader", "last", "last term", "base", "commit", "applying"];
-const ROLE_WORDS: [&str; 4] = ["follower", "pre-candidate", "candidate", "leader"];
+/// The roles, by their numbers.
+pub const ROLE_WORDS: [&str; 4] = ["follower", "pre-candidate", "candidate", "leader"];
 
 fn position(position: Position, number: &mut impl FnMut(u64)) {
     number(position.index.0);
@@ -178,25 +179,31 @@ impl Write for Clipped {
 
 /// The canonical bytes of an event in words, for reports of runs without a trace.
 pub(super) fn describe(kind: &str, payload: &[u8]) -> String {
-    let numbers: Vec<u64> = payload
-        .chunks_exact(8)
-        .map(|bytes| u64::from_le_bytes(bytes.try_into().expect("eight bytes")))
-        .collect();
-    match (kind, numbers.as_slice()) {
-        ("opened" | "flushed" | "read.served" | "snapshot.installed" | "applied", _)
-            if kind != "opened" && numbers.len() >= 2 =>
-        {
-            format!("{}@{}", numbers[0], numbers[1])
-        }
-        (_, core) if (kind == "opened" || kind.starts_with("step.")) && core.len() >= CORE_WORDS.len() => {
-            let words = CORE_WORDS.iter().zip(core).map(|(word, number)| match *word {
-                "role" => ROLE_WORDS.get(*number as usize).copied().unwrap_or("?").to_owned(),
-                word => format!("{word} {number}"),
-            });
-            words.collect::<Vec<_>>().join(", ")
-        }
-        _ => String::from_utf8_lossy(payload).into_owned(),
+    if let Some([index, term]) = applied_of(kind, payload) {
+        return format!("{index}@{term}");
     }
+    let Some(core) = core_of(kind, payload) else { return String::from_utf8_lossy(payload).into_owned() };
+    let words = CORE_WORDS.iter().zip(core).map(|(word, number)| match *word {
+        "role" => ROLE_WORDS.get(number as usize).copied().unwrap_or("?").to_owned(),
+        word => format!("{word} {number}"),
+    });
+    words.collect::<Vec<_>>().join(", ")
+}
+
+/// Decodes the numbers of a core, in the order of `CORE_WORDS`, if events of this kind have them.
+pub fn core_of(kind: &str, payload: &[u8]) -> Option<[u64; CORE_WORDS.len()]> {
+    first_numbers(payload).filter(|_| kind == "opened" || kind.starts_with("step."))
+}
+
+/// Decodes the index and term of the last applied entry, if events of this kind begin with them.
+pub fn applied_of(kind: &str, payload: &[u8]) -> Option<[u64; 2]> {
+    first_numbers(payload)
+        .filter(|_| matches!(kind, "flushed" | "read.served" | "snapshot.installed" | "applied"))
+}
+
+fn first_numbers<const COUNT: usize>(payload: &[u8]) -> Option<[u64; COUNT]> {
+    let (numbers, _) = payload.as_chunks();
+    Some(numbers.first_chunk()?.map(u64::from_le_bytes))
 }
 
 #[cfg(test)]

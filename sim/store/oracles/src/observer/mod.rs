@@ -4,7 +4,8 @@
 
 #[doc(hidden)]
 pub mod calls;
-mod canonical;
+#[doc(hidden)]
+pub mod canonical;
 mod gateway;
 mod group;
 mod health;
