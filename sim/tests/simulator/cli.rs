@@ -391,5 +391,5 @@ fn explain_draws_a_passing_seed() {
     assert!(refused(&command, 2).contains("add --seed"));
     let report = lines(&eraft_sim(&[&command[..], &["--seed", "1"]].concat())).remove(0);
     assert!(report["messages"].as_u64() > Some(0) && report["operations"].as_u64() > Some(0), "{report}");
-    assert!(std::fs::read_to_string(&file).unwrap().contains("the run passes"));
+    assert!(std::fs::read_to_string(&file).unwrap().contains(r#"<body data-verdict="pass">"#));
 }

@@ -163,6 +163,7 @@ impl Page {
         data["scene"] = json!(scene);
         html::fill(PAGE, |name| match name {
             "policy" => html::policy(&style, &script),
+            "verdict" => violation.map_or("pass", |_| "violation").to_owned(),
             "oracle" => html::escape(violation.map_or("the run passes", |violation| &violation.oracle)),
             "title" => html::escape(&self.title),
             "message" => html::escape(violation.map_or("", |violation| &violation.message)),
