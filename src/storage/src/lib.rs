@@ -72,6 +72,24 @@ pub trait Store: View + Send + Sync + 'static {
 
     /// Returns a point-in-time view of all completed writes.
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError>;
+
+    /// Whether deleted keys may have returned, because release 0.1.6 or an earlier one created the store. Only its owner can tell.
+    #[doc(hidden)]
+    fn needs_verification(&self) -> bool {
+        false
+    }
+
+    /// Records that the owner has found the contents correct.
+    #[doc(hidden)]
+    fn mark_verified(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Reads the whole store, and returns the keys whose separately stored values are corrupt or missing.
+    #[doc(hidden)]
+    fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        Ok(Vec::new())
+    }
 }
 
 /// The data directory of one replica.

@@ -719,4 +719,10 @@ catalogue! {
     EtcdUpdatedAddressIgnored = "etcd"."updated_address_ignored", found by "recovery",
         "Members keep using the old peer address after MemberUpdate.",
         seen in "this project: release 0.1.5 could not move a member";
+    StorageViewHoldsSnapshot = "storage"."view_holds_snapshot", found by "model",
+        "A view holds one of LevelDB's snapshots, so a later compaction can undo a deletion.",
+        seen in "this project: release 0.1.6";
+    StorageSplitKeysIgnored = "storage"."split_keys_ignored", found by "model",
+        "A store opens with a tombstone and its value in neighboring tables, and a compaction separates them.",
+        seen in "LevelDB, commit 13e3c4e";
 }

@@ -5,16 +5,23 @@
 //! LevelDB fsyncs a log's contents but not the directory entry of a newly rotated log, so an fsynced write could vanish along
 //! with its file. The committer detects that a write did not go to the newest known log, and fsyncs the directory before
 //! completing the write.
+//!
+//! LevelDB 1.22 must neither fsync a write nor flush its memtable during a manual compaction. If either fails, the compaction's
+//! thread dereferences a null pointer. A flush can also put its table into a gap between the compaction's inputs, where it overlaps
+//! the output. Meanwhile the committer therefore fsyncs the log itself, and delays a write that might find the memtable full.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::error::from_leveldb;
-use super::files::{length_if_there, sync_directory};
+use super::files::{length_if_there, sync_data_if_there, sync_directory};
 use super::recovery::logs_in;
 use super::values::{Appender, Values, Write};
 use crate::StorageError;
+
+/// An upper bound of the memory that a memtable takes besides its entries.
+const EMPTY_MEMTABLE_BYTES: usize = 16 << 10;
 
 /// A store's committer, which its writer thread and its garbage collector take turns to use.
 #[derive(Clone)]
@@ -24,6 +31,8 @@ pub(super) struct Committer {
     values: Arc<Values>,
     pub appender: Appender,
     newest: NewestLog,
+    /// Held during a manual compaction, and during a write that must not overlap one.
+    compaction: Arc<Mutex<()>>,
     /// The first failure. LevelDB itself might accept later writes, behind a torn record in its log.
     failed: Option<String>,
 }
@@ -31,7 +40,22 @@ pub(super) struct Committer {
 impl SharedCommitter {
     pub(super) fn open(values: &Arc<Values>) -> Result<Self, StorageError> {
         let (appender, newest) = (Appender::open(values.clone())?, NewestLog::find(&values.directory)?);
-        Ok(Self(Arc::new(Mutex::new(Committer { values: values.clone(), appender, newest, failed: None }))))
+        Ok(Self(Arc::new(Mutex::new(Committer {
+            values: values.clone(),
+            appender,
+            newest,
+            compaction: Arc::default(),
+            failed: None,
+        }))))
+    }
+
+    /// Compacts the keys from `start` to `end`, while writes continue.
+    pub(super) fn compact(&self, start: &[u8], end: &[u8]) {
+        let committer = self.lock();
+        let (values, compaction) = (committer.values.clone(), committer.compaction.clone());
+        let _compacting = compaction.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(committer);
+        values.database.compact(start, end);
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Committer> {
@@ -68,9 +92,20 @@ impl Committer {
             return Ok(());
         }
         let Values { database, directory, .. } = &*self.values;
-        let written = database.write_synced(&mut self.appender.prepare(writes)?);
-        written.map_err(|message| from_leveldb("writing to the store in", directory, &message))?;
-        self.newest.sync_if_changed(directory)
+        let mut batch = self.appender.prepare(writes)?;
+        let failed = |message: String| from_leveldb("writing to the store in", directory, &message);
+        let may_flush = self.newest.memtable_bytes > database.write_buffer_bytes;
+        if may_flush || self.compaction.try_lock().is_ok() {
+            let _no_compaction = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
+            database.write_synced(&mut batch).map_err(failed)?;
+        } else {
+            database.write_unsynced(&mut batch).map_err(failed)?;
+            // A compaction begins with a new log, so the record may be in either one. A log is deleted only once its table is durable.
+            logs_in(directory)?.values().try_for_each(|log| sync_data_if_there(log))?;
+        }
+        self.newest.sync_if_changed(directory)?;
+        self.newest.memtable_bytes += batch.memtable_bytes;
+        Ok(())
     }
 }
 
@@ -78,6 +113,8 @@ impl Committer {
 struct NewestLog {
     path: PathBuf,
     length: u64,
+    /// An upper bound of the size of the log's memtable.
+    memtable_bytes: usize,
 }
 
 impl NewestLog {
@@ -87,7 +124,7 @@ impl NewestLog {
             return Err(StorageError::Io { action: format!("opening {}", directory.display()), reason });
         };
         // A manual compaction may have replaced the log already. The next write then finds that it has not grown.
-        Ok(Self { length: length_if_there(&path)?.unwrap_or(0), path })
+        Ok(Self { length: length_if_there(&path)?.unwrap_or(0), path, memtable_bytes: EMPTY_MEMTABLE_BYTES })
     }
 
     /// Called after each write. If the known log has not grown, LevelDB has begun a new one, and its name is not
@@ -102,5 +139,33 @@ impl NewestLog {
         // The sync comes last, because a manual compaction may begin yet another log at any time.
         *self = Self::find(directory)?;
         sync_directory(directory)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leveldb::handle::{Database, Sizes};
+    use crate::leveldb::values::{Compression, Payload};
+
+    #[test]
+    fn committer_writes_during_a_manual_compaction_but_flushes_no_memtable() {
+        let directory = tempfile::tempdir().unwrap();
+        let sizes = Sizes { write_buffer_bytes: 64 << 10, ..Sizes::default() };
+        let database = Database::open(directory.path(), true, sizes, Arc::new(())).unwrap();
+        let committer = SharedCommitter::open(&Arc::new(Values::new(database, directory.path()))).unwrap();
+        let write = || {
+            committer.lock().commit(&[(b"key", Some(Payload::new(&[0; 40_000], Compression::None)))]).unwrap()
+        };
+        let logs = || logs_in(directory.path()).unwrap();
+        let (before, compaction) = (logs(), committer.lock().compaction.clone());
+        std::thread::scope(|scope| {
+            let _compacting = compaction.lock().unwrap();
+            write();
+            scope.spawn(|| (0..2).for_each(|_| write()));
+            std::thread::sleep(std::time::Duration::from_millis(200));
+            assert_eq!(logs(), before);
+        });
+        assert_ne!(logs(), before);
     }
 }

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::error::from_io;
 use super::files::{lock_opened, names_in};
 use super::manifest;
+use super::split_keys::SAVED_MANIFEST;
 use super::values::SUFFIX;
 use super::volume::LOCK_FILE;
 use crate::StorageError;
@@ -70,7 +71,7 @@ fn copy_into(from: &Path, parent: &Path) -> Result<TempDir, StorageError> {
 fn copy_store(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::create_dir_all(to).map_err(|error| from_io("creating the directory", to, &error))?;
     copy_files(from, to, |name| {
-        name == "CURRENT" || name.starts_with("MANIFEST-") || name.ends_with(".log")
+        ["CURRENT", SAVED_MANIFEST].contains(&name) || name.starts_with("MANIFEST-") || name.ends_with(".log")
     })?;
     // A corrupt MANIFEST is reported later, when the copy is opened.
     let tables = manifest::read(to).into_iter().flat_map(|manifest| manifest.tables.into_keys());

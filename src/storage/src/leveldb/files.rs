@@ -122,6 +122,14 @@ pub(super) fn sync_file(path: &Path) -> Result<(), StorageError> {
     synced.map_err(|error| from_io("syncing", path, &error))
 }
 
+/// Makes the data of a file durable, unless the file has been deleted.
+pub(super) fn sync_data_if_there(path: &Path) -> Result<(), StorageError> {
+    match OpenOptions::new().write(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        opened => opened.and_then(|file| file.sync_data()).map_err(|error| from_io("syncing", path, &error)),
+    }
+}
+
 /// Truncates a file to `length` and fsyncs it.
 pub(super) fn cut(path: &Path, length: u64) -> Result<(), StorageError> {
     let cut = OpenOptions::new().write(true).open(path).and_then(|file| {

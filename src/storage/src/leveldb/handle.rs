@@ -3,13 +3,13 @@
 //! Invariants: every pointer has one owner, whose `Drop` frees it; a snapshot keeps its database alive; and
 //! the block cache and filter policy outlive the database that uses them. Errors are returned as LevelDB's
 //! messages, which `super::error` converts to typed errors. An error is never reported as a missing key.
-//! Paranoid checks, checksum verification and an fsync on every write are always enabled.
+//! Paranoid checks and checksum verification are always enabled.
 
-mod bounded;
+mod cursor;
+mod snapshot;
 
 use std::any::Any;
 use std::ffi::{CStr, CString, c_char};
-use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::ptr::{NonNull, null_mut};
@@ -17,6 +17,9 @@ use std::sync::{Arc, Once};
 
 use errno::{Errno, errno, set_errno};
 use leveldb_sys as sys;
+
+pub use cursor::{Caching, Cursor, InternalKey};
+pub use snapshot::Snapshot;
 
 /// The default block cache size per store. Override it with [`Sizes`].
 pub const BLOCK_CACHE_BYTES: usize = 8 << 20;
@@ -65,6 +68,8 @@ pub type Message = String;
 /// An open LevelDB database. Any thread may read, concurrently with one writer.
 pub struct Database {
     db: NonNull<sys::leveldb_t>,
+    /// A write flushes the memtable only if the memtable is larger than this.
+    pub write_buffer_bytes: usize,
     /// Released after the database, for which LevelDB only borrows them.
     _borrowed: (Cache, Filter),
     /// The directory's lock, or anything else that must not be released before the database is closed.
@@ -104,41 +109,35 @@ impl Database {
         let db = checked(|error| unsafe { sys::leveldb_open(options.0, name.as_ptr(), error) })?;
         let db = NonNull::new(db)
             .ok_or_else(|| "LevelDB failed to open the store without reporting an error".to_string())?;
-        Ok(Self { db, _borrowed: (cache, filter), _keep: keep })
+        let write_buffer_bytes = sizes.write_buffer_bytes.clamp(64 << 10, 1 << 30);
+        Ok(Self { db, write_buffer_bytes, _borrowed: (cache, filter), _keep: keep })
     }
 
     /// Writes `batch` atomically and fsyncs it.
     pub fn write_synced(&self, batch: &mut WriteBatch) -> Result<(), Message> {
-        let options = WriteOptions::synced();
+        self.write(batch, &WriteOptions::new(true))
+    }
+
+    /// Writes `batch` atomically. The caller must fsync the write-ahead log before the next write.
+    pub fn write_unsynced(&self, batch: &mut WriteBatch) -> Result<(), Message> {
+        self.write(batch, &WriteOptions::new(false))
+    }
+
+    fn write(&self, batch: &mut WriteBatch, options: &WriteOptions) -> Result<(), Message> {
         // SAFETY: database, options and batch are live; LevelDB sets the batch's sequence number, and we have it alone.
-        checked(|error| unsafe { sys::leveldb_write(self.db.as_ptr(), options.0, batch.0, error) })
+        checked(|error| unsafe { sys::leveldb_write(self.db.as_ptr(), options.0, batch.batch, error) })
     }
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Message> {
-        self.get_at(key, None)
-    }
-
-    /// Visits the pairs from `start` on, until `visit` breaks.
-    pub fn scan(
-        &self,
-        start: &[u8],
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Message> {
-        self.scan_at(start, None, visit)
-    }
-
-    /// Reads `key`, as of `snapshot` if there is one. Private, because nothing checks that the snapshot is of this
-    /// database.
-    fn get_at(&self, key: &[u8], snapshot: Option<&Snapshot>) -> Result<Option<Vec<u8>>, Message> {
-        let options = ReadOptions::verified(snapshot);
+        let options = ReadOptions::verified(Caching::Fill);
         let mut length = 0;
         set_errno(Errno(0));
         // SAFETY: database and options are live, `key` is readable for its length, `length` is writable.
         let value = checked(|error| unsafe {
             sys::leveldb_get(
                 self.db.as_ptr(),
-                options.options,
+                options.0,
                 key.as_ptr().cast(),
                 key.len(),
                 &raw mut length,
@@ -151,38 +150,13 @@ impl Database {
             // Null means a missing key or a missing file: LevelDB calls both "not found", and its C interface drops the
             // message. A failure to open a file sets errno, and nothing sets errno back to 0, so look closer if it is
             // set.
-            return if errno() == Errno(0) { Ok(None) } else { self.find(key, snapshot) };
+            return if errno() == Errno(0) { Ok(None) } else { self.cursor(Caching::Fill).get(key) };
         };
         // SAFETY: LevelDB returned `length` bytes at `value`, which are ours until freed.
         let copy = unsafe { std::slice::from_raw_parts(value.as_ptr().cast::<u8>(), length) }.to_vec();
         // SAFETY: the value was allocated by LevelDB for us and is not used after this.
         unsafe { sys::leveldb_free(value.as_ptr().cast()) };
         Ok(Some(copy))
-    }
-
-    /// As `get_at`, but reports every error; several times slower.
-    fn find(&self, key: &[u8], snapshot: Option<&Snapshot>) -> Result<Option<Vec<u8>>, Message> {
-        let mut iterator = Iterator::new(self, snapshot);
-        iterator.seek(key);
-        let found = iterator.current().filter(|(found, _)| *found == key).map(|(_, value)| value.to_vec());
-        iterator.error().map(|()| found)
-    }
-
-    /// As `scan`, as of `snapshot` if there is one.
-    fn scan_at(
-        &self,
-        start: &[u8],
-        snapshot: Option<&Snapshot>,
-        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Message> {
-        let mut iterator = Iterator::new(self, snapshot);
-        iterator.seek(start);
-        while iterator.current().is_some_and(|(key, value)| visit(key, value).is_continue()) {
-            iterator.next();
-        }
-        // A damaged block ends an iteration as if there were no more keys. Only the iterator's error shows the
-        // difference.
-        iterator.error()
     }
 
     /// The approximate size of the SSTable data for the keys from `start` up to `end`, including overwritten and deleted pairs.
@@ -215,6 +189,8 @@ impl Database {
 
     /// Flushes the memtable, starts a new write-ahead log, and merges the SSTables with keys from `start` to `end` down to the
     /// lowest level that has such keys. Blocks until that is done. After a failure, the next write fails.
+    ///
+    /// Concurrent writes need the precautions of `SharedCommitter::compact`.
     pub fn compact(&self, start: &[u8], end: &[u8]) {
         // SAFETY: the database is live, and the keys are readable for their lengths.
         unsafe {
@@ -228,11 +204,10 @@ impl Database {
         };
     }
 
-    /// Returns a point-in-time snapshot.
-    pub fn snapshot(self: &Arc<Self>) -> Snapshot {
-        // SAFETY: the database is live, and the snapshot keeps it so.
-        let snapshot = unsafe { sys::leveldb_create_snapshot(self.db.as_ptr()) };
-        Snapshot { snapshot, database: self.clone() }
+    /// Writes the memtable to a table, and deletes the files that are no longer needed.
+    pub fn flush(&self) {
+        // The range ends before it starts, so it selects no table to merge.
+        self.compact(&[u8::MAX; 64], &[]);
     }
 }
 
@@ -243,60 +218,33 @@ impl Drop for Database {
     }
 }
 
-/// A point-in-time snapshot, which keeps its database open.
-pub struct Snapshot {
-    snapshot: *mut sys::leveldb_snapshot_t,
-    database: Arc<Database>,
-}
-
-// SAFETY: a LevelDB snapshot is immutable and only read under LevelDB's own lock.
-unsafe impl Send for Snapshot {}
-// SAFETY: as above.
-unsafe impl Sync for Snapshot {}
-
-impl Snapshot {
-    /// The value of `key` in the snapshot.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Message> {
-        self.database.get_at(key, Some(self))
-    }
-
-    /// Visits the snapshot's pairs from `start` on, until `visit` breaks.
-    pub fn scan(
-        &self,
-        start: &[u8],
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Message> {
-        self.database.scan_at(start, Some(self), visit)
-    }
-}
-
-impl Drop for Snapshot {
-    fn drop(&mut self) {
-        // SAFETY: the snapshot is of this database, which is still open, and is released once.
-        unsafe { sys::leveldb_release_snapshot(self.database.db.as_ptr(), self.snapshot) };
-    }
-}
-
 /// A batch of writes that LevelDB applies atomically.
-pub struct WriteBatch(*mut sys::leveldb_writebatch_t);
+pub struct WriteBatch {
+    batch: *mut sys::leveldb_writebatch_t,
+    /// An upper bound of the memory that the batch takes in the memtable.
+    pub memtable_bytes: usize,
+}
 
 impl WriteBatch {
     /// An empty batch.
     pub fn new() -> Self {
         // SAFETY: no preconditions.
-        Self(unsafe { sys::leveldb_writebatch_create() })
+        Self { batch: unsafe { sys::leveldb_writebatch_create() }, memtable_bytes: 0 }
     }
 
     /// Adds a put, or a delete if there is no value.
     pub fn add(&mut self, key: &[u8], value: Option<&[u8]>) {
+        // An entry has at most this much for its lengths and its node of the skip list. The arena wastes less than it uses.
+        const OVERHEAD_BYTES: usize = 128;
+        self.memtable_bytes += 2 * (key.len() + value.map_or(0, <[u8]>::len) + OVERHEAD_BYTES);
         let (key, key_length) = (key.as_ptr().cast(), key.len());
         match value {
             // SAFETY: the batch is live; LevelDB copies key and value, readable for their lengths.
             Some(value) => unsafe {
-                sys::leveldb_writebatch_put(self.0, key, key_length, value.as_ptr().cast(), value.len());
+                sys::leveldb_writebatch_put(self.batch, key, key_length, value.as_ptr().cast(), value.len());
             },
             // SAFETY: as above.
-            None => unsafe { sys::leveldb_writebatch_delete(self.0, key, key_length) },
+            None => unsafe { sys::leveldb_writebatch_delete(self.batch, key, key_length) },
         }
     }
 }
@@ -304,73 +252,8 @@ impl WriteBatch {
 impl Drop for WriteBatch {
     fn drop(&mut self) {
         // SAFETY: we own the batch.
-        unsafe { sys::leveldb_writebatch_destroy(self.0) };
+        unsafe { sys::leveldb_writebatch_destroy(self.batch) };
     }
-}
-
-/// A cursor over a database, which it borrows.
-struct Iterator<'a> {
-    iterator: *mut sys::leveldb_iterator_t,
-    /// Held because the iterator was made with these options.
-    _options: ReadOptions<'a>,
-    _database: &'a Database,
-}
-
-impl<'a> Iterator<'a> {
-    fn new(database: &'a Database, snapshot: Option<&'a Snapshot>) -> Self {
-        let options = ReadOptions::verified(snapshot);
-        // SAFETY: database and options are live and outlive the iterator.
-        let iterator = unsafe { sys::leveldb_create_iterator(database.db.as_ptr(), options.options) };
-        Self { iterator, _options: options, _database: database }
-    }
-
-    fn seek(&mut self, key: &[u8]) {
-        // SAFETY: the iterator is live; `key` is readable for its length.
-        unsafe { sys::leveldb_iter_seek(self.iterator, key.as_ptr().cast(), key.len()) };
-    }
-
-    fn next(&mut self) {
-        // SAFETY: the iterator is live; callers move it only while `current` is some pair, as LevelDB demands.
-        unsafe { sys::leveldb_iter_next(self.iterator) };
-    }
-
-    /// The pair at the cursor; `None` at the end or after an error.
-    fn current(&self) -> Option<(&[u8], &[u8])> {
-        let (mut key_length, mut value_length) = (0_usize, 0_usize);
-        // SAFETY: the iterator is live and key and value are asked for only if it is valid; they stay readable until
-        // it moves, which needs `&mut self`. The lengths are out parameters, though the binding says `*const`: it
-        // gets pointers that were made from mutable places.
-        unsafe {
-            if sys::leveldb_iter_valid(self.iterator) == 0 {
-                return None;
-            }
-            let key = sys::leveldb_iter_key(self.iterator, (&raw mut key_length).cast_const());
-            let value = sys::leveldb_iter_value(self.iterator, (&raw mut value_length).cast_const());
-            Some((bytes(key, key_length), bytes(value, value_length)))
-        }
-    }
-
-    fn error(&self) -> Result<(), Message> {
-        // SAFETY: the iterator is live; the error pointer is an out parameter, though the binding says `*const`.
-        checked(|error| unsafe { sys::leveldb_iter_get_error(self.iterator, error.cast_const().cast()) })
-    }
-}
-
-impl Drop for Iterator<'_> {
-    fn drop(&mut self) {
-        // SAFETY: we own the iterator, and its database is still open.
-        unsafe { sys::leveldb_iter_destroy(self.iterator) };
-    }
-}
-
-/// # Safety
-/// `data` must be readable for `length` bytes as long as the result is used, or `length` be 0.
-unsafe fn bytes<'a>(data: *const c_char, length: usize) -> &'a [u8] {
-    if length == 0 {
-        return &[];
-    }
-    // SAFETY: the caller's promise.
-    unsafe { std::slice::from_raw_parts(data.cast(), length) }
 }
 
 /// Runs a call that reports failure through an error pointer, and takes over the message.
@@ -410,11 +293,11 @@ impl Drop for Options {
 struct WriteOptions(*mut sys::leveldb_writeoptions_t);
 
 impl WriteOptions {
-    fn synced() -> Self {
+    fn new(is_synced: bool) -> Self {
         // SAFETY: no preconditions; the options just made are live.
         unsafe {
             let options = sys::leveldb_writeoptions_create();
-            sys::leveldb_writeoptions_set_sync(options, 1);
+            sys::leveldb_writeoptions_set_sync(options, is_synced.into());
             Self(options)
         }
     }
@@ -427,32 +310,25 @@ impl Drop for WriteOptions {
     }
 }
 
-/// How a read is made; borrows the snapshot that it names.
-struct ReadOptions<'a> {
-    options: *mut sys::leveldb_readoptions_t,
-    _snapshot: Option<&'a Snapshot>,
-}
+/// How a read is made.
+struct ReadOptions(*mut sys::leveldb_readoptions_t);
 
-impl<'a> ReadOptions<'a> {
-    fn verified(snapshot: Option<&'a Snapshot>) -> Self {
-        // SAFETY: no preconditions; the options just made are live, and so is the snapshot while they are.
+impl ReadOptions {
+    fn verified(caching: Caching) -> Self {
+        // SAFETY: no preconditions; the options just made are live.
         unsafe {
             let options = sys::leveldb_readoptions_create();
             sys::leveldb_readoptions_set_verify_checksums(options, 1);
-            if let Some(snapshot) = snapshot {
-                sys::leveldb_readoptions_set_snapshot(options, snapshot.snapshot);
-                // Snapshots are read from end to end, once. In the cache that would take the place of what clients read.
-                sys::leveldb_readoptions_set_fill_cache(options, 0);
-            }
-            Self { options, _snapshot: snapshot }
+            sys::leveldb_readoptions_set_fill_cache(options, (caching == Caching::Fill).into());
+            Self(options)
         }
     }
 }
 
-impl Drop for ReadOptions<'_> {
+impl Drop for ReadOptions {
     fn drop(&mut self) {
-        // SAFETY: we own the options; an iterator made with them is destroyed first (its Drop, then its fields).
-        unsafe { sys::leveldb_readoptions_destroy(self.options) };
+        // SAFETY: we own the options; an iterator made with them has its own copy.
+        unsafe { sys::leveldb_readoptions_destroy(self.0) };
     }
 }
 

@@ -4,6 +4,7 @@
 //! - `writer` and `committer`: one thread per store, which group-commits batches.
 //! - `values`: files for large values, compression, and the garbage collection of those files and of deleted keys.
 //! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
+//! - `split_keys`: the upgrade of stores in which a deleted key could return.
 //! - [`volume`]: the data directory.
 //! - `copy`: inspection of a stopped node's data directory.
 //!
@@ -31,6 +32,7 @@ mod files;
 mod handle;
 mod manifest;
 mod recovery;
+mod split_keys;
 mod values;
 pub mod volume;
 pub mod wal;
@@ -38,6 +40,7 @@ mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[doc(hidden)] // shared with eraft-etcd
 pub use files::sync_parent;
@@ -45,7 +48,7 @@ pub use handle::{BLOCK_CACHE_BYTES, BLOOM_BITS_PER_KEY, Sizes, WRITE_BUFFER_BYTE
 pub use values::Compression;
 #[cfg(feature = "mutants")]
 #[doc(hidden)] // for the simulation of the production build
-pub use values::use_small_value_files;
+pub use values::{use_frequent_compactions, use_small_value_files};
 pub use volume::LevelDbVolume;
 pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};
 
@@ -54,6 +57,15 @@ use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Vis
 use handle::{Database, Snapshot};
 use values::{Pins, Values};
 use writer::Writer;
+
+/// An empty file in each store that was created or verified by release 0.1.7 or a later one.
+const VERIFIED_FILE: &str = "VERIFIED";
+
+/// The file need not be durable, because its loss only repeats the verification.
+fn mark_verified(directory: &Path) -> Result<(), StorageError> {
+    let path = directory.join(VERIFIED_FILE);
+    std::fs::write(&path, []).map_err(|error| error::from_io("creating", &path, &error))
+}
 
 /// An open LevelDB store. Dropping it completes the queued writes and stops the writer thread, which may
 /// block for an fsync. The database is closed once its last snapshot is dropped, and can then be reopened
@@ -97,7 +109,21 @@ impl Store for LevelDbStore {
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
         let pinned = self.values.pin();
         let snapshot = self.values.database.snapshot();
+        self.values.has_new_snapshot.store(true, Ordering::SeqCst);
         Ok(Arc::new(SnapshotView { snapshot, values: self.values.clone(), _pinned: pinned.clone() }))
+    }
+
+    fn needs_verification(&self) -> bool {
+        !self.values.directory.join(VERIFIED_FILE).exists()
+    }
+
+    fn mark_verified(&self) -> Result<(), StorageError> {
+        mark_verified(&self.values.directory)
+    }
+
+    fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        let _pinned = self.values.pin();
+        self.values.keys_without_values()
     }
 }
 

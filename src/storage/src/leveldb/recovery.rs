@@ -2,7 +2,7 @@
 //!
 //! The caller must hold the data directory's lock. The checks cover, in order: the MANIFEST named by CURRENT,
 //! the presence and length of its SSTables, and every write-ahead log that LevelDB would replay. Only the
-//! newest file of each kind may end in a torn write, which is truncated because LevelDB's paranoid checks
+//! newest nonempty file of each kind may end in a torn write, which is truncated because LevelDB's paranoid checks
 //! would reject it. Any other corruption prevents the store from opening, with an error that names the file
 //! and offset. Sequence numbers must be contiguous within and across logs, so records missing from the middle
 //! are detected too.
@@ -21,8 +21,8 @@ use eraft_base::mutants::{Mutants, mutate};
 /// The size of the sequence number and count at the beginning of every record of a log.
 const BATCH_HEADER_BYTES: usize = 12;
 
-/// Checks the store in `directory` and makes it ready for LevelDB.
-pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<(), StorageError> {
+/// Checks the store in `directory` and makes it ready for LevelDB. Returns its MANIFEST.
+pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<Manifest, StorageError> {
     let manifest = manifest::read(directory)?;
     check_tables(directory, &manifest)?;
     let mut logs = logs_in(directory)?;
@@ -37,7 +37,9 @@ pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<(), StorageE
         ));
     }
     let mut sequence = None;
-    let newest = live.keys().next_back().copied();
+    // A manual flush can begin a log while the last record of the previous one is incomplete, but nothing is written to it then.
+    let is_empty = |path: &Path| length_if_there(path) == Ok(Some(0));
+    let newest = live.iter().rfind(|(_, path)| !is_empty(path)).map(|(number, _)| *number);
     for (number, path) in &live {
         check_file(path, Some(*number) == newest, mutants, |offset, record| {
             check_batch(path, offset, record, &mut sequence)
@@ -46,7 +48,8 @@ pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<(), StorageE
         // before the next MANIFEST would leave a torn record with a newer log after it, which is taken for damage.
         sync_file(path)?;
     }
-    remove_linked_leftovers(directory, &manifest)
+    remove_linked_leftovers(directory, &manifest)?;
+    Ok(manifest)
 }
 
 /// A crash leaves unfinished files whose names LevelDB uses again. It would overwrite them in place, also under a hard-linked

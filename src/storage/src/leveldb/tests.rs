@@ -182,8 +182,9 @@ async fn a_table_that_vanishes_while_the_store_is_open_is_damage_and_no_missing_
     let volume = real.open();
     let store = volume.open("state").await.expect("the store opens");
     store.write(put("new", "1")).await.expect("the write completes");
-    let snapshot = store.snapshot().expect("a snapshot");
     std::fs::remove_file(&table).expect("the table is there");
+    // An earlier snapshot would have the table open.
+    let snapshot = store.snapshot().expect("a snapshot");
     let everything = PageLimit { pairs_max: usize::MAX, bytes_max: usize::MAX };
     let errors = [
         store.get(b"007").err(),
@@ -225,6 +226,45 @@ async fn a_table_that_is_emptied_while_the_store_is_open_is_damage() {
     std::fs::write(&table, b"").expect("the table is there");
     let error = store.get(b"007").expect_err("nothing is left of it").to_string();
     assert!(error.contains("corrupt at byte"), "{error}");
+}
+
+/// Regression: the compactor began a new log after a failed write, and the store was then refused as corrupt.
+#[tokio::test]
+async fn torn_write_is_truncated_if_only_an_empty_log_follows() {
+    let real = Real::new();
+    let store = real.open().open("log").await.unwrap();
+    store.write(put("whole", "1")).await.unwrap();
+    store.write(put("torn", "2")).await.unwrap();
+    drop(store);
+    let (number, log) =
+        recovery::logs_in(&real.directory.path().join("stores/log")).unwrap().pop_last().unwrap();
+    let (records, newer) =
+        (std::fs::read(&log).unwrap(), log.with_file_name(format!("{:06}.log", number + 1)));
+    files::cut(&log, records.len() as u64 - 1).unwrap();
+    std::fs::write(&newer, records).unwrap();
+    assert!(matches!(real.open().open("log").await, Err(StorageError::Corrupt { .. })));
+    files::cut(&newer, 0).unwrap();
+    let store = real.open().open("log").await.unwrap();
+    assert_eq!((store.get(b"whole"), store.get(b"torn")), (Ok(Some(b"1".to_vec())), Ok(None)));
+}
+
+#[tokio::test]
+async fn snapshot_serves_concurrent_and_nested_reads() {
+    let real = Real::new();
+    let store = real.open().open("state").await.unwrap();
+    let pairs: Vec<Pair> = (0..=u8::MAX).map(|key| (vec![key], vec![key; 2_000])).collect();
+    let writes = pairs.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+    store.write(Batch { writes }).await.unwrap();
+    let snapshot = store.snapshot().unwrap();
+    store.write(Batch { writes: pairs.iter().map(|(key, _)| (key.clone(), None)).collect() }).await.unwrap();
+    let read = || {
+        let mut found = Vec::new();
+        let mut visit =
+            |key: &[u8], _: &[u8]| found.push((key.to_vec(), snapshot.get(key).unwrap().unwrap()));
+        snapshot.visit_unordered(&KeyRange::all(), &mut visit).unwrap();
+        assert!(found == pairs);
+    };
+    std::thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(read)));
 }
 
 /// Checks that each mutant of the pre-open check changes the result for a corrupt or torn log.

@@ -26,8 +26,9 @@ use super::files::{
     sync_parent,
 };
 use super::handle::{Database, Sizes};
+use super::split_keys::SplitKeys;
 use super::values::{Compression, MARKER_FILE};
-use super::{LevelDbStore, recovery};
+use super::{LevelDbStore, mark_verified, recovery};
 use crate::names::{STORES_DIRECTORY, check_file_name, check_store_name};
 use crate::{BoxFuture, StorageError, Store, Volume};
 use eraft_base::mutants::Mutants;
@@ -219,10 +220,13 @@ impl Directory {
         }
         // Sync even if the store exists, because an earlier attempt may have failed at this sync.
         sync_directory(&self.stores)?;
-        recovery::prepare(&path, self.mutants)?;
+        let split_keys = SplitKeys::record(&path, recovery::prepare(&path, self.mutants)?)?;
         let database = open_database(&path, false, self.sizes, Arc::new(mark))?;
         // LevelDB has renamed CURRENT without a sync of the directory.
         sync_directory(&path)?;
+        if let Some(split_keys) = split_keys {
+            split_keys.delete_again(&database)?;
+        }
         LevelDbStore::start(database, &path, (self.compression)(name))
     }
 
@@ -234,6 +238,7 @@ impl Directory {
         // file.
         fs::create_dir(&hidden).map_err(|error| from_io("creating the directory", &hidden, &error))?;
         drop(open_database(&hidden, true, self.sizes, Arc::new(()))?);
+        mark_verified(&hidden)?;
         sync_directory(&hidden)?;
         rename(&hidden, path)
     }

@@ -182,7 +182,7 @@ impl Worker {
             })
             .collect();
         self.committer.lock().commit(&writes)?;
-        self.collector.notify(&writes, !self.values.pin().is_empty());
+        self.collector.notify(&writes, &self.values);
         Ok(())
     }
 }

@@ -48,6 +48,26 @@ const QUIET_BYTES: u64 = 4 << 20;
 /// The compactor waits while the writes of one pause exceed the store's size divided by this. LevelDB then compacts all the time.
 const BUSY_PARTS: u64 = 8;
 
+/// Whether [`use_frequent_compactions`] was called.
+#[cfg(feature = "mutants")]
+static IS_FREQUENT: AtomicBool = AtomicBool::new(false);
+
+/// Shortens the pause between the compactor's passes for the whole process, so that a short simulation has many of them.
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub fn use_frequent_compactions() {
+    IS_FREQUENT.store(true, Ordering::Relaxed);
+}
+
+/// The pause of the compactor after a pass of this duration.
+fn pause_after(pass: Duration) -> Duration {
+    #[cfg(feature = "mutants")]
+    if IS_FREQUENT.load(Ordering::Relaxed) {
+        return Duration::from_millis(20);
+    }
+    (pass * PAUSE_PER_SCAN).clamp(PASS_PAUSE.0, PASS_PAUSE.1)
+}
+
 /// The handle of the thread. Dropping it ends the thread.
 pub(in crate::leveldb) struct Collector {
     signals: Arc<Signals>,
@@ -59,6 +79,8 @@ struct Signals {
     /// Whether the store has been written to since the last scan began.
     is_dirty: AtomicBool,
     is_closed: AtomicBool,
+    /// Whether a snapshot may have kept obsolete tables from being deleted.
+    has_pinned_tables: AtomicBool,
     /// The bytes that were written, and the keys that were deleted, since the compactor last looked.
     written: AtomicU64,
     deleted: Mutex<Sample>,
@@ -91,8 +113,11 @@ impl Collector {
     }
 
     /// Reports completed `writes`.
-    pub(in crate::leveldb) fn notify(&self, writes: &[Write<'_>], has_value_files: bool) {
+    pub(in crate::leveldb) fn notify(&self, writes: &[Write<'_>], values: &Values) {
+        let has_value_files = !values.pin().is_empty();
         let mut is_news = has_value_files && !self.signals.is_dirty.swap(true, Ordering::SeqCst);
+        is_news |= values.has_new_snapshot.swap(false, Ordering::SeqCst)
+            && !self.signals.has_pinned_tables.swap(true, Ordering::SeqCst);
         let (mut deleted, mut bytes) = (None, 0);
         for (key, payload) in writes {
             bytes += key.len() + payload.as_ref().map_or(0, |payload| payload.bytes.len());
@@ -149,14 +174,14 @@ impl Worker {
     fn run(mut self) {
         let (mut scanned_at, mut scan_time, mut backoff) = (Instant::now(), Duration::ZERO, TICK);
         let (mut started, mut used_at) = (0, Instant::now());
-        let (mut next_pass, mut pause) = (None, PASS_PAUSE.0);
+        let (mut next_pass, mut pause) = (None, pause_after(Duration::ZERO));
         while !self.is_closed() {
             if next_pass.take_if(|at| *at <= Instant::now()).is_some() {
                 let begun = Instant::now();
                 if let Err(error) = self.compact() {
                     tracing::warn!(target: "eraft::storage::leveldb::values", %error, "cannot free the space of deleted keys");
                 }
-                pause = (begun.elapsed() * PAUSE_PER_SCAN).clamp(PASS_PAUSE.0, PASS_PAUSE.1);
+                pause = pause_after(begun.elapsed());
             }
             if next_pass.is_none() && self.has_pass_pending() {
                 self.signals.written.store(0, Ordering::Relaxed);
@@ -198,12 +223,13 @@ impl Worker {
         !self.backlog.is_empty()
             || self.strictness == Strictness::WhenQuiet
             || !self.signals.deleted().is_empty()
+            || self.signals.has_pinned_tables.load(Ordering::SeqCst)
     }
 
     /// Runs a pass of the compactor, unless it would be in vain, and asks for a strict collection if the store is quiet.
     fn compact(&mut self) -> Result<(), StorageError> {
         let (usage, written) = (Usage::of(&self.values)?, self.signals.written.load(Ordering::Relaxed));
-        // A snapshot holds a reference to the database, and keeps deleted values alive.
+        // A snapshot holds a reference to the database, and pins its tables, so a compaction would only need more space.
         let has_snapshot = Arc::strong_count(&self.values.database) > 1;
         if has_snapshot || written > QUIET_BYTES.max(usage.total / BUSY_PARTS) {
             return Ok(());
@@ -223,6 +249,9 @@ impl Worker {
             committer: &self.committer,
             is_closed: &self.signals.is_closed,
         };
+        if self.signals.has_pinned_tables.swap(false, Ordering::SeqCst) {
+            compactor.delete_obsolete_tables(&usage);
+        }
         compactor.run(&mut self.backlog, &usage)
     }
 
@@ -281,8 +310,8 @@ impl Worker {
 
     /// Visits every key whose value is in a file. Returns false if the store was closed first.
     fn scan(&self, mut visit: impl FnMut(&[u8], Location, bool)) -> Result<bool, StorageError> {
-        let (snapshot, mut result) = (self.values.database.snapshot(), Ok(true));
-        self.values.scan(&[], Some(&snapshot), |key, stored| {
+        let mut result = Ok(true);
+        self.values.scan(&[], |key, stored| {
             match Stored::decode(stored) {
                 _ if self.is_closed() => result = Ok(false),
                 None => result = Err(self.values.undecodable()),

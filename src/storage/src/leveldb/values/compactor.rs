@@ -147,7 +147,7 @@ impl Compactor<'_> {
         // Garbage in the memtable is measured only once it is in a table.
         let is_mostly_log = usage.logs >= WORTHWHILE_BYTES.max(usage.total / GARBAGE_PARTS);
         if is_mostly_log && !backlog.starts.is_empty() && self.has_space_for(usage.logs) {
-            self.flush();
+            self.values.database.flush();
         }
         while let Some(start) = backlog.starts.first() {
             let examined = self.examine(start)?;
@@ -191,8 +191,7 @@ impl Compactor<'_> {
     /// Reads the live pairs from `start` on until they have `bytes_max`. Returns the next key and their size.
     fn measure(&self, start: &[u8], bytes_max: u64) -> Result<(Vec<u8>, u64), StorageError> {
         let (mut end, mut bytes) = (END.to_vec(), 0);
-        // A snapshot keeps the scan out of the block cache.
-        self.values.scan(start, Some(&self.values.database.snapshot()), |key, stored| {
+        self.values.scan(start, |key, stored| {
             if bytes >= bytes_max {
                 end = key.min(END).to_vec();
                 return ControlFlow::Break(());
@@ -216,22 +215,25 @@ impl Compactor<'_> {
         Ok(self.has_space_for(logs + step_max) || self.has_space_for(logs + self.measure(&[], step_max)?.1))
     }
 
-    /// Writes the memtable to a table, and deletes the files that are no longer needed.
-    fn flush(&self) {
-        self.values.database.compact(END, END);
+    /// Frees the tables that a snapshot had pinned. LevelDB would do so only after its next flush or compaction.
+    pub fn delete_obsolete_tables(&self, usage: &Usage) {
+        let in_use = self.values.database.table_bytes_between(&[], END);
+        if usage.tables >= in_use + WORTHWHILE_BYTES && self.has_space_for(usage.logs) {
+            self.values.database.flush();
+        }
     }
 
     fn compact(&self, start: &[u8], end: &[u8]) -> Result<(), StorageError> {
         // LevelDB rewrites a table of the lowest level only if a newer one overlaps it, even if the table holds both values and
         // their tombstones. Deleting a missing key at each end of the range creates such an overlap.
-        self.flush();
+        self.values.database.flush();
         let mut committer = self.committer.lock();
         let (first, last) = (self.missing_key_from(start)?, self.missing_key_from(end)?);
         committer.commit(&[(&first[..], None), (&last[..], None)])?;
         drop(committer);
-        self.values.database.compact(start, end);
+        self.committer.compact(start, end);
         // A concurrent read may have kept the old tables in use until now.
-        self.flush();
+        self.values.database.flush();
         Ok(())
     }
 

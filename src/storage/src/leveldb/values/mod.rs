@@ -22,6 +22,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,16 +31,21 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use self::appender::use_small_value_files;
 pub(super) use self::appender::{Appender, MARKER_FILE, Write};
 pub(super) use self::collector::Collector;
+#[cfg(feature = "mutants")]
+pub use self::collector::use_frequent_compactions;
 pub use self::encoding::Compression;
 pub(super) use self::encoding::Payload;
 use self::encoding::{Location, Stored, is_encoded};
 use super::error::{MISSING, corrupt, from_io, from_leveldb};
-use super::handle::{Database, Snapshot};
+use super::handle::{Caching, Cursor, Database, Snapshot};
 use crate::StorageError;
 use eraft_machine::view::{KeyRange, PageLimit, Pair, Visitor};
 
 /// The end of the name of a value file. LevelDB ignores such files.
 pub(super) const SUFFIX: &str = ".values";
+
+/// A visit of a snapshot reads about this much at a time.
+const VISIT_BYTES: usize = 128 << 10;
 
 /// The value files in use, by number. A clone of a file's `Arc` keeps the file from being deleted or reused.
 pub(super) type Pins = Arc<BTreeMap<u64, Arc<()>>>;
@@ -48,12 +54,19 @@ pub(super) type Pins = Arc<BTreeMap<u64, Arc<()>>>;
 pub(super) struct Values {
     pub database: Arc<Database>,
     pub directory: PathBuf,
+    /// Whether a snapshot was taken that the garbage collector has not been told of.
+    pub has_new_snapshot: AtomicBool,
     files: RwLock<Pins>,
 }
 
 impl Values {
     pub(super) fn new(database: Database, directory: &Path) -> Self {
-        Self { database: Arc::new(database), directory: directory.to_path_buf(), files: RwLock::default() }
+        Self {
+            database: Arc::new(database),
+            directory: directory.to_path_buf(),
+            has_new_snapshot: false.into(),
+            files: RwLock::default(),
+        }
     }
 
     /// No file is taken out of use while the returned guard exists.
@@ -89,7 +102,7 @@ impl Values {
         snapshot: Option<&Snapshot>,
     ) -> Result<Vec<Pair>, StorageError> {
         let (mut page, mut bytes, mut open, mut result) = (Vec::new(), 0, None, Ok(()));
-        let mut visit = |key: &[u8], stored: Option<&[u8]>| {
+        let visit = |key: &[u8], stored: Option<&[u8]>| {
             if range.end.as_ref().is_some_and(|end| key >= &end[..]) || !limit.has_room(page.len(), bytes) {
                 return ControlFlow::Break(());
             }
@@ -100,55 +113,87 @@ impl Values {
             });
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        match snapshot {
-            None => self
-                .database
-                .scan_with_tombstones(&range.start, visit)
-                .map_err(|message| self.read_error(&message))?,
-            // The C API does not reveal a snapshot's sequence number. Snapshots are read outside the replica's loop.
-            Some(_) => self.scan(&range.start, snapshot, |key, stored| visit(key, Some(stored)))?,
-        }
+        let scan = |cursor: &mut Cursor<'_>| cursor.scan(&range.start, visit);
+        let scanned = match snapshot {
+            Some(snapshot) => snapshot.read(scan),
+            None => scan(&mut self.database.cursor(Caching::Fill)),
+        };
+        scanned.map_err(|message| self.read_error(&message))?;
         result.map(|()| page)
     }
 
-    /// Passes all pairs of `range` to `visit`. Only encoded values are copied.
+    /// Passes all pairs of `range` to `visit`. They are read in chunks, so that other readers get their turn, `visit` may itself
+    /// read the snapshot, and it sees no pair of a failed scan.
     pub(super) fn visit(
         &self,
         range: &KeyRange,
         snapshot: &Snapshot,
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        let mut open = None;
-        let mut result = Ok(());
-        self.scan(&range.start, Some(snapshot), |key, stored| {
-            if result.is_err() || range.end.as_ref().is_some_and(|end| key >= &end[..]) {
-                return ControlFlow::Break(());
+        let (mut chunk, mut lengths, mut open) = (Vec::new(), Vec::new(), None);
+        let mut next = Some(range.start.clone());
+        while let Some(start) = next.take() {
+            let copy = |key: &[u8], stored: Option<&[u8]>| {
+                if range.end.as_ref().is_some_and(|end| key >= &end[..]) {
+                    return ControlFlow::Break(());
+                }
+                if chunk.len() >= VISIT_BYTES {
+                    next = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                if let Some(stored) = stored {
+                    chunk.extend_from_slice(key);
+                    chunk.extend_from_slice(stored);
+                    lengths.push((key.len(), stored.len()));
+                }
+                ControlFlow::Continue(())
+            };
+            snapshot.read(|cursor| cursor.scan(&start, copy)).map_err(|message| self.read_error(&message))?;
+            let mut rest = &chunk[..];
+            for (key_length, stored_length) in lengths.drain(..) {
+                let (key, stored) = rest[..key_length + stored_length].split_at(key_length);
+                rest = &rest[key_length + stored_length..];
+                if is_encoded(stored) {
+                    visit(key, &self.decode(stored, &mut open)?);
+                } else {
+                    visit(key, stored);
+                }
             }
-            if is_encoded(stored) {
-                result = self.decode(stored, &mut open).map(|value| visit(key, &value));
-            } else {
-                visit(key, stored);
+            chunk.clear();
+        }
+        Ok(())
+    }
+
+    /// The keys whose values are corrupt or missing. The caller must have pinned the files.
+    pub(super) fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        let (mut keys, mut open, mut result) = (Vec::new(), None, Ok(()));
+        self.scan(&[], |key, stored| {
+            match self.decode(stored, &mut open) {
+                Ok(_) => {}
+                Err(StorageError::Corrupt { .. }) => keys.push(key.to_vec()),
+                Err(error) => result = Err(error),
             }
-            ControlFlow::Continue(())
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        result
+        result.map(|()| keys)
     }
 
     fn stored(&self, key: &[u8], snapshot: Option<&Snapshot>) -> Result<Option<Vec<u8>>, StorageError> {
-        let stored = snapshot.map_or_else(|| self.database.get(key), |snapshot| snapshot.get(key));
+        let stored = snapshot
+            .map_or_else(|| self.database.get(key), |snapshot| snapshot.read(|cursor| cursor.get(key)));
         stored.map_err(|message| self.read_error(&message))
     }
 
+    /// Visits the keys and their undecoded values from `start` on, for the store's own maintenance.
     fn scan(
         &self,
         start: &[u8],
-        snapshot: Option<&Snapshot>,
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        let scanned = match snapshot {
-            Some(snapshot) => snapshot.scan(start, visit),
-            None => self.database.scan(start, visit),
-        };
+        let scanned = self
+            .database
+            .cursor(Caching::Bypass)
+            .scan(start, |key, stored| stored.map_or(ControlFlow::Continue(()), |stored| visit(key, stored)));
         scanned.map_err(|message| self.read_error(&message))
     }
 

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use super::appender::file_bytes;
-use super::{Compression, MARKER_FILE, SUFFIX};
+use super::compactor::Usage;
+use super::{Compression, Database, MARKER_FILE, SUFFIX};
 use crate::leveldb::copy::Copy;
-use crate::leveldb::{LevelDbVolume, Sizes};
+use crate::leveldb::{LevelDbStore, LevelDbVolume, Sizes};
 use crate::{Store, Volume as _};
 use eraft_env::random::Draws;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, View};
@@ -123,6 +124,7 @@ async fn reads_report_a_corrupt_truncated_or_missing_value_file() {
     fs::write(&file, &bytes).unwrap();
     assert_eq!(error(), expected("the value does not match its checksum"));
     assert!(store.page(&KeyRange::all(), PageLimit { pairs_max: 9, bytes_max: usize::MAX }).is_err());
+    assert_eq!(store.keys_without_values().unwrap(), [1u64.to_be_bytes()]);
     fs::write(&file, &bytes[..VALUE_BYTES + 100]).unwrap();
     assert_eq!(error(), expected("the file ends inside a value"));
     fs::remove_file(&file).unwrap();
@@ -216,6 +218,30 @@ async fn deleted_keys_give_their_space_back_after_a_snapshot_and_a_restart() {
     let store = volume.open("state").await.unwrap();
     await_shrunk(&volume, &model).await;
     assert_holds(&*store, &model);
+}
+
+#[tokio::test]
+async fn tables_that_a_snapshot_pinned_are_deleted_without_further_writes() {
+    let (directory, mut model) = (TempDir::new().unwrap(), Model::new());
+    let database = Database::open(directory.path(), true, Sizes::default(), Arc::new(())).unwrap();
+    let store = LevelDbStore::start(database, directory.path(), Compression::None).unwrap();
+    let mut snapshots = Vec::new();
+    for version in 0..3 {
+        snapshots.push(store.snapshot().unwrap());
+        for key in 0..32 {
+            put(&store, &mut model, [key], version).await;
+        }
+        store.values.database.compact(&[], &[u8::MAX]);
+    }
+    let table_mib = || Usage::of(&store.values).unwrap().tables >> 20;
+    assert_eq!(table_mib(), 3);
+    drop(snapshots);
+    let begun = Instant::now();
+    while table_mib() > 1 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the obsolete tables remain");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    assert_holds(&store, &model);
 }
 
 #[tokio::test]
