@@ -255,7 +255,7 @@ fn advice(reason: &ReplicaError, directory: &Path) -> String {
         }
         ReplicaError::Storage(StorageError::Corrupt { .. }) => {
             "; if the other members of the group have a majority, move the directory away and start the node with an empty one; \
-             if not, restore a backup"
+             if not, restore a backup, or see `eraft data salvage --help`"
                 .to_owned()
         }
         _ => String::new(),

@@ -39,6 +39,7 @@ mod planted;
 mod profile;
 mod recover;
 mod resources;
+mod salvage;
 mod scan;
 mod seat;
 mod serve;

@@ -117,7 +117,7 @@ impl Unfence {
 }
 
 /// Converts an error of `command` in `directory` to its message and exit code.
-fn failure(command: &str, directory: &Path, error: RecoveryError) -> Failure {
+pub(super) fn failure(command: &str, directory: &Path, error: RecoveryError) -> Failure {
     match error {
         RecoveryError::InvalidInput(error) => error.into(),
         RecoveryError::Node(error) => from_directory(&error, directory),

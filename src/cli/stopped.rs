@@ -3,6 +3,7 @@
 use super::failure::Failure;
 use super::output::Output;
 use super::recover::{Recover, Unfence};
+use super::salvage::Salvage;
 use super::stored::Stopped;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -35,6 +36,18 @@ command on its data directory, and start it with its original flags. The command
 Exit codes: 1 the node is not fenced or --epoch is too low, 2 the directory is missing or belongs to another user, 3 the node is
 running, 5 the data is corrupt.")]
     Unfence(Unfence),
+    /// Let a node start whose state no longer matches its checksum, so that its data can be saved.
+    #[command(after_help = "Examples:
+  cp -a /var/lib/eraft/n1 /var/lib/eraft/n1.saved
+  eraft data salvage /var/lib/eraft/n1
+
+KEYS WHOSE VALUES ARE UNREADABLE ARE DELETED, AND ALL OTHERS ARE ACCEPTED, EVEN IF THEY ARE WRONG. Copy the directory first. Use this
+command for a single node on which deleted keys have returned under release 0.1.6 or earlier. Then start the node, save a backup, and
+restore it into a new cluster. A member of a larger group is repaired automatically.
+
+Exit codes: 1 the node has other members or belongs to eraft-etcd, 2 the directory is missing or belongs to another user, 3 the node
+is running, 5 the Raft log or a table is corrupt.")]
+    Salvage(Salvage),
     /// Check a data directory for corruption (read-only).
     #[command(after_help = "Examples:
   eraft data verify /var/lib/eraft/n1
@@ -60,6 +73,7 @@ impl Data {
         match self {
             Data::Recover(recover) => recover.run(output).await,
             Data::Unfence(unfence) => unfence.run(output).await,
+            Data::Salvage(salvage) => salvage.run(output).await,
             Data::Verify(stopped) => stopped.verify(output).await,
             Data::Dump(stopped) => stopped.dump(output).await,
         }

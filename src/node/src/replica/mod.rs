@@ -25,6 +25,9 @@ mod outcome;
 mod peers;
 pub(crate) mod recover;
 mod round_trips;
+#[cfg(not(madsim))]
+#[doc(hidden)] // shared with the commands of both servers
+pub mod salvage;
 mod service;
 mod setup;
 mod snapshots;

@@ -30,7 +30,8 @@ const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing
      votes and acknowledged entries";
 
 /// Reads the identity of the node that owns `volume`.
-pub(super) async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
+#[doc(hidden)]
+pub async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
     let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
         return Err(NodeError::Identity(NO_NODE.to_owned()));
     };

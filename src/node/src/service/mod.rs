@@ -34,7 +34,9 @@ pub use admission::rate_limiter::RateLimiter;
 pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
 #[doc(hidden)] // shared with eraft-etcd
-pub use listen::{ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, ResponseLimit, grpc_frame};
+pub use listen::{
+    ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, ResponseLimit, grpc_frame, grpc_timeout,
+};
 pub use pipeline::answered::REQUESTS_PER_STREAM_MAX;
 pub(crate) use pipeline::measured::command_of;
 pub use pipeline::requests::DEADLINE_MS_MAX;

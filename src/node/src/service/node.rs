@@ -51,7 +51,7 @@ use eraft_proto::api::{coordination_server::CoordinationServer, key_value_server
 #[doc(hidden)]
 pub use super::directory::inspect;
 #[doc(hidden)]
-pub use super::directory::{IDENTITY_FILE, NO_NODE};
+pub use super::directory::{IDENTITY_FILE, NO_NODE, read_identity};
 pub use super::error::NodeError;
 
 /// gRPC messages are at most this large, in both directions; larger ones are cut into frames.

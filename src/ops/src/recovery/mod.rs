@@ -197,7 +197,9 @@ async fn check_is_last(node: &Recovery, surroundings: &Surroundings) -> Result<(
     if alive.is_empty() { Ok(()) } else { Err(RecoveryError::MembersAlive(alive)) }
 }
 
-fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
+/// Opens the data directory of a stopped node for a change.
+#[doc(hidden)] // shared with the command line
+pub fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
     if !directory.is_dir() {
         return Err(
             Error::invalid_input(format!("{}: there is no such directory", directory.display())).into()

@@ -34,6 +34,9 @@ pub(super) struct ConsistencyCheck {
     condition: Arc<Condition>,
     /// The time at which this replica last proposed or applied a marker, or began to wait for the first one.
     last_marker_at: Option<Moment>,
+    /// Whether a check is due as soon as this replica leads. After an upgrade, a replica may match its own checksum although it
+    /// has evaluated a condition on a key that had returned.
+    is_requested: bool,
     own: Option<Checksum>,
     /// Whether the local state differs from the majority's and has yet to be discarded.
     has_diverged: bool,
@@ -44,10 +47,11 @@ pub(super) struct ConsistencyCheck {
 }
 
 impl ConsistencyCheck {
-    pub fn new(condition: Arc<Condition>) -> Self {
+    pub fn new(condition: Arc<Condition>, is_requested: bool) -> Self {
         Self {
             condition,
             last_marker_at: None,
+            is_requested,
             own: None,
             has_diverged: false,
             discarded_at: Index(0),
@@ -62,7 +66,8 @@ impl ConsistencyCheck {
             return false;
         }
         let now = context.now();
-        let is_due = now.since(*self.last_marker_at.get_or_insert(now)) >= interval;
+        let is_due = std::mem::take(&mut self.is_requested)
+            || now.since(*self.last_marker_at.get_or_insert(now)) >= interval;
         if is_due {
             self.last_marker_at = Some(now);
         }
@@ -301,8 +306,19 @@ mod tests {
 
     #[cfg(not(madsim))]
     #[tokio::test]
+    async fn consistency_check_is_due_once_when_an_upgraded_replica_leads() {
+        let context = super::super::testing::context();
+        for is_upgraded in [false, true] {
+            let mut check = ConsistencyCheck::new(Arc::default(), is_upgraded);
+            let due = [false, true, true].map(|is_leader| check.poll_due(is_leader, &context));
+            assert_eq!(due, [false, is_upgraded, false]);
+        }
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
     async fn consistency_check_discards_a_diverged_state_once_per_marker() {
-        let mut check = ConsistencyCheck::new(Arc::default());
+        let mut check = ConsistencyCheck::new(Arc::default(), false);
         let checksum = |index, hash| Checksum { index, hash, ..Checksum::default() };
         check.publish(Some(checksum(7, 1)));
         check.compare_with(&checksum(7, 1));

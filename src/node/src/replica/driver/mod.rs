@@ -166,7 +166,7 @@ impl Driver {
             failover: Failover::new(),
             snapshot_receiver: SnapshotReceiver::default(),
             snapshot_sender: SnapshotSender::new(travelled),
-            consistency: ConsistencyCheck::new(condition.clone()),
+            consistency: ConsistencyCheck::new(condition.clone(), opened.is_upgraded),
             capacity: Capacity::new(condition.clone()),
             commit_notices: CommitNotices::new(condition.clone()),
             catch_up: CatchUp::new(condition),

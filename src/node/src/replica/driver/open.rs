@@ -28,6 +28,8 @@ pub(in crate::replica) struct Opened {
     pub has_partial_snapshot: bool,
     /// The name of a corrupt state store that is retained until a snapshot arrives.
     pub corrupt_store: Option<String>,
+    /// Whether this is the first start on a state in which deleted keys could return.
+    pub is_upgraded: bool,
 }
 
 impl Opened {
@@ -80,6 +82,10 @@ async fn open_stores(
     // The membership in an existing log takes precedence.
     let members = &log.membership().clone();
     let (mut pointer, state) = open_state(volume, members, is_survivor, config.mutants).await?;
+    let is_upgraded = state.store().needs_verification();
+    if is_upgraded {
+        state.store().mark_verified()?;
+    }
     let (stores, mut has_partial_snapshot, mut earlier) = (volume.list().await?, false, Vec::new());
     for name in &stores {
         match pointer::store_number(name) {
@@ -165,6 +171,7 @@ async fn open_stores(
         state_number: pointer.number,
         has_partial_snapshot,
         corrupt_store,
+        is_upgraded,
     })
 }
 
@@ -176,8 +183,14 @@ fn is_resource_error(error: &StorageError) -> bool {
         .any(|cause| text.contains(cause))
 }
 
-/// Opens the state, and durably replaces a corrupt store with an empty one. The only survivor of a group never does that.
-/// It falls back to a store that was set aside as corrupt, if that store now passes verification.
+fn verify(state: &State) -> Result<(), StorageError> {
+    let bytes = state.durable().content.bytes;
+    tracing::info!(target: "eraft::replica::driver::open", bytes, "verifying the state");
+    state.verify()
+}
+
+/// Opens the state, verifies it if necessary, and durably replaces a corrupt store with an empty one. The only survivor of a group never
+/// replaces its store. It falls back to a store that was set aside as corrupt, if that store now passes verification.
 async fn open_state(
     volume: &dyn Volume,
     members: &Membership,
@@ -196,8 +209,11 @@ async fn open_state(
         Err(other) => return Err(other.into()),
     };
     let error = match found {
-        Ok(state) if pointer.trust != Trust::Suspect => return Ok((pointer, state)),
-        Ok(state) => match state.verify() {
+        Ok(state) if pointer.trust != Trust::Suspect && !state.store().needs_verification() => {
+            return Ok((pointer, state));
+        }
+        Ok(state) => match verify(&state) {
+            Ok(()) if pointer.trust != Trust::Suspect => return Ok((pointer, state)),
             Ok(()) => {
                 if falls_back {
                     // This store may hold a partial snapshot, and the restored pointer would not account for it.

@@ -6,6 +6,7 @@ use super::testing::TestDisk;
 use super::tests::replica;
 use super::*;
 use crate::replica::Options;
+use crate::replica::salvage::{SalvageError, salvage};
 use crate::replica::stores::pointer::StatePointer;
 use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::types::{Index, NodeId, Term};
@@ -13,8 +14,9 @@ use eraft_machine::Content;
 use eraft_machine::view::Batch;
 use eraft_raft::founding::Place;
 use eraft_raft::{Base, Config, HardState, Membership, Position};
-use eraft_storage::Volume as _;
+use eraft_storage::leveldb::LevelDbVolume;
 use eraft_storage::memory::MemoryVolume;
+use eraft_storage::{StorageError, Volume};
 
 /// The state is ahead of the log, as after a crash between the switch to a snapshot and the log's reset.
 #[tokio::test]
@@ -76,7 +78,7 @@ async fn a_state_that_is_gone_is_fetched_and_one_that_is_not_named_is_kept() {
 }
 
 /// Writes a log into the empty `volume` that begins behind the returned base.
-async fn compacted(volume: &MemoryVolume, members: &Membership) -> Base {
+async fn compacted(volume: &dyn Volume, members: &Membership) -> Base {
     let mut opened = open(volume, Config::new(NodeId(1)), members).await.expect("it is new");
     let position = Position { index: Index(9), term: Term(4) };
     let base = Base { position, membership: members.clone() };
@@ -84,10 +86,63 @@ async fn compacted(volume: &MemoryVolume, members: &Membership) -> Base {
     base
 }
 
-async fn write(volume: &MemoryVolume, store: &str, key: &[u8], value: &[u8]) {
+async fn write(volume: &dyn Volume, store: &str, key: &[u8], value: &[u8]) {
     let mut batch = Batch::new();
     batch.put(key, value);
     volume.open(store).await.expect("it is closed").write(batch).await.expect("it writes");
+}
+
+#[tokio::test]
+async fn log_opens_although_a_compacted_entry_has_returned() {
+    let (volume, members) = (MemoryVolume::default(), Membership::of([NodeId(1), NodeId(2)]));
+    let base = compacted(&volume, &members).await;
+    let entry = eraft_raft::Entry { index: Index(9), term: Term(4), payload: eraft_raft::Payload::Noop };
+    write(&volume, "log", b"e\0\0\0\0\0\0\0\x09", &eraft_proto::raft::Entry::from(&entry).encode_to_vec())
+        .await;
+    let opened = open(&volume, Config::new(NodeId(1)), &members).await.expect("the entry is ignored");
+    assert_eq!(opened.raft.log().last(), base.position);
+}
+
+/// Returns a data directory of release 0.1.6 whose checksum lacks the key `k/returned`.
+async fn with_returned_key(members: &Membership) -> (tempfile::TempDir, LevelDbVolume) {
+    let directory = tempfile::tempdir().unwrap();
+    let volume = LevelDbVolume::open(directory.path()).unwrap();
+    let summary =
+        Summary { base: compacted(&volume, members).await, content: Content::default().with(b"k/a", b"1") };
+    write(&volume, "state.0", APPLIED_KEY, &summary.record().encode_to_vec()).await;
+    write(&volume, "state.0", b"k/a", b"1").await;
+    write(&volume, "state.0", b"k/returned", b"old").await;
+    std::fs::remove_file(directory.path().join("stores/state.0/VERIFIED")).unwrap();
+    (directory, volume)
+}
+
+#[tokio::test]
+async fn upgraded_member_with_a_returned_key_waits_for_a_snapshot_unless_salvaged_by_force() {
+    let members = Membership::of([NodeId(1), NodeId(2)]);
+    let (_directory, volume) = with_returned_key(&members).await;
+    let lacks_state =
+        async || open(&volume, Config::new(NodeId(1)), &members).await.unwrap().raft.lacks_state();
+    assert!(lacks_state().await);
+    assert!(matches!(salvage(&volume, false, |_| Ok(Vec::new())).await, Err(SalvageError::HasPeers)));
+    assert!(lacks_state().await);
+    salvage(&volume, true, |_| Ok(Vec::new())).await.unwrap();
+    assert!(!lacks_state().await);
+}
+
+#[tokio::test]
+async fn upgraded_single_node_with_returned_keys_starts_only_after_a_salvage() {
+    let members = Membership::of([NodeId(1)]);
+    let (directory, volume) = with_returned_key(&members).await;
+    write(&volume, "state.0", b"k/collected", &[0; 200_000]).await;
+    std::fs::remove_file(directory.path().join("stores/state.0/000001.values")).unwrap();
+    let start = async || open(&volume, Config::new(NodeId(1)), &members).await;
+    assert!(matches!(start().await, Err(ReplicaError::Storage(StorageError::Corrupt { .. }))));
+    let salvaged = salvage(&volume, false, |_| Ok(Vec::new())).await.unwrap();
+    assert_eq!((salvaged.expected.keys, salvaged.kept.keys), (1, 2));
+    assert_eq!(salvaged.deleted, [b"k/collected"]);
+    for is_first_start in [true, false] {
+        assert_eq!(start().await.unwrap().is_upgraded, is_first_start);
+    }
 }
 
 /// An ordinary start deleted the damaged state at once. If the others were gone for good, nothing was left.
@@ -125,7 +180,7 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
 #[tokio::test]
 async fn a_damaged_state_makes_way_for_a_snapshot_that_has_no_room_beside_it() {
     let volume = Arc::new(MemoryVolume::default());
-    compacted(&volume, &Membership::of([NodeId(1), NodeId(2)])).await;
+    compacted(&*volume, &Membership::of([NodeId(1), NodeId(2)])).await;
     let replica = replica(2, Options::default(), Arc::default(), volume).await;
     let handle = replica.handle();
     let crate::replica::Start::Member { setup, opened, inbox } = replica.start else {

@@ -169,26 +169,31 @@ impl State {
 
     /// Reads the whole store, and returns an error unless its checksum matches the one in the applied-state record.
     pub fn verify(&self) -> Result<(), StorageError> {
-        let bad =
-            |reason: String| StorageError::Corrupt { path: "the state store".to_owned(), offset: 0, reason };
-        let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
-        let mut content = Content::default();
-        loop {
-            let page = self
-                .store
-                .page(&range, WALK_PAGE.lowered(Limit::StoragePage))
-                .map_err(|error| bad(error.to_string()))?;
-            let Some((last, _)) = page.last() else { break };
-            range = range.after(last);
-            content = page.iter().fold(content, |content, (key, value)| content.with(key, value));
-        }
+        let content = self.stored_content()?;
         if content == self.durable.content {
             return Ok(());
         }
-        Err(bad(format!(
+        Err(corrupt(format!(
             "checksum mismatch: found {} keys, and the stored record lists {}",
             content.keys, self.durable.content.keys
         )))
+    }
+
+    /// Reads the whole store, and returns its checksum.
+    pub(crate) fn stored_content(&self) -> Result<Content, StorageError> {
+        let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
+        let mut content = Content::default();
+        loop {
+            let page = self.store.page(&range, WALK_PAGE.lowered(Limit::StoragePage));
+            let page = page.map_err(|error| corrupt(error.to_string()))?;
+            let Some((last, _)) = page.last() else { return Ok(content) };
+            range = range.after(last);
+            content = page.iter().fold(content, |content, (key, value)| content.with(key, value));
+        }
+    }
+
+    pub(crate) fn store(&self) -> &dyn Store {
+        &*self.store
     }
 
     /// The summary of what is applied.
@@ -343,6 +348,10 @@ impl State {
         let (flushing, recent) = (self.flushing.clone(), self.recent.clone());
         Ok(StateCopy { at: self.now.base.position, recorded: self.now.content, store, flushing, recent })
     }
+}
+
+fn corrupt(reason: String) -> StorageError {
+    StorageError::Corrupt { path: "the state store".to_owned(), offset: 0, reason }
 }
 
 /// Copies the writes of `layer`, and leaves room for the applied position.

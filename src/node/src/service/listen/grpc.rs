@@ -48,7 +48,7 @@ pub(super) fn call(
     let is_typed = method.is_some();
     let waiting = (method == Some("Lock")).then(|| shutdown.signal());
     let shutdown = matches!(method, Some("Watch" | "WatchPrefix")).then(|| shutdown.signal());
-    let timeout = request.headers().get("grpc-timeout").and_then(|value| timeout(value.to_str().ok()?));
+    let timeout = timeout_in(request.headers());
     let (calling, clock) = (service(request), clock.clone());
     let calling: Calling = match waiting {
         Some(mut shutdown) => Box::pin(async move {
@@ -98,6 +98,11 @@ fn until(mut shutdown: Signal, body: Body) -> Body {
 pub(super) fn trailers(status: &Status) -> Result<Frame<bytes::Bytes>, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+}
+
+/// The timeout of a call, if it has a valid one.
+pub fn timeout_in(headers: &HeaderMap) -> Option<Duration> {
+    timeout(headers.get("grpc-timeout")?.to_str().ok()?)
 }
 
 /// Parses a `grpc-timeout` header: at most eight digits and a unit.

@@ -46,6 +46,8 @@ pub(crate) use authenticator::Authenticator;
 #[cfg(not(madsim))]
 pub use custom::{ClientPorts, CustomService, Handler, ResponseLimit};
 #[cfg(not(madsim))]
+pub use grpc::timeout_in as grpc_timeout;
+#[cfg(not(madsim))]
 pub(super) use routes::Routes;
 #[cfg(madsim)]
 pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
