@@ -1,4 +1,4 @@
-//! Tests that the features that releases 0.1.2 to 0.1.5 added to data directories and backups still load.
+//! Tests that the features that releases 0.1.2 to 0.1.6 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
@@ -44,6 +44,11 @@ fn lock_queue_of_48a585e0_keeps_its_order() {
     assert_queue_keeps_its_order("48a585e0");
 }
 
+#[test]
+fn lock_queue_of_6e7aadca_keeps_its_order() {
+    assert_queue_keeps_its_order("6e7aadca");
+}
+
 fn assert_queue_keeps_its_order(release: &str) {
     let (home, opened, restored) = open(release, "queues");
     let queue = saved(&home, "queue.json");
@@ -73,8 +78,8 @@ fn versions_leases_and_events_of_6d821b65_open_whole() {
 }
 
 #[test]
-fn versions_leases_and_events_of_458bd485_and_48a585e0_open_whole() {
-    for release in ["458bd485", "48a585e0"] {
+fn versions_leases_and_events_of_later_releases_open_whole() {
+    for release in ["458bd485", "48a585e0", "6e7aadca"] {
         let items = restored_from_versions(release);
         assert!(
             items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0),
