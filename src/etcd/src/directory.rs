@@ -132,6 +132,11 @@ impl Directory {
         missing.into_iter().try_for_each(sync_parent)
     }
 
+    /// The directory with the log and the state of member `id`.
+    pub fn of_node(&self, id: u64) -> PathBuf {
+        self.0.join(format!("n{id}"))
+    }
+
     pub fn seed(&self) -> PathBuf {
         self.0.join(SEED_FILE)
     }
@@ -143,7 +148,7 @@ impl Directory {
             text => serde_json::from_slice(&text?)?,
         };
         // A forced recovery renames the cluster. The node reports a file that is unreadable.
-        let of_node = fs::read(self.0.join(format!("n{}", identity.id)).join(IDENTITY_FILE)).ok();
+        let of_node = fs::read(self.of_node(identity.id).join(IDENTITY_FILE)).ok();
         if let Some(of_node) = of_node.and_then(|bytes| eraft_proto::raft::Identity::decode(&bytes[..]).ok())
         {
             identity.cluster = of_node.cluster_id;

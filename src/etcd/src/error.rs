@@ -48,6 +48,7 @@ errors! {
     Unhealthy = Unavailable "etcdserver: unhealthy cluster",
     Stopped = Unavailable "etcdserver: server stopped",
     Timeout = Unavailable "etcdserver: request timed out",
+    DeadlineExceeded = DeadlineExceeded "context deadline exceeded",
     SessionExpired = Unknown "mutex: session is expired",
     NotElected = Unknown "election: not leader",
     NobodyElected = Unknown "election: no leader",

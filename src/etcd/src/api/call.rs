@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt as _};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 
 use super::metrics::Counted;
@@ -17,12 +18,18 @@ use super::wire::{Format, Outgoing, Requests};
 use super::{Api, LEADER_PATIENCE, writes};
 use crate::error::{Error, Result};
 use crate::member::Member;
+use eraft_env::BoxFuture;
 use eraft_node::service::ResponseLimit;
 
 /// A larger response is encoded outside the connection's task.
 const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 /// The interval at which a stream checks whether clients have read enough of their responses.
 const ROOM_POLL: Duration = Duration::from_millis(50);
+/// The time in which an interrupted call may undo its effects. A shutdown waits longer for its calls.
+const UNDO_MAX: Duration = Duration::from_secs(1);
+
+/// Resolves when a waiting call must undo its effects and return this error.
+pub type Interruption = BoxFuture<Error>;
 
 pub struct Call {
     pub api: Arc<Api>,
@@ -30,6 +37,7 @@ pub struct Call {
     pub format: Format,
     /// Whether the client would rather get an error than wait while this member has no leader.
     pub needs_leader: bool,
+    pub deadline: Option<Instant>,
     pub limit: ResponseLimit,
     pub requests: Option<Requests>,
 }
@@ -42,7 +50,7 @@ impl Call {
         self.requests.take().ok_or(Error::Stopped)
     }
 
-    fn fail(self, error: &Error) -> Response {
+    pub fn fail(self, error: &Error) -> Response {
         self.counted.end(error.code());
         self.format.failure(error.code(), &error.to_string())
     }
@@ -64,7 +72,11 @@ impl Call {
             let limit = &self.limit;
             let admit =
                 |bytes| if limit.fits(bytes) || !may_refuse { Ok(()) } else { Err(Error::TooManyRequests) };
-            let response = handler(self.api.member.clone(), request).await?;
+            let response = tokio::select! {
+                biased;
+                response = handler(self.api.member.clone(), request) => response?,
+                error = expiry(self.deadline) => return Err(error),
+            };
             let bytes = response.encoded_len();
             admit(bytes)?;
             let format = self.format;
@@ -87,35 +99,44 @@ impl Call {
         }
     }
 
-    /// Resolves when a call without a timeout should continue at another member.
+    /// Resolves when a call that may last indefinitely has reached its deadline, or should continue at another member.
     fn interrupted(&self) -> impl Future<Output = Error> + use<> {
         let member = self.api.member.clone();
-        let needs_leader = self.needs_leader;
+        let (needs_leader, deadline) = (self.needs_leader, self.deadline);
         async move {
             tokio::select! {
                 biased;
                 () = member.stopping.wait() => Error::Stopped,
                 () = member.leader_lost(), if needs_leader => Error::NoLeader,
+                error = expiry(deadline) => error,
             }
         }
     }
 
     /// Serves a write that may wait indefinitely.
-    pub async fn waiting<Q, A, F>(self, handler: fn(Arc<Member>, Q) -> F) -> Response
+    pub async fn waiting<Q, A, F>(self, handler: fn(Arc<Member>, Q, Interruption) -> F) -> Response
     where
         Q: Message + Default + DeserializeOwned,
         A: Message + Serialize + 'static,
         F: Future<Output = Result<A>>,
     {
-        let interrupted = self.interrupted();
+        let (interruption, interrupted) = (Box::pin(self.interrupted()), self.interrupted());
+        let abandoned = async {
+            let error = interrupted.await;
+            // Without a leader, nothing can be undone.
+            if error != Error::NoLeader {
+                sleep(UNDO_MAX).await;
+            }
+            error
+        };
         let interruptible = move |member, request| async move {
             tokio::select! {
                 biased;
-                response = handler(member, request) => response,
-                error = interrupted => Err(error),
+                response = handler(member, request, interruption) => response,
+                error = abandoned => Err(error),
             }
         };
-        self.unary(interruptible, writes).await
+        Self { deadline: None, ..self }.unary(interruptible, writes).await
     }
 
     pub async fn streaming<A: Outgoing, S>(mut self, handler: fn(Arc<Member>, Requests) -> S) -> Response
@@ -150,6 +171,14 @@ impl Call {
     }
 }
 
+async fn expiry(deadline: Option<Instant>) -> Error {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+    Error::DeadlineExceeded
+}
+
 /// Encodes the next message of a stream. A stream cannot skip one, so it waits while the unread responses are at their limit.
 async fn encode_item(
     api: &Api,
@@ -177,6 +206,6 @@ async fn encode_item(
 
 async fn await_room(limit: &ResponseLimit, bytes: usize) {
     while !limit.fits(bytes) {
-        tokio::time::sleep(ROOM_POLL).await;
+        sleep(ROOM_POLL).await;
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::Stream;
 
+use super::call::Interruption;
 use super::kv;
 use super::locks::{Held, acquire, delete, holder_of, if_created_at, without_code};
 use super::wire::Requests;
@@ -16,9 +17,14 @@ use crate::proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
-pub async fn campaign(member: Arc<Member>, request: CampaignRequest) -> Result<CampaignResponse> {
+pub async fn campaign(
+    member: Arc<Member>,
+    request: CampaignRequest,
+    interruption: Interruption,
+) -> Result<CampaignResponse> {
     let CampaignRequest { name, lease, value } = request;
-    let Held { own, header } = acquire(member, &name, lease, Some(value)).await.map_err(without_code)?;
+    let Held { own, header } =
+        acquire(member, &name, lease, Some(value), interruption).await.map_err(without_code)?;
     let leader = LeaderKey { name, key: own.key, rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header, leader: Some(leader) })
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Code;
 
+use super::call::Interruption;
 use super::{kv, lease};
 use crate::error::{Error, Result};
 use crate::member::{Member, Subscription};
@@ -23,8 +24,13 @@ use eraft_base::mutants::{Mutants, mutate};
 /// The TTL of the lease for a caller that has none.
 const DEFAULT_TTL: i64 = 60;
 
-pub async fn lock(member: Arc<Member>, request: LockRequest) -> Result<LockResponse> {
-    let held = acquire(member, &request.name, request.lease, None).await.map_err(without_code)?;
+pub async fn lock(
+    member: Arc<Member>,
+    request: LockRequest,
+    interruption: Interruption,
+) -> Result<LockResponse> {
+    let held =
+        acquire(member, &request.name, request.lease, None, interruption).await.map_err(without_code)?;
     Ok(LockResponse { header: held.header, key: held.own.key })
 }
 
@@ -34,9 +40,13 @@ pub async fn unlock(member: Arc<Member>, request: UnlockRequest) -> Result<Unloc
     Ok(UnlockResponse { header: deleted.map_err(without_code)?.header })
 }
 
-/// In etcd, these services lose the code of every error. The code that tells clients to retry is kept here.
+/// In etcd, these services lose the code of every error but a timeout. The code that tells clients to retry is kept here too.
 pub fn without_code(error: Error) -> Error {
-    if error.code() == Code::Unavailable { error } else { Error::WithoutCode(Box::new(error)) }
+    if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
+        error
+    } else {
+        Error::WithoutCode(Box::new(error))
+    }
 }
 
 /// Reads the key that holds the lock `name`.
@@ -86,7 +96,13 @@ pub struct Held {
 }
 
 /// Waits until `lease` holds the lock `name`. Sets the key's `value` if there is one.
-pub async fn acquire(member: Arc<Member>, name: &[u8], mut lease: i64, value: Option<Bytes>) -> Result<Held> {
+pub async fn acquire(
+    member: Arc<Member>,
+    name: &[u8],
+    mut lease: i64,
+    value: Option<Bytes>,
+    mut interruption: Interruption,
+) -> Result<Held> {
     if lease == 0 {
         lease = lease::grant(member.clone(), pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
@@ -109,7 +125,12 @@ pub async fn acquire(member: Arc<Member>, name: &[u8], mut lease: i64, value: Op
                 continue;
             }
         }
-        match place.await_turn().await {
+        let turn = tokio::select! {
+            biased;
+            turn = place.await_turn() => turn,
+            error = &mut interruption => place.leave(error).await,
+        };
+        match turn {
             // The caller's earlier call has withdrawn the key that this one had adopted.
             Err(Error::SessionExpired) if place.is_adopted => {}
             result => return result.map(|()| Held { own: place.own.clone(), header: place.header }),
@@ -187,15 +208,22 @@ impl Place {
         }
         Ok(())
     }
-}
 
-impl Drop for Place {
-    fn drop(&mut self) {
-        // The caller of a member that shuts down finds its place again through another one.
-        if !self.is_waiting || self.member.stopping.is_set() {
-            return;
+    /// Withdraws the key, and only then fails with `error`, so that a failed call does not hold the lock later. If the key's turn has
+    /// come meanwhile, the call succeeds instead.
+    async fn leave(&mut self, error: Error) -> Result<()> {
+        let Ok(mut response) = kv::txn(self.member.clone(), self.withdrawal()).await else {
+            return Err(error);
+        };
+        (self.is_waiting, self.header) = (false, response.header);
+        match response.responses.pop().and_then(|op| op.response) {
+            Some(Response::ResponseTxn(is_first)) if is_first.succeeded => Ok(()),
+            _ => Err(error),
         }
-        // A retry of the call may have been granted the lock with this key by now, so only a key behind another one is deleted.
+    }
+
+    /// A retry of the call may have been granted the lock with this key by now, so only a key behind another one is deleted.
+    fn withdrawal(&self) -> pb::TxnRequest {
         let is_first = pb::Compare {
             range_end: self.queue.range_end.clone(),
             result: CompareResult::Greater.into(),
@@ -206,9 +234,16 @@ impl Drop for Place {
             success: Vec::new(),
             failure: operations([delete(&self.own.key)]),
         };
-        let request =
-            if_created_at(&self.own.key, self.own.create_revision, Request::RequestTxn(unless_first));
-        let member = self.member.clone();
+        if_created_at(&self.own.key, self.own.create_revision, Request::RequestTxn(unless_first))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if !self.is_waiting {
+            return;
+        }
+        let (member, request) = (self.member.clone(), self.withdrawal());
         tokio::spawn(async move {
             while !member.stopping.is_set()
                 && matches!(

@@ -20,8 +20,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request};
+use hyper::{HeaderMap, Method, Request};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tonic::Code;
 
 use self::call::Call;
@@ -32,7 +33,7 @@ use crate::member::Member;
 use crate::proto::pb;
 use eraft_env::BoxFuture;
 use eraft_node::process::admin::Watch;
-use eraft_node::service::{Handler, grpc_frame};
+use eraft_node::service::{Handler, grpc_frame, grpc_timeout};
 
 /// etcd accepts gRPC messages that exceed its request limit by this much, and refuses them with another error.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
@@ -160,18 +161,26 @@ impl Api {
                 let needs_leader = ["hasleader", "grpc-metadata-hasleader"]
                     .iter()
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
+                // A gRPC client cancels its call itself.
+                let has_timeout = matches!(format, Format::Json) && headers.contains_key("grpc-timeout");
+                let deadline = if has_timeout { deadline_in(headers) } else { Ok(None) };
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
                 let counted = self.calls[route].start(self.has_latency_metrics);
                 let limit = request.extensions_mut().remove().expect("the listener adds it");
                 let requests = Requests::new(request.into_body(), format, bytes_max);
-                return (ROUTES[route].call)(Call {
+                let call = Call {
                     api: self,
                     counted,
                     format,
                     needs_leader,
                     limit,
+                    deadline: None,
                     requests: Some(requests),
-                });
+                };
+                match deadline {
+                    Ok(deadline) => return (ROUTES[route].call)(Call { deadline, ..call }),
+                    Err(error) => call.fail(&error),
+                }
             }
             Some(_) => format.failure(Code::Unimplemented, "Method Not Allowed"),
             None if gateway
@@ -184,6 +193,13 @@ impl Api {
         };
         Box::pin(std::future::ready(refusal))
     }
+}
+
+/// The end of a JSON call with the header `Grpc-Timeout`. As in etcd, a timeout of zero means none.
+fn deadline_in(headers: &HeaderMap) -> Result<Option<Instant>> {
+    let problem = "the header Grpc-Timeout must have up to eight digits and a unit, as in 5S or 500m";
+    let timeout = grpc_timeout(headers).ok_or_else(|| Error::Malformed(problem.to_owned()))?;
+    Ok((!timeout.is_zero()).then(|| Instant::now() + timeout))
 }
 
 /// Whether `request` asks for health or metrics.

@@ -190,6 +190,7 @@ fn trailers(status: &Status) -> HeaderMap {
 
 fn http_status(code: Code) -> StatusCode {
     match code {
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,

@@ -1,6 +1,7 @@
 //! The `eraft-etcd` command. Without a subcommand it takes etcd's flags and runs a member.
 
 mod import;
+mod salvage;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -11,12 +12,16 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::import::{Import, ImportError};
+pub(crate) use self::salvage::Salvage;
 use crate::config::{self, Config, ConfigError, Initial};
 use crate::directory::Bump;
 use crate::server::{self, Server, StartError, StopError};
 use crate::snapshot::Summary;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
-use eraft_node::process::{allocator, logging, panics, supervisor};
+use eraft_node::process::{self, allocator, logging, panics, supervisor};
+use eraft_node::replica::ReplicaError;
+use eraft_node::service::node::NodeError;
+use eraft_storage::StorageError;
 
 const USAGE: &str = "\
 Serves etcd 3.5's v3 API on one Raft group of eraft.
@@ -26,6 +31,7 @@ Usage:
   eraft-etcd import --endpoints URL FILE              save the keys and leases of a running etcd in a snapshot file
   eraft-etcd snapshot restore FILE --data-dir DIR     prepare a member of a new cluster that starts from a snapshot file
   eraft-etcd snapshot status FILE                     verify a snapshot file, and print its hash, revision, keys and size
+  eraft-etcd salvage --data-dir DIR                   let a member start whose state no longer matches its checksum
   eraft-etcd --version
 
 Each flag of a member can also be set by a variable, such as ETCD_DATA_DIR for --data-dir. etcd's tuning flags are ignored with a warning.
@@ -56,6 +62,11 @@ enum Command {
     /// Work with snapshot files. `etcdctl snapshot save` saves one
     #[command(subcommand)]
     Snapshot(Snapshot),
+    /// Let a member start whose state no longer matches its checksum, so that its data can be saved
+    ///
+    /// Keys whose values are unreadable are lost, so copy the directory first. The command also removes the deleted keys that have
+    /// returned under release 0.1.6 or earlier, and accepts all other records. A member of a larger cluster is repaired automatically.
+    Salvage(Salvage),
 }
 
 #[derive(Subcommand)]
@@ -133,10 +144,21 @@ pub fn main() -> ExitCode {
     outlive_file_limit();
     exit_on_signals_as_init();
     let Err(failure) = run(std::env::args_os().collect()) else { return ExitCode::SUCCESS };
-    let _ = writeln!(std::io::stderr(), "eraft-etcd: {failure}");
+    let _ = writeln!(std::io::stderr(), "eraft-etcd: {failure}{}", advice(&failure));
     let is_usage =
         failure.is::<ConfigError>() || matches!(failure.downcast_ref(), Some(StartError::Config(_)));
     ExitCode::from(if is_usage { 2 } else { 1 })
+}
+
+fn advice(failure: &Failure) -> &'static str {
+    match failure.downcast_ref() {
+        Some(StartError::Node(process::StartError::Node(NodeError::Replica(ReplicaError::Storage(
+            StorageError::Corrupt { .. },
+        ))))) => {
+            "; replace this member, or if it is the only one, restore a snapshot or see `eraft-etcd salvage --help`"
+        }
+        _ => "",
+    }
 }
 
 fn say(text: impl std::fmt::Display) {
@@ -146,7 +168,7 @@ fn say(text: impl std::fmt::Display) {
 /// As with etcdutl, the output format may precede the subcommand.
 fn has_subcommand(arguments: &[OsString]) -> bool {
     let first = arguments.get(1).and_then(|first| first.to_str()?.split('=').next());
-    matches!(first, Some("import" | "snapshot" | "-w" | "--write-out"))
+    matches!(first, Some("import" | "salvage" | "snapshot" | "-w" | "--write-out"))
 }
 
 fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
@@ -165,6 +187,11 @@ fn run(arguments: Vec<OsString>) -> Result<(), Failure> {
 async fn run_command(Invocation { write_out, command }: Invocation) -> Result<(), Failure> {
     match command {
         Command::Import(import) => say(import.run().await?),
+        Command::Salvage(salvage) => {
+            let salvaged = salvage.run().await;
+            say(salvaged
+                .map_err(|error| format!("cannot salvage {}: {error}", salvage.data_dir.display()))?);
+        }
         Command::Snapshot(Snapshot::Status { file }) => {
             let summary = Summary::of(&file)
                 .map_err(|error| format!("cannot use the snapshot {}: {error}", file.display()))?;

@@ -31,6 +31,14 @@ pub fn read(path: &str) -> Result<Vec<Setting>, ConfigError> {
     }
 }
 
+/// Reads a whole number that may be written as `8_000` or `8.0e+03`, as templates of configuration files produce.
+pub fn integer(text: &str) -> Option<i64> {
+    /// A larger float may have been rounded.
+    const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    let number: f64 = text.replace('_', "").parse().ok()?;
+    (number.fract() == 0.0 && number.abs() < EXACT_MAX).then_some(number as i64)
+}
+
 /// The flag for `key` in a section about TLS, or `None` for any other section.
 fn security_flag(section: &str, key: &str) -> Option<String> {
     match (section, key) {

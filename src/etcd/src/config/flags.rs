@@ -156,6 +156,13 @@ fn find(name: &str) -> Option<(&'static str, &'static str, Handling)> {
     all().find(|(known, ..)| *known == name)
 }
 
+/// Whether a key of the peers' TLS section is a whole flag that restricts no access beyond what peer TLS always does.
+fn is_misplaced_flag(prefixed: &str) -> bool {
+    prefixed.strip_prefix("peer-").and_then(find).is_some_and(|(name, _, handling)| {
+        !matches!(handling, Handling::Refused(_)) || name == "peer-auto-tls"
+    })
+}
+
 fn marks_switch(default: &str) -> bool {
     matches!(default, "true" | "false")
 }
@@ -244,9 +251,18 @@ impl Flags {
     }
 
     fn with_file(mut self, settings: Vec<file::Setting>) -> Result<Self, ConfigError> {
+        let is_set = |flag: &str| settings.iter().any(|setting| setting.flag == flag);
+        let (has_client_ca, has_peer_ca) = (is_set("trusted-ca-file"), is_set("peer-trusted-ca-file"));
         for file::Setting { flag, value, place, is_security } in settings {
             let Some((name, default, _)) = find(&flag) else {
-                if is_security {
+                // etcd ignores every unknown key. Here, one in a TLS section is refused if it may be meant to keep somebody out.
+                let is_harmless = match flag.as_str() {
+                    // The old name of trusted-ca-file.
+                    "ca-file" => has_client_ca,
+                    "peer-ca-file" => has_peer_ca,
+                    _ => switch(&value) == Some(false) || is_misplaced_flag(&flag),
+                };
+                if is_security && !is_harmless {
                     return Err(ConfigError::new(place, format!("unknown setting; {NOT_ENFORCED}")));
                 }
                 self.warnings.push(format!("ignoring the unknown setting {place}"));
@@ -258,6 +274,9 @@ impl Flags {
                 "y" | "yes" | "on" if is_switch => "true".to_owned(),
                 "n" | "no" | "off" if is_switch => "false".to_owned(),
                 _ if name == "watch-progress-notify-interval" && value.parse::<u64>().is_ok() => value + "ns",
+                _ if default.parse::<i64>().is_ok() => {
+                    file::integer(&value).map_or(value, |number| number.to_string())
+                }
                 _ => value,
             };
             self.given.insert(name, (value, place));
@@ -268,6 +287,9 @@ impl Flags {
     /// Normalizes switches, and reports the flags that are ignored or refused.
     fn check(&mut self) -> Result<(), ConfigError> {
         for (name, default, handling) in all() {
+            // As in etcd, certificate files take precedence over generated ones.
+            let has_certificate = |prefix| !self.text(&format!("{prefix}cert-file")).is_empty();
+            let is_overridden = name.strip_suffix("auto-tls").is_some_and(has_certificate);
             let Some((value, place)) = self.given.get_mut(name) else { continue };
             if marks_switch(default) {
                 *value = switch(value)
@@ -280,6 +302,9 @@ impl Flags {
                     .push(format!("ignoring {place}; every lease gets its full TTL again after an election")),
                 Handling::Ignored => {
                     self.warnings.push(format!("ignoring {place}, which has no effect in eraft-etcd"))
+                }
+                Handling::Refused(_) if is_overridden && value != default => {
+                    self.warnings.push(format!("ignoring {place}, because certificate files are set"))
                 }
                 Handling::Refused(reason) if value != default && !value.is_empty() => {
                     return Err(ConfigError::new(&*place, reason));

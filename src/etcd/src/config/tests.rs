@@ -143,6 +143,39 @@ fn config_file_replaces_flags() {
 }
 
 #[test]
+fn config_file_ignores_harmless_tls_keys_with_a_warning() {
+    let with = |extra: &str| {
+        parse_file(&format!(
+            "listen-peer-urls: https://a:1\ninitial-advertise-peer-urls: https://a:1\npeer-transport-security:\n  cert-file: c\n  \
+             key-file: k\n  trusted-ca-file: ca\n  {extra}"
+        ))
+    };
+    for extra in [
+        "auto-tls: true",
+        "peer-auto-tls: true",
+        "peer-client-cert-auth: true",
+        "ca-file: ca",
+        "verify: false",
+    ] {
+        let config = with(extra).unwrap();
+        assert!(config.peer_tls.is_some() && config.warnings[1].contains(":7 "), "{:?}", config.warnings);
+    }
+    for extra in ["peer-cert-allowed-cn: a", "allowed-cns: a"] {
+        assert!(with(extra).is_err(), "{extra}");
+    }
+    assert!(parse_file("peer-transport-security: {auto-tls: true}").is_err());
+}
+
+#[test]
+fn config_file_takes_whole_numbers_in_any_decimal_spelling() {
+    let quota =
+        |text| parse_file(&format!("quota-backend-bytes: {text}")).ok().map(|config| config.quota_bytes);
+    assert!(quota("8589934592").is_some());
+    assert_eq!(["8_589_934_592", "8.589934592e+09"].map(quota), [quota("8589934592"); 2]);
+    assert_eq!(["1.5", "1e30", "nan", "inf"].map(quota), [None; 4]);
+}
+
+#[test]
 fn config_file_errors_name_their_line() {
     for (text, place) in [
         ("name: a\npeer-transport-security:\n  allowed-cn: [a]", ":3 (peer-transport-security.allowed-cn)"),

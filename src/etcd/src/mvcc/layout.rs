@@ -19,6 +19,7 @@ use eraft_machine::view::{KeyRange, View, ViewError};
 
 pub const META: &[u8] = b"m";
 pub const LEASES: &[u8] = b"l";
+pub const ATTACHMENTS: &[u8] = b"a";
 
 pub fn live(key: &[u8]) -> Vec<u8> {
     [b"k", key].concat()
@@ -77,7 +78,14 @@ pub fn lease(id: i64) -> Vec<u8> {
 }
 
 pub fn attachment(lease: i64, key: &[u8]) -> Vec<u8> {
-    [&b"a"[..], &lease.to_be_bytes(), key].concat()
+    [ATTACHMENTS, &lease.to_be_bytes(), key].concat()
+}
+
+/// The inverse of [`attachment`].
+pub fn split_attachment(stored: &[u8]) -> Result<(i64, &[u8]), ViewError> {
+    let parts = stored.strip_prefix(ATTACHMENTS).and_then(<[u8]>::split_first_chunk);
+    let (lease, key) = parts.ok_or_else(|| corrupt(stored, "not a key of an attachment"))?;
+    Ok((i64::from_be_bytes(*lease), key))
 }
 
 pub fn note(name: &str) -> Vec<u8> {

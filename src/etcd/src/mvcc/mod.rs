@@ -3,6 +3,7 @@
 mod history;
 pub mod layout;
 pub mod read;
+mod stale;
 mod txn;
 mod views;
 
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 pub use self::history::{after_lost_writes, entry_after_recovery};
+pub use self::stale::stale_records;
 pub use self::txn::branch;
 use self::views::Overlay;
 use crate::error::{Error, Result};

@@ -281,3 +281,23 @@ m=\x08\x03\x10\x01\x18\x01
 ";
     assert_eq!(stored.collect::<String>(), expected);
 }
+
+#[test]
+fn stale_records_are_exactly_the_returned_ones_before_and_after_a_compaction() {
+    let mut store = Store::default();
+    store.run(Operation::Grant(Lease { id: 7, ttl: 60, ..Lease::default() }));
+    for key in [b"a", b"a", b"b", b"z"] {
+        store.run(Operation::Put(put(key, 7)));
+    }
+    let returned = [layout::attachment(7, b"b"), layout::attachment(7, b"z"), layout::live(b"z")];
+    let records = returned.clone().map(|key| (key.clone(), store.pairs[&key].clone()));
+    store.run(Operation::Put(put(b"b", 0)));
+    store.run(Operation::DeleteRange(delete_from(b"z")));
+    for operation in [Operation::Compact(store.meta().revision), Operation::Sweep(100)] {
+        store.run(operation);
+        assert_eq!(stale_records(&store.pairs), Ok(Vec::new()));
+        let mut corrupt = store.pairs.clone();
+        corrupt.extend(records.clone());
+        assert_eq!(stale_records(&corrupt).unwrap(), returned);
+    }
+}

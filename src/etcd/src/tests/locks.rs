@@ -91,3 +91,36 @@ async fn lock_that_times_out_without_a_quorum_leaves_no_key() {
     soon(cluster.start(follower, cluster.config(follower, "")).await.unwrap().0).await;
     assert_eq!(cluster.contents(leader).await, before);
 }
+
+/// Regression: the key stayed in the queue, and later held the lock without its caller's knowledge.
+#[tokio::test]
+async fn lock_that_fails_at_a_shutdown_leaves_no_key() {
+    let mut cluster = Cluster::started(1, QUICK).await;
+    cluster.lock(0, 0).await.await.unwrap().unwrap();
+    let (holder, _) = cluster.contents(0).await;
+    let waiter = cluster.lock(0, 2).await;
+    cluster.stop(0).await;
+    assert_eq!(soon(waiter).await.unwrap().unwrap_err().code(), tonic::Code::Unavailable);
+    cluster.start_all().await;
+    assert_eq!(cluster.contents(0).await.0, holder);
+}
+
+#[tokio::test]
+async fn json_calls_end_at_their_grpc_timeout_and_leave_no_key() {
+    let cluster = Cluster::started(1, QUICK).await;
+    cluster.lock(0, 0).await.await.unwrap().unwrap();
+    let (holder, _) = cluster.contents(0).await;
+    let body = r#"{"name":"am9i"}"#;
+    for (path, timeout, expected) in [
+        ("lock/lock", "200m", "504 Gateway Timeout"),
+        ("election/campaign", "200m", "504 Gateway Timeout"),
+        ("election/observe", "200m", "context deadline exceeded"),
+        ("lock/lock", "1s", "400 Bad Request"),
+    ] {
+        let head =
+            format!("POST /v3/{path} HTTP/1.0\r\nGrpc-Timeout: {timeout}\r\nContent-Length: {}", body.len());
+        let response = cluster.exchange(0, &format!("{head}\r\n\r\n{body}")).await;
+        assert!(response.contains(expected), "{path}: {response}");
+        assert_eq!(cluster.contents(0).await.0, holder);
+    }
+}

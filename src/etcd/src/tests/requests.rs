@@ -66,9 +66,14 @@ impl Cluster {
     }
 
     pub async fn page(&self, member: usize, path: &str) -> String {
+        self.exchange(member, &format!("GET {path} HTTP/1.0\r\n\r\n")).await
+    }
+
+    /// Sends the text of an HTTP/1.0 request, and returns that of the response.
+    pub async fn exchange(&self, member: usize, request: &str) -> String {
         let (mut stream, mut page) =
             (TcpStream::connect(("127.0.0.1", self.ports[member].0)).await.unwrap(), String::new());
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
         soon(stream.read_to_string(&mut page)).await.unwrap();
         page
     }

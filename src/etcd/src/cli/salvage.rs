@@ -1,0 +1,36 @@
+//! `eraft-etcd salvage`: lets a member start whose state no longer matches its checksum.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use super::Failure;
+use crate::directory::Directory;
+use crate::mvcc::stale_records;
+use eraft_node::replica::salvage::{Salvaged, salvage};
+use eraft_storage::leveldb::LevelDbVolume;
+
+#[derive(clap::Args)]
+pub struct Salvage {
+    /// The data directory of the stopped member
+    #[arg(long, value_name = "DIR", env = "ETCD_DATA_DIR")]
+    pub data_dir: PathBuf,
+    /// Salvage a member of a larger cluster. Use this only if no other member has an intact state
+    #[arg(long)]
+    pub force: bool,
+}
+
+impl Salvage {
+    pub async fn run(&self) -> Result<Salvaged, Failure> {
+        let directory = Directory::open(&self.data_dir)?;
+        let identity = directory.identity()?.ok_or("it holds no member; pass the member's --data-dir")?;
+        let path = directory.of_node(identity.id);
+        let owner = std::fs::metadata(&path)?.uid();
+        if owner != rustix::process::geteuid().as_raw() {
+            return Err(format!(
+                "it belongs to user {owner}, who could not open the new files; run the command as that user"
+            )
+            .into());
+        }
+        Ok(salvage(&LevelDbVolume::open(&path)?, self.force, stale_records).await?)
+    }
+}
