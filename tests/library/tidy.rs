@@ -138,7 +138,7 @@ const SIM_LAYERS: Layers = &[
 const TORTURE_LAYERS: Layers = &[
     &["shim", "net", "delivery", "judge"],
     &["cluster"],
-    &["world"],
+    &["world", "deletions"],
     &["arena"],
     &["shell"],
     &["cli", "main", "bin"],

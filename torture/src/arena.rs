@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::layout::Layout;
 use crate::cluster::{Cluster, Setup, status};
+use crate::deletions::Deletions;
 use crate::delivery::{self, Shortfall};
 use crate::judge::{Judgement, judge};
 use crate::net::Net;
@@ -99,6 +100,16 @@ impl Arena {
     /// Prepares a cluster for `plan` and for other plans with the same cluster configuration. `all` lists the
     /// plans whose faults it must support. No process starts before [`Arena::round`].
     pub fn new(start: Start, plan: &Plan, all: &[Plan]) -> Result<Self, String> {
+        Self::with_arguments(start, plan, all, &[])
+    }
+
+    /// Like [`Arena::new`], with `further` arguments for every node.
+    pub(crate) fn with_arguments(
+        start: Start,
+        plan: &Plan,
+        all: &[Plan],
+        further: &[&str],
+    ) -> Result<Self, String> {
         let io = |error: std::io::Error| format!("preparing the cluster: {error}");
         let home = tempfile::Builder::new().prefix("eraft-torture-").tempdir().map_err(io)?;
         let faults = || all.iter().flat_map(|plan| &plan.faults);
@@ -117,7 +128,8 @@ impl Arena {
             variables.push(("ERAFT_LOG_LEVEL".to_owned(), "info,eraft::raft=debug".to_owned()));
         }
         let shortfall = Shortfall::of(all, shim.is_some());
-        let (home_path, arguments) = (home.path().to_owned(), node_arguments(plan));
+        let (home_path, mut arguments) = (home.path().to_owned(), node_arguments(plan));
+        arguments.extend(further.iter().map(ToString::to_string));
         let mutants = start.mutant.map(Mutants::with).unwrap_or_default();
         let setup = Setup { eraft: start.eraft, home: home_path, arguments, variables, mutants, shim };
         let (layout, listeners) = Layout::new(&plan.configuration.cluster).map_err(io)?;
@@ -169,6 +181,29 @@ impl Arena {
             world.sweep().await?;
         }
         Ok(Round { remains, judgement, history })
+    }
+
+    /// Like [`Arena::round`], while `deletions` runs. Then restores all nodes, and checks what they store.
+    pub(crate) async fn round_with(
+        &mut self,
+        deletions: &mut Deletions,
+        seed: u64,
+        plan: Plan,
+        prefix: &str,
+        title: &str,
+    ) -> Result<Round, String> {
+        let mut round = tokio::select! {
+            biased;
+            round = self.round(seed, plan, prefix, title) => round?,
+            never = deletions.run() => match never {},
+        };
+        if round.judgement.violation.is_none() {
+            self.recover().await?;
+            if let Err(violation) = deletions.check().await {
+                round.judgement = judge(&round.history, &round.remains.clients, Some(violation), title)?;
+            }
+        }
+        Ok(round)
     }
 
     /// Restores all nodes before the next round. That round may destroy some nodes' data, so this waits until

@@ -17,6 +17,7 @@
 pub mod arena;
 pub mod cli;
 pub mod cluster;
+mod deletions;
 pub mod delivery;
 pub mod judge;
 pub mod net;

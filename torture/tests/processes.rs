@@ -74,13 +74,14 @@ fn run(text: &str, arguments: &[&str]) -> (Output, Value, tempfile::TempDir) {
 
 #[test]
 fn a_cluster_survives_a_kill_a_cut_and_a_pause_of_its_leader() {
-    let (output, said, _home) = run(SCENARIO, &["--strict"]);
+    let (output, said, _home) = run(SCENARIO, &["--strict", "--deletions"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}{said:#}");
     for (fault, count) in [("node.kill", 1), ("net.partition", 2), ("node.pause", 1)] {
         assert_eq!(said["faults"][fault], count, "{said:#}");
     }
     assert!(said["acknowledged"].as_u64() > Some(100), "{said:#}");
+    assert!(said["deleted"].as_u64() > Some(0) && said["backups"].as_u64() > Some(0), "{said:#}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Failure, program};
 use crate::arena::{Arena, Round, Start, keep_logs};
+use crate::deletions::{self, Deletions};
 use crate::delivery;
 
 /// The number of seeds whose plans are checked for undeliverable faults before a timed run.
@@ -50,6 +51,10 @@ pub(super) struct Arguments {
     /// Inject only these kinds of faults, such as node.kill,net.*.
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     only: Vec<String>,
+    /// Also write keys, and delete them during backups. After each round, check that they stay deleted and that all replicas
+    /// store the same state. Not supported for scenarios with `steps` or `spares`.
+    #[arg(long)]
+    deletions: bool,
     /// Fail if any part of the scenario cannot be applied to real processes, or has no effect on them.
     #[arg(long)]
     strict: bool,
@@ -88,6 +93,11 @@ pub(super) struct Summary {
     pub(super) wall_seconds: f64,
     pub(super) operations: u64,
     acknowledged: u64,
+    /// The keys that `--deletions` has deleted, and the backups that it has saved.
+    #[serde(default)]
+    deleted: usize,
+    #[serde(default)]
+    backups: u64,
     /// Faults that had an effect, by their kind.
     pub(super) faults: BTreeMap<String, u64>,
     /// Faults that were approximated by another mechanism.
@@ -124,6 +134,9 @@ impl Summary {
         ];
         if self.rounds > 1 {
             facts.insert(2, ("rounds", self.rounds.to_string()));
+        }
+        if self.deleted > 0 {
+            facts.push(("deletions", format!("{} keys, beside {} backups", self.deleted, self.backups)));
         }
         facts.extend(self.delivered_otherwise.iter().map(|fault| ("approximated", fault.clone())));
         facts.extend(self.not_delivered.iter().map(|fault| ("not delivered", fault.clone())));
@@ -162,10 +175,16 @@ fn keep_only(plan: &mut Plan, patterns: &[String]) -> Result<(), Failure> {
 }
 
 /// The scenario with clients that do next to nothing. No other draw changes.
-pub(super) fn idle(scenario: &Scenario) -> Scenario {
+fn idle(scenario: &Scenario) -> Scenario {
     let mut idle = scenario.clone();
     idle.workload.operations = Setting::Fixed(0);
     idle
+}
+
+/// Whether a round uses its cluster up: a script begins with a new one, and spare machines join once.
+pub(super) fn uses_up(source: &Source, seed: u64) -> bool {
+    let cluster = Plan::new(&idle(&source.scenario), seed).configuration.cluster;
+    !source.scenario.steps.is_empty() || cluster.spares > 0
 }
 
 /// What is run.
@@ -177,6 +196,7 @@ pub(super) struct Job {
     pub(super) eraft: PathBuf,
     pub(super) mutant: Option<MutantId>,
     pub(super) only: Vec<String>,
+    pub(super) has_deletions: bool,
 }
 
 impl Job {
@@ -215,10 +235,15 @@ impl Job {
             let message = "--minutes: a scenario with `steps` needs a fresh cluster and can run only once; omit --minutes";
             return Err(Failure::usage(message));
         }
+        if self.has_deletions && uses_up(&self.source, self.seed) {
+            let message = "--deletions: the nodes of a scenario with `steps` or `spares` cannot all be restored for the check; omit --deletions";
+            return Err(Failure::usage(message));
+        }
         let seeds = self.seed..self.seed + if self.time.is_some() { SOAK_PLANS } else { 1 };
         let plans = seeds.map(|seed| self.idle_plan(seed)).collect::<Result<Vec<_>, _>>()?;
         let start = Start { eraft: self.eraft.clone(), mutant: self.mutant, seed: self.seed };
-        Arena::new(start, &plans[0], &plans).map_err(Failure::internal)
+        let arguments: &[&str] = if self.has_deletions { &deletions::NODE_ARGUMENTS } else { &[] };
+        Arena::with_arguments(start, &plans[0], &plans, arguments).map_err(Failure::internal)
     }
 
     /// Runs it, up to the first violation.
@@ -232,6 +257,8 @@ impl Job {
             wall_seconds: 0.0,
             operations: 0,
             acknowledged: 0,
+            deleted: 0,
+            backups: 0,
             faults: BTreeMap::new(),
             delivered_otherwise: arena.shortfall.otherwise.clone(),
             not_delivered: arena.shortfall.missing.clone(),
@@ -239,12 +266,18 @@ impl Job {
             files: Vec::new(),
             again: String::new(),
         };
+        let mut deletions = Deletions::new(arena.cluster.clone());
         for seed in self.seed.. {
             let title = format!("{}, seed {seed}, on real processes", self.source.scenario.name);
             let prefix = self.time.map_or(String::new(), |_| format!("r{seed}."));
             let plan = self.plan(seed)?;
             let faults = plan.faults.clone();
-            let round = arena.round(seed, plan, &prefix, &title).await.map_err(Failure::internal)?;
+            let round = match self.has_deletions {
+                true => arena.round_with(&mut deletions, seed, plan, &prefix, &title).await,
+                false => arena.round(seed, plan, &prefix, &title).await,
+            };
+            let round = round.map_err(Failure::internal)?;
+            (summary.deleted, summary.backups) = (deletions.deleted.len(), deletions.backups);
             summary.add(seed, &round);
             // As in the simulator, faults at named moments have to have an effect, unless a violation came first.
             if summary.verdict == Verdict::Pass && self.source.scenario.is_scripted() {
@@ -275,6 +308,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         eraft: program(arguments.eraft.as_deref(), arguments.mutant)?,
         mutant: arguments.mutant,
         only: arguments.only.clone(),
+        has_deletions: arguments.deletions,
     };
     let mut arena = job.arena()?;
     arena
@@ -338,6 +372,9 @@ fn again(arguments: &Arguments, seed: u64) -> String {
     if !arguments.only.is_empty() {
         command += &format!(" --only '{}'", arguments.only.join(","));
     }
+    if arguments.deletions {
+        command += " --deletions";
+    }
     if arguments.patience != 1 {
         command += &format!(" --patience {}", arguments.patience);
     }
@@ -400,6 +437,7 @@ mod tests {
             source: Source { file: "s.toml".to_owned(), text: text.to_owned(), scenario },
             seed: 0,
             time: Some(Duration::from_secs(60)),
+            has_deletions: false,
             patience: 1,
             eraft: PathBuf::new(),
             mutant: None,

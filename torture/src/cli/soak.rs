@@ -15,7 +15,6 @@ use clap::Args;
 use eraft::untrusted::{escaped, escaped_lines};
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::Verdict;
-use eraft_sim::schedule::Plan;
 use futures_util::StreamExt as _;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
@@ -24,7 +23,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::kept::{self, Made};
-use super::run::{Summary, idle};
+use super::run::{Summary, uses_up};
 use super::{Failure, program};
 use crate::cluster::process::signalled;
 
@@ -227,12 +226,6 @@ impl Soak {
         soaked
     }
 
-    /// Whether a round uses its cluster up: a script begins with a new one, and spare machines join once.
-    fn uses_up(source: &Source, seed: u64) -> bool {
-        let cluster = Plan::new(&idle(&source.scenario), seed).configuration.cluster;
-        !source.scenario.steps.is_empty() || cluster.spares > 0
-    }
-
     /// Runs a scenario on a new cluster, from the round of `seed` on. The error says why there is no verdict.
     async fn one_cluster(&self, source: &Source, seed: u64, log: &Path) -> Result<Summary, String> {
         let words = |error: std::io::Error| format!("{}: {error}", log.display());
@@ -242,8 +235,8 @@ impl Soak {
         let mut command = signalled(&self.tool, Signal::TERM);
         command.args(["run", &source.file, "--output", "json", "--seed", &seed.to_string()]);
         command.args(["--patience", &self.arguments.patience.to_string()]);
-        if !Self::uses_up(source, seed) {
-            command.args(["--minutes", &CLUSTER_MINUTES.to_string()]);
+        if !uses_up(source, seed) {
+            command.args(["--minutes", &CLUSTER_MINUTES.to_string(), "--deletions"]);
         }
         command.arg("--eraft").arg(&self.eraft).arg("--out").arg(&self.arguments.keep);
         command.stdout(Stdio::piped()).stderr(errors);

@@ -146,6 +146,7 @@ impl Cell<'_> {
             eraft: self.program(table)?,
             mutant: self.mutant,
             only: Vec::new(),
+            has_deletions: false,
         };
         let mut arena = job.arena()?;
         let (summary, _) = job.run(&mut arena).await?;
