@@ -33,13 +33,14 @@
 //! - The second cluster's members never change.
 //! - Each request of the `api` scenario gets its documented answer, and a silent connection is closed within
 //!   12 s.
-//! - The header of `etcd/mod.rs` lists the oracles of the `etcd` scenario.
+//! - The headers of `deletions.rs`, `storage/mod.rs` and `etcd/mod.rs` list the oracles of those scenarios.
 
 mod api;
 mod backups;
 mod callers;
 mod command;
 mod coordination;
+mod deletions;
 mod etcd;
 mod http;
 mod imports;
@@ -50,6 +51,7 @@ mod recovery;
 mod security;
 mod setup;
 mod sharded;
+mod storage;
 mod tools;
 mod transactions;
 
@@ -64,10 +66,12 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 7] = [
+const SCENARIOS: [(&str, Scenario); 9] = [
     ("members", members::test),
     ("sharded", sharded::test),
     ("transactions", sharded::transactions_test),
+    ("deletions", deletions::test),
+    ("storage", storage::test),
     ("recovery", recovery::test),
     ("api", api::test),
     ("etcd", etcd::test),
@@ -75,7 +79,7 @@ const SCENARIOS: [(&str, Scenario); 7] = [
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 25] = [
+const MUTANTS: [(MutantId, Scenario); 27] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
@@ -101,6 +105,8 @@ const MUTANTS: [(MutantId, Scenario); 25] = [
     (MutantId::EtcdLockOutlivesLease, etcd::test),
     (MutantId::EtcdUpdatedAddressIgnored, etcd::test),
     (MutantId::EtcdRestoreRepeatsRevisions, etcd::restores::test),
+    (MutantId::StorageViewHoldsSnapshot, storage::test),
+    (MutantId::StorageSplitKeysIgnored, storage::test),
 ];
 
 /// The addresses of `port` on the hosts `nodes`, as a list for a flag.

@@ -15,18 +15,18 @@ use crate::{PORT, backups, command, endpoints, lists, security, setup, transacti
 const SECOND_GROUP: NodeId = 4;
 /// This host runs the gateway, and a node that can join group 100.
 const GATEWAY: NodeId = 5;
-const OPERATOR: NodeId = 6;
+pub const OPERATOR: NodeId = 6;
 const SHARD_PORT: u16 = 6001;
 /// The member of group 100 that the operator replaces.
 const REPLACED: NodeId = 3;
 
-const ACTIONS: [&str; 9] =
+pub const ACTIONS: [&str; 9] =
     ["join", "join", "join", "leave", "move", "move", "rollback", "rebalance", "replace"];
 
 static HAS_FIRST_GROUP: AtomicBool = AtomicBool::new(false);
 static IS_REPLACING: AtomicBool = AtomicBool::new(false);
 
-fn servers() -> String {
+pub fn servers() -> String {
     format!("n{GATEWAY}:{PORT},n1:{SHARD_PORT},n2:{PORT}")
 }
 
@@ -63,7 +63,7 @@ pub fn transactions_test(name: &str, mutants: Mutants) -> Test {
 }
 
 /// The operator starts by joining the given number of `groups`.
-async fn host(node: Node, groups: usize) -> Result<(), Error> {
+pub async fn host(node: Node, groups: usize) -> Result<(), Error> {
     let (id, ctrlers, members) = (node.id(), endpoints(1..=3, PORT), endpoints(1..=3, SHARD_PORT));
     if id == OPERATOR {
         let operator = Operator::new(node, ctrlers)?;

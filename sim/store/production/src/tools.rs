@@ -5,7 +5,7 @@ use std::time::Duration;
 use eraft_testbed::{Error, NodeId, always, reachable};
 use tokio::sync::oneshot;
 
-use crate::command::{self, REFUSED};
+use crate::command::{self, Failed, REFUSED};
 use crate::operator::{Operator, unique};
 use crate::{PORT, http};
 
@@ -15,7 +15,11 @@ pub async fn diagnose(operator: &Operator, subject: NodeId) -> Result<(), Error>
     for line in ["inspect --patience 100ms", "status", "status --list-shards"] {
         let _ = operator.eraft(&format!("{line} -o {format}")).await;
     }
-    let compared = operator.eraft(&format!("compare -o {format}")).await;
+    check_comparison(operator, operator.eraft(&format!("compare -o {format}")).await)
+}
+
+/// Checks the result of `eraft compare`. Returns an error if a replica has not answered.
+pub fn check_comparison(operator: &Operator, compared: Result<String, Failed>) -> Result<(), Error> {
     if let Some(error) = compared.as_ref().err().filter(|error| error.code == Some(command::UNHEALTHY)) {
         operator.node.violate("replicas", format!("the replicas differ: {error}"));
     }
