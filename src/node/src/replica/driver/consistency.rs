@@ -307,7 +307,8 @@ mod tests {
     #[cfg(not(madsim))]
     #[tokio::test]
     async fn consistency_check_is_due_once_when_an_upgraded_replica_leads() {
-        let context = super::super::testing::context();
+        let mut context = super::super::testing::context();
+        context.options.compare_every_ms = 3_600_000;
         for is_upgraded in [false, true] {
             let mut check = ConsistencyCheck::new(Arc::default(), is_upgraded);
             let due = [false, true, true].map(|is_leader| check.poll_due(is_leader, &context));
