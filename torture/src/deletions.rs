@@ -7,6 +7,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use eraft::client::Store;
+use eraft::env::link::Link;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::places::Place;
 use futures_util::future::{join, join_all};
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::cluster::process::eraft;
+use crate::net::{Net, STRANGER};
 
 /// A small write buffer and long keys make the stores compact as larger ones would.
 pub(crate) const NODE_ARGUMENTS: [&str; 2] = ["--write-buffer", "256KiB"];
@@ -30,6 +32,8 @@ const UNHEALTHY: i32 = 5;
 pub(crate) struct Deletions {
     cluster: Cluster,
     endpoints: String,
+    /// The proxies hold back a connection of this process unless it is made through this link.
+    link: Link,
     generation: u64,
     /// The keys, without their padding, whose only put and whose deletion were both acknowledged.
     pub deleted: BTreeSet<String>,
@@ -38,25 +42,35 @@ pub(crate) struct Deletions {
 }
 
 impl Deletions {
-    pub fn new(cluster: Cluster) -> Self {
+    pub fn new(cluster: Cluster, net: &Net) -> Self {
         let endpoints = [Place::Ctrlers, Place::Alone].map(|place| cluster.layout().list(place)).concat();
-        Self { cluster, endpoints, generation: 0, deleted: BTreeSet::new(), backups: 0 }
+        Self {
+            cluster,
+            endpoints,
+            link: net.link_of(STRANGER, true),
+            generation: 0,
+            deleted: BTreeSet::new(),
+            backups: 0,
+        }
     }
 
     /// Works until it is dropped. Faults may make any request fail.
     pub async fn run(&mut self) -> Infallible {
         loop {
-            sleep(PAUSE).await;
-            if let Ok(store) =
-                Store::builder([&self.endpoints]).timeout(Duration::from_secs(3)).connect().await
-            {
-                self.write_and_delete(&store).await;
-                store.close().await;
-            }
+            self.write_and_delete().await;
         }
     }
 
-    async fn write_and_delete(&mut self, store: &Store) {
+    async fn write_and_delete(&mut self) {
+        sleep(PAUSE).await;
+        let Ok(store) = Store::builder([&self.endpoints])
+            .tls(self.link.clone())
+            .timeout(Duration::from_secs(3))
+            .connect()
+            .await
+        else {
+            return;
+        };
         self.generation += 1;
         let padded = |key: &str| format!("{key:.<KEY_BYTES$}");
         let keys = (0..GENERATION_KEYS).map(|number| format!("{PREFIX}{number}/{}", self.generation));
@@ -73,10 +87,22 @@ impl Deletions {
             join(self.eraft(&["backup", "save", &directory.to_string_lossy()]), deletions).await;
         self.backups += u64::from(saved.is_ok_and(|output| output.status.success()));
         self.deleted.extend(deleted.into_iter().flatten());
+        store.close().await;
     }
 
     /// Checks a cluster whose nodes have all recovered.
-    pub async fn check(&self) -> Result<(), Violation> {
+    pub async fn check(&mut self) -> Result<(), Violation> {
+        // The faults of a short round may have let no generation through, and the check would be vacuous.
+        let begun = Instant::now();
+        while self.deleted.is_empty() || self.backups == 0 {
+            if begun.elapsed() > CHECK_MAX {
+                return Err(Violation::new(
+                    "sim.liveness",
+                    "after the faults, no deletion or no backup succeeds",
+                ));
+            }
+            self.write_and_delete().await;
+        }
         let keys = self.until_done(&["scan", "--keys-only", "--prefix", PREFIX]).await?;
         if let Some(key) =
             keys.lines().map(|key| key.trim_end_matches('.')).find(|key| self.deleted.contains(*key))

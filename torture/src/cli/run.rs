@@ -266,7 +266,7 @@ impl Job {
             files: Vec::new(),
             again: String::new(),
         };
-        let mut deletions = Deletions::new(arena.cluster.clone());
+        let mut deletions = Deletions::new(arena.cluster.clone(), &arena.net);
         for seed in self.seed.. {
             let title = format!("{}, seed {seed}, on real processes", self.source.scenario.name);
             let prefix = self.time.map_or(String::new(), |_| format!("r{seed}."));
