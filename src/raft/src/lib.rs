@@ -123,7 +123,6 @@ pub use eraft_base::types::Position;
 pub use founding as bootstrap;
 pub use log::{Log, LogError};
 pub use membership::{MemberRecord, Membership};
-pub(crate) use message::NUMBER_MAX;
 pub use message::{Body, ENTRY_OVERHEAD_BYTES, Entry, Message, Payload};
 pub use progress::{Flow, Inflight, Progress, Window};
 pub use raft::{Config, Leader, Raft, Role};

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::founding::{Newcomer, Standing};
-use crate::{Base, Body, Entry, HardState, MemberRecord, Membership, Message, NUMBER_MAX, Payload, Position};
+use crate::message::NUMBER_MAX;
+use crate::{Base, Body, Entry, HardState, MemberRecord, Membership, Message, Payload, Position};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_messages::raft as pb;
 
