@@ -102,7 +102,8 @@ impl Call {
     /// Resolves when a call that may last indefinitely has reached its deadline, or should continue at another member.
     fn interrupted(&self) -> impl Future<Output = Error> + use<> {
         let member = self.api.member.clone();
-        let (needs_leader, deadline) = (self.needs_leader, self.deadline);
+        let needs_leader = self.needs_leader;
+        let deadline = self.deadline;
         async move {
             tokio::select! {
                 biased;
@@ -120,7 +121,8 @@ impl Call {
         A: Message + Serialize + 'static,
         F: Future<Output = Result<A>>,
     {
-        let (interruption, interrupted) = (Box::pin(self.interrupted()), self.interrupted());
+        let interruption = Box::pin(self.interrupted());
+        let interrupted = self.interrupted();
         let abandoned = async {
             let error = interrupted.await;
             // Without a leader, nothing can be undone.

@@ -215,7 +215,8 @@ impl Place {
         let Ok(mut response) = kv::txn(self.member.clone(), self.withdrawal()).await else {
             return Err(error);
         };
-        (self.is_waiting, self.header) = (false, response.header);
+        self.is_waiting = false;
+        self.header = response.header;
         match response.responses.pop().and_then(|op| op.response) {
             Some(Response::ResponseTxn(is_first)) if is_first.succeeded => Ok(()),
             _ => Err(error),
@@ -243,7 +244,8 @@ impl Drop for Place {
         if !self.is_waiting {
             return;
         }
-        let (member, request) = (self.member.clone(), self.withdrawal());
+        let member = self.member.clone();
+        let request = self.withdrawal();
         tokio::spawn(async move {
             while !member.stopping.is_set()
                 && matches!(

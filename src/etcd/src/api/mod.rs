@@ -162,7 +162,8 @@ impl Api {
                     .iter()
                     .any(|name| headers.get(*name).is_some_and(|value| value == "true"));
                 // A gRPC client cancels its call itself.
-                let has_timeout = matches!(format, Format::Json) && headers.contains_key("grpc-timeout");
+                let has_timeout = matches!(format, Format::Json)
+                    && headers.get("grpc-timeout").is_some_and(|value| !value.is_empty());
                 let deadline = if has_timeout { deadline_in(headers) } else { Ok(None) };
                 let bytes_max = self.member.config.request_bytes_max + GRPC_OVERHEAD_BYTES;
                 let counted = self.calls[route].start(self.has_latency_metrics);

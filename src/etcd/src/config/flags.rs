@@ -252,7 +252,8 @@ impl Flags {
 
     fn with_file(mut self, settings: Vec<file::Setting>) -> Result<Self, ConfigError> {
         let is_set = |flag: &str| settings.iter().any(|setting| setting.flag == flag);
-        let (has_client_ca, has_peer_ca) = (is_set("trusted-ca-file"), is_set("peer-trusted-ca-file"));
+        let has_client_ca = is_set("trusted-ca-file");
+        let has_peer_ca = is_set("peer-trusted-ca-file");
         for file::Setting { flag, value, place, is_security } in settings {
             let Some((name, default, _)) = find(&flag) else {
                 // etcd ignores every unknown key. Here, one in a TLS section is refused if it may be meant to keep somebody out.

@@ -116,6 +116,8 @@ async fn json_calls_end_at_their_grpc_timeout_and_leave_no_key() {
         ("election/campaign", "200m", "504 Gateway Timeout"),
         ("election/observe", "200m", "context deadline exceeded"),
         ("lock/lock", "1s", "400 Bad Request"),
+        ("maintenance/status", "0S", "200 OK"),
+        ("maintenance/status", "", "200 OK"),
     ] {
         let head =
             format!("POST /v3/{path} HTTP/1.0\r\nGrpc-Timeout: {timeout}\r\nContent-Length: {}", body.len());
