@@ -128,7 +128,8 @@ impl Arena {
             variables.push(("ERAFT_LOG_LEVEL".to_owned(), "info,eraft::raft=debug".to_owned()));
         }
         let shortfall = Shortfall::of(all, shim.is_some());
-        let (home_path, mut arguments) = (home.path().to_owned(), node_arguments(plan));
+        let home_path = home.path().to_owned();
+        let mut arguments = node_arguments(plan);
         arguments.extend(further.iter().map(ToString::to_string));
         let mutants = start.mutant.map(Mutants::with).unwrap_or_default();
         let setup = Setup { eraft: start.eraft, home: home_path, arguments, variables, mutants, shim };

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::process::Output;
 use std::time::{Duration, Instant};
 
 use eraft::client::Store;
@@ -14,7 +13,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::cluster::process::eraft;
+use crate::cluster::process::{self, Said, UNHEALTHY};
 use crate::net::{Net, STRANGER};
 
 /// A small write buffer and long keys make the stores compact as larger ones would.
@@ -25,8 +24,6 @@ const PREFIX: &str = "deleted/";
 const PAUSE: Duration = Duration::from_millis(200);
 /// The time within which a healed cluster must answer each command of the check.
 const CHECK_MAX: Duration = Duration::from_secs(120);
-/// The exit code of `eraft compare` for replicas that differ.
-const UNHEALTHY: i32 = 5;
 
 /// The deletions on one cluster, in all of its rounds.
 pub(crate) struct Deletions {
@@ -85,7 +82,7 @@ impl Deletions {
         let directory = self.cluster.setup().home.join(format!("backup-{}", self.generation));
         let (saved, deleted) =
             join(self.eraft(&["backup", "save", &directory.to_string_lossy()]), deletions).await;
-        self.backups += u64::from(saved.is_ok_and(|output| output.status.success()));
+        self.backups += u64::from(saved.is_ok_and(|said| said.is_ok()));
         self.deleted.extend(deleted.into_iter().flatten());
         store.close().await;
     }
@@ -116,14 +113,12 @@ impl Deletions {
     async fn until_done(&self, arguments: &[&str]) -> Result<String, Violation> {
         let begun = Instant::now();
         loop {
-            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
             let error = match self.eraft(arguments).await {
-                Ok(output) if output.status.success() => return Ok(text(&output.stdout)),
-                Ok(output) if output.status.code() == Some(UNHEALTHY) => {
-                    return Err(Violation::new("kv.replicas_equal", text(&output.stderr)));
+                Ok(said) if said.is_ok() => return Ok(said.out),
+                Ok(said) if said.code == Some(UNHEALTHY) => {
+                    return Err(Violation::new("kv.replicas_equal", said.error));
                 }
-                Ok(output) => text(&output.stderr),
-                Err(error) => error.to_string(),
+                Ok(Said { error, .. }) | Err(error) => error,
             };
             if begun.elapsed() > CHECK_MAX {
                 return Err(Violation::new("sim.liveness", format!("after the faults, {error}")));
@@ -132,8 +127,9 @@ impl Deletions {
         }
     }
 
-    async fn eraft(&self, arguments: &[&str]) -> std::io::Result<Output> {
-        let mut command = tokio::process::Command::from(eraft(&self.cluster.setup().eraft));
-        command.args(arguments).args(["--endpoints", &self.endpoints]).kill_on_drop(true).output().await
+    async fn eraft(&self, arguments: &[&str]) -> Result<Said, String> {
+        let arguments = [arguments, &["--endpoints", &self.endpoints]].concat();
+        process::run(&self.cluster.setup().eraft, &Vec::from_iter(arguments.into_iter().map(str::to_owned)))
+            .await
     }
 }

@@ -277,7 +277,8 @@ impl Job {
                 false => arena.round(seed, plan, &prefix, &title).await,
             };
             let round = round.map_err(Failure::internal)?;
-            (summary.deleted, summary.backups) = (deletions.deleted.len(), deletions.backups);
+            summary.deleted = deletions.deleted.len();
+            summary.backups = deletions.backups;
             summary.add(seed, &round);
             // As in the simulator, faults at named moments have to have an effect, unless a violation came first.
             if summary.verdict == Verdict::Pass && self.source.scenario.is_scripted() {

@@ -8,13 +8,12 @@ use eraft_sim::outcome::Violation;
 use tokio::time::sleep;
 
 use super::World;
+use crate::cluster::process::UNHEALTHY;
 
 /// The time between two looks at the processes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The delay before restarting a node that exited on its own.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
-/// The exit code of a node whose disk has failed or is damaged.
-const UNHEALTHY: i32 = 5;
 /// Lines of a node's log in a message.
 const LINES_SHOWN: usize = 3;
 

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Phase, World, lock};
-use crate::cluster::process::eraft;
+use crate::cluster::process::{self, Said};
 
 /// The deadline of one command, in seconds.
 const DEADLINE_S: u64 = 5;
@@ -31,16 +31,9 @@ const UNKNOWN: i32 = 4;
 /// The time in which a new cluster has to be there.
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// What a command has said.
-pub(super) struct Said {
-    code: Option<i32>,
-    out: String,
-    pub(super) error: String,
-}
-
 impl Said {
     /// Whether it did what it was asked for.
-    pub(super) fn is_ok(&self) -> bool {
+    pub(crate) fn is_ok(&self) -> bool {
         self.code == Some(0)
     }
 
@@ -99,13 +92,9 @@ impl Config {
 
 impl World {
     /// Runs one of eraft's own commands.
-    pub(super) async fn eraft(&self, arguments: Vec<String>) -> Result<Said, String> {
-        let mut command = eraft(&self.cluster.setup().eraft);
-        command.args(arguments).args(["--timeout", &format!("{DEADLINE_S}s")]);
-        let output = tokio::task::spawn_blocking(move || command.output()).await;
-        let output = output.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        Ok(Said { code: output.status.code(), out: text(&output.stdout), error: text(&output.stderr) })
+    pub(super) async fn eraft(&self, mut arguments: Vec<String>) -> Result<Said, String> {
+        arguments.extend(["--timeout".to_owned(), format!("{DEADLINE_S}s")]);
+        process::run(&self.cluster.setup().eraft, &arguments).await
     }
 
     /// Runs a command to the controllers.
