@@ -39,11 +39,10 @@ pub(super) struct Committer {
 
 impl SharedCommitter {
     pub(super) fn open(values: &Arc<Values>) -> Result<Self, StorageError> {
-        let (appender, newest) = (Appender::open(values.clone())?, NewestLog::find(&values.directory)?);
         Ok(Self(Arc::new(Mutex::new(Committer {
             values: values.clone(),
-            appender,
-            newest,
+            appender: Appender::open(values.clone())?,
+            newest: NewestLog::find(&values.directory)?,
             compaction: Arc::default(),
             failed: None,
         }))))
@@ -52,7 +51,8 @@ impl SharedCommitter {
     /// Compacts the keys from `start` to `end`, while writes continue.
     pub(super) fn compact(&self, start: &[u8], end: &[u8]) {
         let committer = self.lock();
-        let (values, compaction) = (committer.values.clone(), committer.compaction.clone());
+        let values = committer.values.clone();
+        let compaction = committer.compaction.clone();
         let _compacting = compaction.lock().unwrap_or_else(PoisonError::into_inner);
         drop(committer);
         values.database.compact(start, end);
@@ -95,8 +95,11 @@ impl Committer {
         let mut batch = self.appender.prepare(writes)?;
         let failed = |message: String| from_leveldb("writing to the store in", directory, &message);
         let may_flush = self.newest.memtable_bytes > database.write_buffer_bytes;
-        if may_flush || self.compaction.try_lock().is_ok() {
-            let _no_compaction = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
+        let no_compaction = match may_flush {
+            true => Some(self.compaction.lock().unwrap_or_else(PoisonError::into_inner)),
+            false => self.compaction.try_lock().ok(),
+        };
+        if no_compaction.is_some() {
             database.write_synced(&mut batch).map_err(failed)?;
         } else {
             database.write_unsynced(&mut batch).map_err(failed)?;
@@ -145,27 +148,56 @@ impl NewestLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leveldb::handle::{Database, Sizes};
+    use crate::leveldb::handle::{Database, Sizes, WriteBatch};
     use crate::leveldb::values::{Compression, Payload};
+
+    fn open(directory: &Path) -> SharedCommitter {
+        let sizes = Sizes { write_buffer_bytes: 64 << 10, ..Sizes::default() };
+        let database = Database::open(directory, true, sizes, Arc::new(())).unwrap();
+        SharedCommitter::open(&Arc::new(Values::new(database, directory))).unwrap()
+    }
+
+    fn write(committer: &SharedCommitter) -> Result<(), StorageError> {
+        committer.lock().commit(&[(b"key", Some(Payload::new(&[0; 40_000], Compression::None)))])
+    }
 
     #[test]
     fn committer_writes_during_a_manual_compaction_but_flushes_no_memtable() {
         let directory = tempfile::tempdir().unwrap();
-        let sizes = Sizes { write_buffer_bytes: 64 << 10, ..Sizes::default() };
-        let database = Database::open(directory.path(), true, sizes, Arc::new(())).unwrap();
-        let committer = SharedCommitter::open(&Arc::new(Values::new(database, directory.path()))).unwrap();
-        let write = || {
-            committer.lock().commit(&[(b"key", Some(Payload::new(&[0; 40_000], Compression::None)))]).unwrap()
-        };
+        let committer = open(directory.path());
         let logs = || logs_in(directory.path()).unwrap();
-        let (before, compaction) = (logs(), committer.lock().compaction.clone());
+        let before = logs();
+        let compaction = committer.lock().compaction.clone();
         std::thread::scope(|scope| {
             let _compacting = compaction.lock().unwrap();
-            write();
-            scope.spawn(|| (0..2).for_each(|_| write()));
+            write(&committer).unwrap();
+            scope.spawn(|| (0..2).for_each(|_| write(&committer).unwrap()));
             std::thread::sleep(std::time::Duration::from_millis(200));
             assert_eq!(logs(), before);
         });
         assert_ne!(logs(), before);
+    }
+
+    /// The error that LevelDB records after a failed fsync is what crashes a manual compaction.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn committer_reports_a_failed_fsync_but_hides_it_from_a_manual_compaction() {
+        for is_compacting in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let committer = open(directory.path());
+            let values = committer.lock().values.clone();
+            // The flush begins the next log. This device accepts writes, but no fsync.
+            let (number, _) = logs_in(directory.path()).unwrap().pop_last().unwrap();
+            let next_log = directory.path().join(format!("{:06}.log", number + 1));
+            std::os::unix::fs::symlink("/dev/null", next_log).unwrap();
+            values.database.flush();
+
+            let compaction = committer.lock().compaction.clone();
+            let _compacting = is_compacting.then(|| compaction.lock().unwrap());
+            assert!(matches!(write(&committer), Err(StorageError::Io { .. })));
+            assert!(committer.lock().has_failed());
+            let has_recorded_error = values.database.write_unsynced(&mut WriteBatch::new()).is_err();
+            assert_eq!(has_recorded_error, !is_compacting);
+        }
     }
 }

@@ -9,6 +9,20 @@ use std::path::{Path, PathBuf};
 use super::super::StorageError;
 use super::error::from_io;
 
+/// A data directory that a command must not change, because another user owns it.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the directory belongs to user {0}, and the node could not open files that another user creates; run the command as that user"
+)]
+pub struct OtherOwner(u32);
+
+impl OtherOwner {
+    /// Fails unless the directory with this `metadata` belongs to `user`.
+    pub fn check(metadata: &fs::Metadata, user: u32) -> Result<(), Self> {
+        if metadata.uid() == user { Ok(()) } else { Err(Self(metadata.uid())) }
+    }
+}
+
 /// Fsyncs a directory, which makes its entries durable but not the contents of its files.
 pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
     File::open(path)

@@ -52,7 +52,9 @@ pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
 
 /// Like [`read`], for the MANIFEST at `path`.
 pub(super) fn read_file(path: PathBuf) -> Result<Manifest, StorageError> {
-    let (mut log_number, mut tables, mut split_keys) = (None, BTreeMap::new(), Vec::new());
+    let mut log_number = None;
+    let mut tables = BTreeMap::new();
+    let mut split_keys = Vec::new();
     let mut bad_edit = None;
     check_file(&path, true, Mutants::default(), |offset, edit| {
         match Edit::read(edit) {
@@ -115,7 +117,8 @@ impl Edit {
                 7 => {
                     let level = input.varint()?;
                     edit.added.push((input.varint()?, input.varint()?));
-                    let (smallest, largest) = (input.key()?, input.key()?);
+                    let smallest = input.key()?;
+                    let largest = input.key()?;
                     // The tables of level 0 overlap freely, and a compaction takes all that do.
                     if level > 0 && previous_end == Some((level, smallest.key)) {
                         edit.split_keys
@@ -130,11 +133,11 @@ impl Edit {
     }
 }
 
-/// A cursor over an edit.
-struct Input<'a>(&'a [u8]);
+/// A cursor over an edit, or other bytes in LevelDB's encoding.
+pub(super) struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
-    fn varint(&mut self) -> Result<u64, String> {
+    pub(super) fn varint(&mut self) -> Result<u64, String> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let (byte, rest) =

@@ -14,8 +14,8 @@
 //! SSTable, or one that has disappeared since the store was opened (`handle` explains how that is detected).
 //! The same applies to value files. SSTables are not memory-mapped, so an I/O error also just fails the read.
 //!
-//! A store does not open if CURRENT, the MANIFEST or a write-ahead log is corrupt, or if an SSTable is
-//! missing or truncated. The error names the file and offset. The exception is the tail of a log: corruption
+//! A store does not open if CURRENT, the MANIFEST or a write-ahead log is corrupt, or if an SSTable is missing, truncated or has an
+//! impossible footer. The error names the file and offset. The exception is the tail of a log: corruption
 //! in its last record, or the loss of whole trailing records, is indistinguishable from a write interrupted
 //! by a crash. An invalid last record is truncated with a warning.
 //!
@@ -40,10 +40,9 @@ mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-#[doc(hidden)] // shared with eraft-etcd
-pub use files::sync_parent;
+#[doc(hidden)] // shared with eraft-etcd and eraft-ops
+pub use files::{OtherOwner, sync_parent};
 pub use handle::{BLOCK_CACHE_BYTES, BLOOM_BITS_PER_KEY, Sizes, WRITE_BUFFER_BYTES};
 pub use values::Compression;
 #[cfg(feature = "mutants")]
@@ -109,7 +108,7 @@ impl Store for LevelDbStore {
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
         let pinned = self.values.pin();
         let snapshot = self.values.database.snapshot();
-        self.values.has_new_snapshot.store(true, Ordering::SeqCst);
+        self.writer.collector.notify_of_snapshot();
         Ok(Arc::new(SnapshotView { snapshot, values: self.values.clone(), _pinned: pinned.clone() }))
     }
 

@@ -1,25 +1,28 @@
 //! Verifies a store before LevelDB opens it, and truncates a torn final write.
 //!
 //! The caller must hold the data directory's lock. The checks cover, in order: the MANIFEST named by CURRENT,
-//! the presence and length of its SSTables, and every write-ahead log that LevelDB would replay. Only the
+//! the presence, length and footer of its SSTables, and every write-ahead log that LevelDB would replay. Only the
 //! newest nonempty file of each kind may end in a torn write, which is truncated because LevelDB's paranoid checks
 //! would reject it. Any other corruption prevents the store from opening, with an error that names the file
 //! and offset. Sequence numbers must be contiguous within and across logs, so records missing from the middle
 //! are detected too.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::super::StorageError;
 use super::error::{MISSING, corrupt, from_io};
 use super::files::{cut, length_if_there, names_in, remove_if_linked, sync_file};
-use super::manifest::{self, Manifest};
+use super::manifest::{self, Input, Manifest};
 use super::wal::{self, Verdict};
 use eraft_base::mutants::{Mutants, mutate};
 
 /// The size of the sequence number and count at the beginning of every record of a log.
 const BATCH_HEADER_BYTES: usize = 12;
+/// The size of the end of a table. It starts with the offsets and sizes of two blocks, as varints.
+const FOOTER_BYTES: usize = 48;
 
 /// Checks the store in `directory` and makes it ready for LevelDB. Returns its MANIFEST.
 pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<Manifest, StorageError> {
@@ -85,8 +88,23 @@ fn check_tables(directory: &Path, manifest: &Manifest) -> Result<(), StorageErro
                 let reason = format!("the file is truncated here; {named} records a size of {bytes} bytes");
                 return Err(corrupt(&path, length as usize, reason));
             }
-            Some(_) => {}
+            Some(_) => check_footer(&path, *bytes)?,
         }
+    }
+    Ok(())
+}
+
+/// The footer has no checksum, and LevelDB aborts the process if it cannot allocate the size that it finds there.
+fn check_footer(path: &Path, table_bytes: u64) -> Result<(), StorageError> {
+    let offset = table_bytes.saturating_sub(FOOTER_BYTES as u64);
+    let mut footer = [0; FOOTER_BYTES];
+    // LevelDB reports an unreadable table itself, and the others remain readable.
+    if File::open(path).and_then(|file| file.read_exact_at(&mut footer, offset)).is_err() {
+        return Ok(());
+    }
+    let mut input = Input(&footer);
+    if (0..4).map_while(|_| input.varint().ok()).any(|number| number > table_bytes) {
+        return Err(corrupt(path, offset as usize, "the table's footer names a block outside the file"));
     }
     Ok(())
 }

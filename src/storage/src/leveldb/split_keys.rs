@@ -34,7 +34,8 @@ impl SplitKeys {
     /// Must be called before LevelDB opens the store in `directory`. Returns `None` if no key is split.
     pub(super) fn record(directory: &Path, manifest: Manifest) -> Result<Option<Self>, StorageError> {
         mutate!(Mutants::of_process(), (), StorageSplitKeysIgnored => return Ok(None));
-        let (saved, mut keys) = (directory.join(SAVED_MANIFEST), manifest.split_keys);
+        let saved = directory.join(SAVED_MANIFEST);
+        let mut keys = manifest.split_keys;
         if length_if_there(&saved)?.is_some() {
             // The process that wrote the copy may have been killed before this sync.
             sync_directory(directory)?;
@@ -52,7 +53,8 @@ impl SplitKeys {
     /// Writes the new tombstones. This must be the first write to `database`, and the name of its log must be durable.
     pub(super) fn delete_again(self, database: &Database) -> Result<(), StorageError> {
         let failed = |message: String| from_leveldb("upgrading the store in", &self.directory, &message);
-        let (mut cursor, mut batch) = (database.cursor(Caching::Bypass), WriteBatch::new());
+        let mut cursor = database.cursor(Caching::Bypass);
+        let mut batch = WriteBatch::new();
         for SplitKey { key, superseded } in &self.keys {
             let Some((newest, _)) = cursor.newest(key).map_err(failed)? else { continue };
             let has_returned = !newest.is_tombstone && newest.sequence <= *superseded;
@@ -137,6 +139,46 @@ mod tests {
             assert_eq!(upgrade_and_read(home.path()).await.as_deref(), newer);
             assert!(!store_in(&home).join(SAVED_MANIFEST).exists());
             assert_eq!(separate(&open_unguarded(&home)).as_deref(), newer);
+        }
+    }
+
+    /// Unpacks the directory that release 0.1.6 has left with split keys.
+    fn sample() -> TempDir {
+        let home = TempDir::new().unwrap();
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/6e7aadca.tar.gz");
+        let mut tar = std::process::Command::new("tar");
+        tar.args(["-xzf", archive, "--strip-components=2", "split-keys/n1"]).current_dir(home.path());
+        assert!(tar.status().unwrap().success());
+        fs::rename(home.path().join("stores/state.0"), store_in(&home)).unwrap();
+        home
+    }
+
+    #[tokio::test]
+    async fn split_keys_of_6e7aadca_return_in_a_compaction_only_without_the_upgrade() {
+        for is_upgraded in [false, true] {
+            let home = sample();
+            let split_keys = manifest::read(&store_in(&home)).unwrap().split_keys;
+            if is_upgraded {
+                LevelDbVolume::open(home.path()).unwrap().open("state").await.unwrap();
+            }
+            let database = open_unguarded(&home);
+            let returned =
+                || split_keys.iter().filter(|split| database.get(&split.key).unwrap().is_some()).count();
+            assert_eq!(returned(), 0);
+            for SplitKey { key, .. } in &split_keys {
+                // This value ends a table right before the split key, so the compaction takes only the table with the tombstone.
+                let before = &key[..key.len() - 1];
+                write(&database, before, Some(&vec![0; 2 << 20]));
+                database.compact(before, before);
+            }
+            database.compact(&[], &[u8::MAX]);
+            assert_eq!(
+                returned() == 0,
+                is_upgraded,
+                "{} of {} keys have returned",
+                returned(),
+                split_keys.len()
+            );
         }
     }
 

@@ -218,6 +218,18 @@ async fn a_store_with_a_table_that_is_missing_or_cut_short_is_refused_with_its_n
     }
 }
 
+/// Regression: the first read of such a table aborted the process, at every start.
+#[tokio::test]
+async fn table_whose_footer_names_a_huge_block_is_corrupt() {
+    let (real, table) = with_a_table().await;
+    let mut bytes = std::fs::read(&table).unwrap();
+    let footer = bytes.len() - 48;
+    bytes[footer..][..12].copy_from_slice(&[0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x3f]);
+    std::fs::write(&table, bytes).unwrap();
+    let error = real.open().open("state").await.err().unwrap();
+    assert!(matches!(error, StorageError::Corrupt { offset, .. } if offset == footer as u64), "{error}");
+}
+
 #[tokio::test]
 async fn a_table_that_is_emptied_while_the_store_is_open_is_damage() {
     let (real, table) = with_a_table().await;
@@ -238,8 +250,8 @@ async fn torn_write_is_truncated_if_only_an_empty_log_follows() {
     drop(store);
     let (number, log) =
         recovery::logs_in(&real.directory.path().join("stores/log")).unwrap().pop_last().unwrap();
-    let (records, newer) =
-        (std::fs::read(&log).unwrap(), log.with_file_name(format!("{:06}.log", number + 1)));
+    let records = std::fs::read(&log).unwrap();
+    let newer = log.with_file_name(format!("{:06}.log", number + 1));
     files::cut(&log, records.len() as u64 - 1).unwrap();
     std::fs::write(&newer, records).unwrap();
     assert!(matches!(real.open().open("log").await, Err(StorageError::Corrupt { .. })));

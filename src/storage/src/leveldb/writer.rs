@@ -103,15 +103,16 @@ impl Queue {
 pub(super) struct Writer {
     queue: Arc<Queue>,
     thread: Option<JoinHandle<()>>,
+    pub(super) collector: Arc<Collector>,
 }
 
 impl Writer {
     /// Starts the thread for an open store.
     pub(super) fn start(values: &Arc<Values>, compression: Compression) -> Result<Self, StorageError> {
         let (committer, directory) = (SharedCommitter::open(values)?, &values.directory);
-        let collector = Collector::start(values, committer.clone())?;
+        let collector = Arc::new(Collector::start(values, committer.clone())?);
         let queue = Arc::new(Queue::default());
-        let worker = Worker { values: values.clone(), committer, collector, compression };
+        let worker = Worker { values: values.clone(), committer, collector: collector.clone(), compression };
         let closer = CloseOnExit(queue.clone());
         let run = move || {
             let closer = closer;
@@ -120,7 +121,7 @@ impl Writer {
         let thread = thread::Builder::new().name("leveldb-write".to_string()).spawn(run);
         let thread =
             thread.map_err(|error| from_io("starting the thread that writes to", directory, &error))?;
-        Ok(Self { queue, thread: Some(thread) })
+        Ok(Self { queue, thread: Some(thread), collector })
     }
 
     /// Queues `batch`. The receiver gets its outcome.
@@ -160,7 +161,7 @@ impl Drop for CloseOnExit {
 struct Worker {
     values: Arc<Values>,
     committer: SharedCommitter,
-    collector: Collector,
+    collector: Arc<Collector>,
     compression: Compression,
 }
 
@@ -182,7 +183,7 @@ impl Worker {
             })
             .collect();
         self.committer.lock().commit(&writes)?;
-        self.collector.notify(&writes, &self.values);
+        self.collector.notify(&writes, !self.values.pin().is_empty());
         Ok(())
     }
 }

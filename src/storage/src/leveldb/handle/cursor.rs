@@ -78,12 +78,14 @@ unsafe impl Send for Cursor<'_> {}
 
 impl Database {
     pub fn cursor(&self, caching: Caching) -> Cursor<'_> {
-        let (options, mut visible, mut seed) = (ReadOptions::verified(caching), 0, 0);
+        let options = ReadOptions::verified(caching);
+        let mut visible = 0;
+        let mut seed = 0;
         // SAFETY: the database outlives the iterator, and `DB` is the only base class of `DBImpl`. The handle is built as in
         // `leveldb_create_iterator`, so the C API can use and delete it.
         let iterator = unsafe {
-            let (database, handle) =
-                (self.db.cast::<*mut c_void>().read(), operator_new(size_of::<*mut c_void>()));
+            let database = self.db.cast::<*mut c_void>().read();
+            let handle = operator_new(size_of::<*mut c_void>());
             let inner = new_internal_iterator(database, options.0.cast(), &raw mut visible, &raw mut seed);
             handle.cast::<*mut c_void>().write(inner);
             handle.cast()
@@ -139,7 +141,8 @@ impl Cursor<'_> {
 
     /// The entry at the cursor; `None` at the end.
     fn current(&self) -> Result<Option<Entry<'_>>, Message> {
-        let (mut key_length, mut value_length) = (0_usize, 0_usize);
+        let mut key_length = 0_usize;
+        let mut value_length = 0_usize;
         // SAFETY: the iterator is live and key and value are asked for only if it is valid; they stay readable until
         // it moves, which needs `&mut self`. The lengths are out parameters, though the binding says `*const`: it
         // gets pointers that were made from mutable places.

@@ -112,12 +112,16 @@ impl Collector {
         Ok(Self { signals, thread: Some(thread) })
     }
 
+    /// Reports that a snapshot has been taken.
+    pub(in crate::leveldb) fn notify_of_snapshot(&self) {
+        if !self.signals.has_pinned_tables.swap(true, Ordering::SeqCst) {
+            self.wake();
+        }
+    }
+
     /// Reports completed `writes`.
-    pub(in crate::leveldb) fn notify(&self, writes: &[Write<'_>], values: &Values) {
-        let has_value_files = !values.pin().is_empty();
+    pub(in crate::leveldb) fn notify(&self, writes: &[Write<'_>], has_value_files: bool) {
         let mut is_news = has_value_files && !self.signals.is_dirty.swap(true, Ordering::SeqCst);
-        is_news |= values.has_new_snapshot.swap(false, Ordering::SeqCst)
-            && !self.signals.has_pinned_tables.swap(true, Ordering::SeqCst);
         let (mut deleted, mut bytes) = (None, 0);
         for (key, payload) in writes {
             bytes += key.len() + payload.as_ref().map_or(0, |payload| payload.bytes.len());
@@ -128,7 +132,13 @@ impl Collector {
             }
         }
         self.signals.written.fetch_add(bytes as u64, Ordering::Relaxed);
-        if let Some(thread) = self.thread.as_ref().filter(|_| is_news) {
+        if is_news {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
     }
@@ -174,7 +184,8 @@ impl Worker {
     fn run(mut self) {
         let (mut scanned_at, mut scan_time, mut backoff) = (Instant::now(), Duration::ZERO, TICK);
         let (mut started, mut used_at) = (0, Instant::now());
-        let (mut next_pass, mut pause) = (None, pause_after(Duration::ZERO));
+        let mut next_pass = None;
+        let mut pause = pause_after(Duration::ZERO);
         while !self.is_closed() {
             if next_pass.take_if(|at| *at <= Instant::now()).is_some() {
                 let begun = Instant::now();

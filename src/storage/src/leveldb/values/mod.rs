@@ -22,7 +22,6 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -54,19 +53,12 @@ pub(super) type Pins = Arc<BTreeMap<u64, Arc<()>>>;
 pub(super) struct Values {
     pub database: Arc<Database>,
     pub directory: PathBuf,
-    /// Whether a snapshot was taken that the garbage collector has not been told of.
-    pub has_new_snapshot: AtomicBool,
     files: RwLock<Pins>,
 }
 
 impl Values {
     pub(super) fn new(database: Database, directory: &Path) -> Self {
-        Self {
-            database: Arc::new(database),
-            directory: directory.to_path_buf(),
-            has_new_snapshot: false.into(),
-            files: RwLock::default(),
-        }
+        Self { database: Arc::new(database), directory: directory.to_path_buf(), files: RwLock::default() }
     }
 
     /// No file is taken out of use while the returned guard exists.
@@ -130,7 +122,9 @@ impl Values {
         snapshot: &Snapshot,
         visit: &mut Visitor<'_>,
     ) -> Result<(), StorageError> {
-        let (mut chunk, mut lengths, mut open) = (Vec::new(), Vec::new(), None);
+        let mut chunk = Vec::new();
+        let mut lengths = Vec::new();
+        let mut open = None;
         let mut next = Some(range.start.clone());
         while let Some(start) = next.take() {
             let copy = |key: &[u8], stored: Option<&[u8]>| {
@@ -166,7 +160,9 @@ impl Values {
 
     /// The keys whose values are corrupt or missing. The caller must have pinned the files.
     pub(super) fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {
-        let (mut keys, mut open, mut result) = (Vec::new(), None, Ok(()));
+        let mut keys = Vec::new();
+        let mut open = None;
+        let mut result = Ok(());
         self.scan(&[], |key, stored| {
             match self.decode(stored, &mut open) {
                 Ok(_) => {}

@@ -222,7 +222,8 @@ async fn deleted_keys_give_their_space_back_after_a_snapshot_and_a_restart() {
 
 #[tokio::test]
 async fn tables_that_a_snapshot_pinned_are_deleted_without_further_writes() {
-    let (directory, mut model) = (TempDir::new().unwrap(), Model::new());
+    let directory = TempDir::new().unwrap();
+    let mut model = Model::new();
     let database = Database::open(directory.path(), true, Sizes::default(), Arc::new(())).unwrap();
     let store = LevelDbStore::start(database, directory.path(), Compression::None).unwrap();
     let mut snapshots = Vec::new();
