@@ -18,7 +18,7 @@ pub(super) struct Salvage {
     /// The data directory of the stopped node: DIR/n1, DIR/ctrler/n1 or DIR/g100/n1.
     #[arg(value_name = "DIRECTORY")]
     directory: PathBuf,
-    /// Salvage a node that has other members. Use this only if none of them has an intact state.
+    /// Salvage a node whose group has other members. Use this only if none of them has an intact state.
     #[arg(long)]
     force: bool,
 }
@@ -36,12 +36,13 @@ impl Salvage {
             return Err(failed(Code::Refused, reason.to_owned()));
         }
         let salvaged = salvage(&volume, self.force, |_| Ok(Vec::new())).await.map_err(|error| {
-            let code = if matches!(error, SalvageError::HasPeers) { Code::Refused } else { Code::Unhealthy };
+            let code =
+                if matches!(error, SalvageError::HasPeers(_)) { Code::Refused } else { Code::Unhealthy };
             failed(code, error.to_string())
         })?;
         let json = json!({
             "deleted": salvaged.deleted.iter().map(|key| Text(key)).collect::<Vec<_>>(),
-            "keys": salvaged.kept.keys, "expected_keys": salvaged.expected.keys, "intact": salvaged.kept == salvaged.expected,
+            "records": salvaged.records, "intact": salvaged.is_intact,
         });
         print(output, &json, &salvaged.to_string())
     }

@@ -45,8 +45,8 @@ KEYS WHOSE VALUES ARE UNREADABLE ARE DELETED, AND ALL OTHERS ARE ACCEPTED, EVEN 
 command for a single node on which deleted keys have returned under release 0.1.6 or earlier. Then start the node, save a backup, and
 restore it into a new cluster. A member of a larger group is repaired automatically.
 
-Exit codes: 1 the node has other members or belongs to eraft-etcd, 2 the directory is missing or belongs to another user, 3 the node
-is running, 5 the Raft log or a table is corrupt.")]
+Exit codes: 1 the group has other members or the node belongs to eraft-etcd, 2 the directory is missing or belongs to another user,
+3 the node is running, 5 the Raft log or a table is corrupt.")]
     Salvage(Salvage),
     /// Check a data directory for corruption (read-only).
     #[command(after_help = "Examples:

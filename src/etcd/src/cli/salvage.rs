@@ -1,13 +1,12 @@
 //! `eraft-etcd salvage`: lets a member start whose state no longer matches its checksum.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use super::Failure;
 use crate::directory::Directory;
 use crate::mvcc::stale_records;
 use eraft_node::replica::salvage::{Salvaged, salvage};
-use eraft_storage::leveldb::LevelDbVolume;
+use eraft_storage::leveldb::{LevelDbVolume, OtherOwner};
 
 #[derive(clap::Args)]
 pub struct Salvage {
@@ -24,13 +23,7 @@ impl Salvage {
         let directory = Directory::open(&self.data_dir)?;
         let identity = directory.identity()?.ok_or("it holds no member; pass the member's --data-dir")?;
         let path = directory.of_node(identity.id);
-        let owner = std::fs::metadata(&path)?.uid();
-        if owner != rustix::process::geteuid().as_raw() {
-            return Err(format!(
-                "it belongs to user {owner}, who could not open the new files; run the command as that user"
-            )
-            .into());
-        }
+        OtherOwner::check(&std::fs::metadata(&path)?, rustix::process::geteuid().as_raw())?;
         Ok(salvage(&LevelDbVolume::open(&path)?, self.force, stale_records).await?)
     }
 }

@@ -69,7 +69,8 @@ async fn member_with_a_returned_key_starts_without_it_after_a_salvage() {
     let (mut cluster, served) = unpacked("6e7aadca");
     let data_dir = cluster.data_dir(0);
     std::fs::rename(cluster.directory.path().join("etcd"), &data_dir).unwrap();
-    let (mut batch, returned) = (Batch::new(), layout::live(b"returned"));
+    let returned = layout::live(b"returned");
+    let mut batch = Batch::new();
     batch.put(returned.clone(), []);
     LevelDbVolume::open(&data_dir.join("n1"))
         .unwrap()
@@ -82,7 +83,7 @@ async fn member_with_a_returned_key_starts_without_it_after_a_salvage() {
     assert!(cluster.start(0, cluster.config(0, "")).await.is_err());
 
     let salvaged = Salvage { data_dir, force: false }.run().await.unwrap();
-    assert_eq!((salvaged.deleted, salvaged.kept), (vec![returned], salvaged.expected));
+    assert_eq!((salvaged.deleted, salvaged.is_intact), (vec![returned], true));
     cluster.start_all().await;
     assert_eq!(cluster.contents(0).await, (served, REVISION));
 }

@@ -46,7 +46,7 @@ pub(crate) async fn inspect(volume: &dyn Volume) -> Result<Inspection, ReplicaEr
     Ok(Inspection { log, state, damaged, trust: pointer.trust })
 }
 
-async fn open_log(volume: &dyn Volume) -> Result<StoppedLog, ReplicaError> {
+pub(super) async fn open_log(volume: &dyn Volume) -> Result<StoppedLog, ReplicaError> {
     let stores = volume.list().await?;
     if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
         return Err(ReplicaError::Inconsistent(

@@ -6,15 +6,19 @@ use std::fmt;
 
 use prost::Message as _;
 
+use super::inspect::open_log;
 use super::outcome::ReplicaError;
-use super::stores::log_store::{LOG_STORE, LogStore};
-use super::stores::pointer::{self, StatePointer};
+use super::stores::pointer::StatePointer;
 use super::stores::state::{APPLIED_KEY, State, Summary};
 use eraft_base::mutants::Mutants;
-use eraft_machine::Content;
+use eraft_base::types::NodeId;
 use eraft_machine::view::{Batch, View, ViewError};
 use eraft_raft::Membership;
 use eraft_storage::Volume;
+
+/// A record of the driver, like [`APPLIED_KEY`]. It marks a state whose checksum was replaced, and which therefore matches although
+/// it is wrong.
+const ACCEPTED_KEY: &[u8] = b"\0accepted";
 
 /// Returns the keys of the records that contradict the rest of a state. Only its state machine can tell.
 pub type FindStale = fn(&dyn View) -> Result<Vec<Vec<u8>>, ViewError>;
@@ -23,9 +27,13 @@ pub type FindStale = fn(&dyn View) -> Result<Vec<Vec<u8>>, ViewError>;
 #[non_exhaustive]
 pub enum SalvageError {
     #[error(
-        "this node has other members, and fetches their state when it starts; pass --force only if none of them has an intact state"
+        "the node's group has the members {}, and the node fetches an intact state from the others when it starts; pass --force only \
+         if none of them has one",
+        .0.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
     )]
-    HasPeers,
+    HasPeers(Vec<NodeId>),
+    #[error("the directory has no stores, so there is nothing to salvage; restore a backup")]
+    Empty,
     #[error(transparent)]
     Replica(#[from] ReplicaError),
 }
@@ -36,10 +44,10 @@ pub enum SalvageError {
 pub struct Salvaged {
     /// The keys, as stored, of the records that were unreadable or stale.
     pub deleted: Vec<Vec<u8>>,
-    /// The checksum that the state had recorded.
-    pub expected: Content,
-    /// The checksum of the remaining records.
-    pub kept: Content,
+    /// The number of remaining records.
+    pub records: u64,
+    /// Whether they are exactly those that the node has written.
+    pub is_intact: bool,
 }
 
 impl fmt::Display for Salvaged {
@@ -47,14 +55,14 @@ impl fmt::Display for Salvaged {
         for key in &self.deleted {
             writeln!(f, "deleted the unreadable or stale record {}", key.escape_ascii())?;
         }
-        if self.kept == self.expected {
+        if self.is_intact {
             return write!(f, "OK: the state matches its checksum; start the node with its original flags");
         }
         write!(
             f,
-            "OK: accepted a state with {} records, whose checksum listed {}. It may have keys that were deleted, or lack keys. Start the \
-             node with its original flags, save its data, and restore that into a new cluster",
-            self.kept.keys, self.expected.keys
+            "OK: accepted a state with {} records that is not intact. It may have keys that were deleted, or lack keys. Start the node \
+             with its original flags, save its data, and restore that into a new cluster",
+            self.records
         )
     }
 }
@@ -66,20 +74,16 @@ pub async fn salvage(
     force: bool,
     find_stale: FindStale,
 ) -> Result<Salvaged, SalvageError> {
-    let members = members(volume).await?;
-    if members.members().len() > 1 && !force {
-        return Err(SalvageError::HasPeers);
-    }
-    Ok(accept_state(volume, &members, find_stale).await?)
-}
-
-async fn members(volume: &dyn Volume) -> Result<Membership, ReplicaError> {
     // Opening would create an empty log, and the node would no longer notice the loss.
-    if !volume.list().await?.iter().any(|store| store == LOG_STORE) {
-        return Err(ReplicaError::Inconsistent("the Raft log is missing; restore a backup".to_owned()));
+    if volume.list().await.map_err(ReplicaError::from)?.is_empty() {
+        return Err(SalvageError::Empty);
     }
-    let (_, _, log) = LogStore::open(volume.open(LOG_STORE).await?, &Membership::default())?;
-    Ok(log.membership().clone())
+    let log = open_log(volume).await?.log;
+    let members = Vec::from_iter(log.membership().members());
+    if members.len() > 1 && !force {
+        return Err(SalvageError::HasPeers(members));
+    }
+    Ok(accept_state(volume, log.membership(), find_stale).await?)
 }
 
 async fn accept_state(
@@ -88,8 +92,8 @@ async fn accept_state(
     find_stale: FindStale,
 ) -> Result<Salvaged, ReplicaError> {
     let named = StatePointer::read(volume).await?;
-    let set_aside = named.damaged(&volume.list().await?);
-    let store = volume.open(&set_aside.clone().unwrap_or_else(|| named.store())).await?;
+    let fallback = named.fallback(&volume.list().await?);
+    let store = volume.open(&fallback.unwrap_or(named).store()).await?;
     let state = State::open(store.clone(), members, Mutants::default())?;
     let delete = |keys: &[Vec<u8>]| {
         store.write(Batch { writes: keys.iter().map(|key| (key.clone(), None)).collect() })
@@ -100,16 +104,16 @@ async fn accept_state(
     delete(&unreadable).await?;
     let stale = find_stale(&*store)?;
     delete(&stale).await?;
-    let (expected, kept) = (state.durable().content, state.stored_content()?);
-    if kept != expected {
+    let content = state.stored_content()?;
+    if content != state.durable().content {
         let mut batch = Batch::new();
-        batch.put(APPLIED_KEY, Summary { content: kept, ..state.durable().clone() }.record().encode_to_vec());
+        batch.put(APPLIED_KEY, Summary { content, ..state.durable().clone() }.record().encode_to_vec());
+        batch.put(ACCEPTED_KEY, []);
         store.write(batch).await?;
     }
-    if set_aside.is_some() {
-        // This store may hold a partial snapshot, and the restored pointer would not account for it.
-        volume.remove(&pointer::store_name(named.number + 1)).await?;
-        StatePointer::whole(named.number - 1).write(volume).await?;
+    if fallback.is_some() {
+        named.fall_back(volume).await?;
     }
-    Ok(Salvaged { deleted: [unreadable, stale].concat(), expected, kept })
+    let is_intact = store.get(ACCEPTED_KEY)?.is_none();
+    Ok(Salvaged { deleted: [unreadable, stale].concat(), records: content.keys, is_intact })
 }

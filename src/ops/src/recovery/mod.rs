@@ -6,7 +6,6 @@
 mod members;
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use eraft_base::types::NodeId;
@@ -17,7 +16,7 @@ use eraft_node::service::recovery::{self, Recovery, force_new_group, stopped_nod
 pub use eraft_node::service::recovery::{UnfenceError, UnfenceOptions};
 use eraft_proto::raft::GroupIdentity;
 use eraft_raft::Position;
-use eraft_storage::leveldb::LevelDbVolume;
+use eraft_storage::leveldb::{LevelDbVolume, OtherOwner};
 use rustix::process::geteuid;
 
 use crate::{Error, Reporter};
@@ -216,15 +215,10 @@ pub fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
 /// Rejects a directory that does not belong to `user`, because its node could not open the files that this command creates.
 fn check_owner(directory: &Path, user: u32) -> Result<(), Error> {
     let metadata = fs::metadata(directory).map_err(|error| Error::from_io(directory.display(), &error))?;
-    if metadata.uid() == user {
-        return Ok(());
-    }
-    Err(Error::invalid_input(format!(
-        "{}: the directory belongs to user {}, and the node could not open files that another user creates; run the command as \
-         that user, for example: runuser -u eraft -- eraft data …",
-        directory.display(),
-        metadata.uid()
-    )))
+    OtherOwner::check(&metadata, user).map_err(|error| {
+        let example = "runuser -u eraft -- eraft data …";
+        Error::invalid_input(format!("{}: {error}, for example: {example}", directory.display()))
+    })
 }
 
 /// Rejects a name under which the rest of a sharded cluster would not find the recovered group.
@@ -279,7 +273,7 @@ mod tests {
     #[test]
     fn a_directory_of_another_user_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let owner = fs::metadata(directory.path()).unwrap().uid();
+        let owner = geteuid().as_raw();
         assert!(check_owner(directory.path(), owner).is_ok());
         let refused = check_owner(directory.path(), owner + 1).unwrap_err();
         assert!(refused.message.contains("runuser -u eraft"), "{refused:?}");

@@ -198,11 +198,8 @@ async fn open_state(
     mutants: Mutants,
 ) -> Result<(StatePointer, State), ReplicaError> {
     let named = StatePointer::read(volume).await?;
-    let falls_back = is_survivor && named.damaged(&volume.list().await?).is_some();
-    let pointer = match falls_back {
-        true => StatePointer { number: named.number - 1, trust: Trust::Suspect },
-        false => named,
-    };
+    let fallback = if is_survivor { named.fallback(&volume.list().await?) } else { None };
+    let pointer = fallback.unwrap_or(named);
     let found = match volume.open(&pointer.store()).await {
         Ok(store) => State::open(store, members, mutants),
         Err(error @ StorageError::Corrupt { .. }) => Err(error),
@@ -214,11 +211,8 @@ async fn open_state(
         }
         Ok(state) => match verify(&state) {
             Ok(()) if pointer.trust != Trust::Suspect => return Ok((pointer, state)),
+            Ok(()) if fallback.is_some() => return Ok((named.fall_back(volume).await?, state)),
             Ok(()) => {
-                if falls_back {
-                    // This store may hold a partial snapshot, and the restored pointer would not account for it.
-                    volume.remove(&pointer::store_name(named.number + 1)).await?;
-                }
                 let whole = StatePointer::whole(pointer.number);
                 whole.write(volume).await?;
                 return Ok((whole, state));

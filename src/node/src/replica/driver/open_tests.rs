@@ -94,7 +94,8 @@ async fn write(volume: &dyn Volume, store: &str, key: &[u8], value: &[u8]) {
 
 #[tokio::test]
 async fn log_opens_although_a_compacted_entry_has_returned() {
-    let (volume, members) = (MemoryVolume::default(), Membership::of([NodeId(1), NodeId(2)]));
+    let volume = MemoryVolume::default();
+    let members = Membership::of([NodeId(1), NodeId(2)]);
     let base = compacted(&volume, &members).await;
     let entry = eraft_raft::Entry { index: Index(9), term: Term(4), payload: eraft_raft::Payload::Noop };
     write(&volume, "log", b"e\0\0\0\0\0\0\0\x09", &eraft_proto::raft::Entry::from(&entry).encode_to_vec())
@@ -123,7 +124,7 @@ async fn upgraded_member_with_a_returned_key_waits_for_a_snapshot_unless_salvage
     let lacks_state =
         async || open(&volume, Config::new(NodeId(1)), &members).await.unwrap().raft.lacks_state();
     assert!(lacks_state().await);
-    assert!(matches!(salvage(&volume, false, |_| Ok(Vec::new())).await, Err(SalvageError::HasPeers)));
+    assert!(matches!(salvage(&volume, false, |_| Ok(Vec::new())).await, Err(SalvageError::HasPeers(_))));
     assert!(lacks_state().await);
     salvage(&volume, true, |_| Ok(Vec::new())).await.unwrap();
     assert!(!lacks_state().await);
@@ -138,8 +139,12 @@ async fn upgraded_single_node_with_returned_keys_starts_only_after_a_salvage() {
     let start = async || open(&volume, Config::new(NodeId(1)), &members).await;
     assert!(matches!(start().await, Err(ReplicaError::Storage(StorageError::Corrupt { .. }))));
     let salvaged = salvage(&volume, false, |_| Ok(Vec::new())).await.unwrap();
-    assert_eq!((salvaged.expected.keys, salvaged.kept.keys), (1, 2));
+    assert_eq!((salvaged.records, salvaged.is_intact), (2, false));
     assert_eq!(salvaged.deleted, [b"k/collected"]);
+    assert!(
+        !salvage(&volume, false, |_| Ok(Vec::new())).await.unwrap().is_intact,
+        "the returned key remains"
+    );
     for is_first_start in [true, false] {
         assert_eq!(start().await.unwrap().is_upgraded, is_first_start);
     }

@@ -82,6 +82,20 @@ impl StatePointer {
         let before = self.number.checked_sub(1).filter(|_| self.trust == Trust::Rebuilding);
         before.map(store_name).filter(|name| stores.contains(name))
     }
+
+    /// Points to the store that was set aside as corrupt, if it is among `stores`.
+    pub fn fallback(self, stores: &[String]) -> Option<Self> {
+        self.damaged(stores).map(|_| Self { number: self.number - 1, trust: Trust::Suspect })
+    }
+
+    /// Abandons the rebuild, and durably makes the [fallback](Self::fallback) the intact state.
+    pub async fn fall_back(self, volume: &dyn Volume) -> Result<Self, StorageError> {
+        // This store may hold a partial snapshot, and the restored pointer would not account for it.
+        volume.remove(&store_name(self.number + 1)).await?;
+        let whole = Self::whole(self.number - 1);
+        whole.write(volume).await?;
+        Ok(whole)
+    }
 }
 
 /// The error message for a `store` that exists although the pointer file does not name it.
