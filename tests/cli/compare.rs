@@ -11,6 +11,7 @@ use eraft::storage::Volume as _;
 use eraft::storage::leveldb::LevelDbVolume;
 
 use crate::common::wait_until;
+use crate::returned_keys::let_a_key_return;
 use crate::support::{PATIENCE, Said, Server, addresses, eraft, free_ports, http, run, serve};
 
 struct Group {
@@ -144,6 +145,28 @@ fn a_changed_value_of_the_leader_is_found_and_mended_from_its_log() {
     group.is_mended();
     assert_eq!(group.run(&["get", "key7", "--timeout", "30s"]).text(), "x".repeat(1000));
     group.run(&["put", "key7", "new"]).printed("OK\n");
+}
+
+#[test]
+fn upgraded_member_with_a_returned_key_is_repaired_without_a_command() {
+    let mut group = Group::start(&["--log-bytes-max", "4KiB", "--apply-flush", "10ms"]);
+    group.await_ready(3);
+    group.stop(3);
+    let directory = group.data(3);
+    // A member that has lagged may have installed a snapshot.
+    let store = fs::read_to_string(directory.join("state")).unwrap_or_else(|_| "state.0".to_owned());
+    let_a_key_return(&directory, &store);
+    // Release 0.1.6 did not write this file.
+    fs::remove_file(directory.join("stores").join(store).join("VERIFIED")).unwrap();
+    data("verify", &directory).failed(5, &["checksum mismatch"]);
+    data("salvage", &directory).failed(1, &["has the members n1, n2, n3", "--force"]);
+
+    group.nodes[2] = group.node(3);
+    group.await_ready(3);
+    group.stop(3);
+    let dump = data("dump", &directory);
+    assert!(dump.text().contains("k/key7") && !dump.text().contains("k/returned"), "{dump:?}");
+    assert_eq!(data("verify", &directory).code, Some(0));
 }
 
 #[test]

@@ -8,13 +8,27 @@ use serde_json::Value;
 use crate::http::call;
 use crate::support::Single;
 
-/// Returns the unpacked sample of a release, a node on its directory `name`, and a node that has restored the backup of it.
-fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
+/// Unpacks the directories `names` of the sample of a release, or all if there are none.
+pub fn unpack(release: &str, names: &[&str]) -> tempfile::TempDir {
     let home = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/{release}.tar.gz"));
     assert!(
-        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).status().unwrap().success()
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .arg("-C")
+            .arg(home.path())
+            .args(names)
+            .status()
+            .unwrap()
+            .success()
     );
+    home
+}
+
+/// Returns the unpacked sample of a release, a node on its directory `name`, and a node that has restored the backup of it.
+fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
+    let home = unpack(release, &[]);
     let (opened, restored) =
         (Single::start(&home.path().join(name)), Single::start(&home.path().join("new")));
     let restore =

@@ -46,6 +46,7 @@ mod reach;
 mod rebalance;
 mod recover;
 mod recovery;
+mod returned_keys;
 mod rolling;
 mod round_trips;
 mod servers;
