@@ -68,6 +68,13 @@ pub async fn serve(line: String) -> Result<(), Error> {
 
 /// The flags of `eraft serve` for the storage of `node`. Small buffers and a short log cause flushes and snapshots.
 pub fn storage_flags(node: &Node) -> String {
-    let (directory, log) = (node.data_dir(), node.setting("log_bytes_max", ["1MiB", "1KiB"]));
-    format!("--db {} --log-bytes-max {log} --block-cache 64KiB --write-buffer 64KiB", directory.display())
+    storage_flags_with_log(node, node.setting("log_bytes_max", ["1MiB", "1KiB"]))
+}
+
+/// Like [`storage_flags`], with a log of the given size.
+pub fn storage_flags_with_log(node: &Node, log: &str) -> String {
+    format!(
+        "--db {} --log-bytes-max {log} --block-cache 64KiB --write-buffer 64KiB",
+        node.data_dir().display()
+    )
 }

@@ -34,7 +34,7 @@ pub fn servers() -> String {
 pub fn test(name: &str, mutants: Mutants) -> Test {
     Sim::tokio(name)
         .setup(move || setup::process_with_log(mutants, "info", LogFormat::Text))
-        .nodes(3, |node| host(node, 1))
+        .nodes(3, |node| host(node, 1, command::storage_flags))
         .spares(3)
         .clients(2, |client| lists::run(client, endpoints(1..=3, PORT), servers()))
         .operations(60)
@@ -50,7 +50,7 @@ pub fn test(name: &str, mutants: Mutants) -> Test {
 pub fn transactions_test(name: &str, mutants: Mutants) -> Test {
     Sim::tokio(name)
         .setup(move || setup::process_with_log(mutants, "info", LogFormat::Text))
-        .nodes(3, |node| host(node, 2))
+        .nodes(3, |node| host(node, 2, command::storage_flags))
         .spares(3)
         .clients(2, |client| transactions::run(client, endpoints(1..=3, PORT), servers()))
         .operations(60)
@@ -63,7 +63,7 @@ pub fn transactions_test(name: &str, mutants: Mutants) -> Test {
 }
 
 /// The operator starts by joining the given number of `groups`.
-pub async fn host(node: Node, groups: usize) -> Result<(), Error> {
+pub async fn host(node: Node, groups: usize, storage_flags: fn(&Node) -> String) -> Result<(), Error> {
     let (id, ctrlers, members) = (node.id(), endpoints(1..=3, PORT), endpoints(1..=3, SHARD_PORT));
     if id == OPERATOR {
         let operator = Operator::new(node, ctrlers)?;
@@ -75,7 +75,8 @@ pub async fn host(node: Node, groups: usize) -> Result<(), Error> {
         GATEWAY => ["gateway".to_owned(), "g100/n4".to_owned()].into(),
         _ => Vec::from([format!("ctrler/n{id}"), format!("g100/n{id}")]),
     };
-    let (tls, storage) = (security::flags(&node, Role::Peer, &names)?, command::storage_flags(&node));
+    let tls = security::flags(&node, Role::Peer, &names)?;
+    let storage = storage_flags(&node);
     let shard =
         |place: String| command::serve(format!("serve shard {place} --ctrlers {ctrlers} {storage} {tls}"));
     match id {

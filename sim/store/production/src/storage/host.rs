@@ -46,7 +46,8 @@ pub async fn serve(node: Node, mutants: Mutants) -> Result<(), Error> {
             running.iter_mut().for_each(Subject::close_views);
             continue;
         };
-        let ((mut stream, _), mut request) = (accepted?, Vec::new());
+        let (mut stream, _) = accepted?;
+        let mut request = Vec::new();
         // The client may have given up on this attempt.
         let _ = stream.read_to_end(&mut request).await;
         let steps: Vec<Step> = serde_json::from_slice(&request).unwrap_or_default();
@@ -113,8 +114,16 @@ impl Subject {
         }
         // The first restart follows the script's power loss.
         let reached = BTreeSet::from_iter((node.restarts() > 0).then_some(Goal::PowerLoss));
-        let (views, steps, progress) = (BTreeMap::new(), acknowledged.len(), Progress::of(directory(node)));
-        Ok(Self { node: node.clone(), store, compresses, model, views, steps, progress, reached })
+        Ok(Self {
+            node: node.clone(),
+            store,
+            compresses,
+            model,
+            views: BTreeMap::new(),
+            steps: acknowledged.len(),
+            progress: Progress::of(directory(node)),
+            reached,
+        })
     }
 
     async fn perform(mut self, step: Step) -> Result<Self, Error> {
@@ -155,7 +164,8 @@ impl Subject {
                 // The next open would repair a key that has returned.
                 self.check();
                 drop(self.store);
-                (self.store, self.compresses) = (open(&self.node, compresses).await?, compresses);
+                self.store = open(&self.node, compresses).await?;
+                self.compresses = compresses;
                 self.progress = Progress::of(directory(&self.node));
                 self.reached.insert(Goal::Reopening);
             }

@@ -28,18 +28,21 @@ unsafe extern "C" {
 /// With `has_snapshot`, a tombstone and its value can end up in neighboring tables, as release 0.1.6 left them.
 pub fn create(directory: &Path, model: &Model, has_snapshot: bool) -> Result<(), Error> {
     std::fs::create_dir_all(directory)?;
-    let (name, mut error) = (CString::new(directory.as_os_str().as_bytes())?, null_mut());
+    let name = CString::new(directory.as_os_str().as_bytes())?;
+    let mut error = null_mut();
     // SAFETY: The database is used only while it is open, and its handle has the pointer to the C++ object as its only field. Keys and
     // values are readable for their lengths, and null bounds select all keys.
     unsafe {
-        let (options, unsynced) = (sys::leveldb_options_create(), sys::leveldb_writeoptions_create());
+        let options = sys::leveldb_options_create();
+        let unsynced = sys::leveldb_writeoptions_create();
         sys::leveldb_options_set_create_if_missing(options, 1);
         sys::leveldb_options_set_write_buffer_size(options, 64 << 20);
         let database = sys::leveldb_open(options, name.as_ptr(), &raw mut error);
         assert!(error.is_null(), "the faults have not begun");
         let snapshot = has_snapshot.then(|| sys::leveldb_create_snapshot(database));
         for (key, value) in STEPS.into_iter().flat_map(|step| model.batch(step).writes) {
-            let (key, length) = (key.as_ptr().cast(), key.len());
+            let length = key.len();
+            let key = key.as_ptr().cast();
             match value {
                 Some(value) => sys::leveldb_put(
                     database,

@@ -32,6 +32,8 @@ use crate::PORT;
 /// The client repeats a step after this time, because it is not told of a power loss.
 const ATTEMPT_MAX: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: u32 = 1_000;
+/// An operation that takes longer fails the run. The testbed's own timeout would only drop it, along with the check of the goals.
+const OPERATION_MAX: Duration = Duration::from_secs(119);
 /// A run that has missed a goal after this many steps fails.
 const STEPS_MAX: usize = 1_500;
 
@@ -55,7 +57,7 @@ pub fn test(name: &str, mutants: Mutants) -> Test {
         .operations(300)
         .fault_phase(Duration::from_secs(1))
         .latency(Duration::from_millis(1))
-        .timeout(Duration::from_secs(120))
+        .timeout(OPERATION_MAX + Duration::from_secs(1))
         .faults(["node.crash", "node.crash_at_sync", "node.kill", "disk.*"])
         .into()
 }
@@ -90,7 +92,8 @@ impl Session {
     }
 
     async fn send(&self) -> Result<Vec<Goal>, Error> {
-        let (mut stream, mut answer) = (TcpStream::connect(("n1", PORT)).await?, Vec::new());
+        let mut stream = TcpStream::connect(("n1", PORT)).await?;
+        let mut answer = Vec::new();
         stream.write_all(&serde_json::to_vec(&self.steps)?).await?;
         stream.shutdown().await?;
         stream.read_to_end(&mut answer).await?;
@@ -113,11 +116,16 @@ impl Session {
 async fn client(client: Client<Steps>) -> Result<(), Error> {
     let session = Mutex::new(Session::default());
     let send = async move |call: Call<Steps>| {
-        let mut session = session.lock().await;
-        session.perform(call.op).await;
-        if call.is_final {
-            session.finish().await;
-        }
+        let operation = async {
+            let mut session = session.lock().await;
+            session.perform(call.op).await;
+            if call.is_final {
+                session.finish().await;
+            }
+        };
+        timeout(OPERATION_MAX, operation)
+            .await
+            .expect("every operation ends, and the final ones reach all goals");
         Ok(())
     };
     client.run(send).await

@@ -30,7 +30,8 @@ impl Keys {
     pub const FIRST_HALF: Self = Self(0, KEYS / 2, 1);
 
     fn random(draw: &mut Draw, first: u16) -> Self {
-        let (count, stride) = (1 << draw.between(1, 7), [1, 1, 1, 2][draw.below(4) as usize]);
+        let count = 1 << draw.between(1, 7);
+        let stride = [1, 1, 1, 2][draw.below(4) as usize];
         Self(first, KEYS.min(first + count * stride), stride.into())
     }
 
@@ -146,7 +147,8 @@ impl Model {
 
     /// Scans the range of `keys` in pages, and describes the first difference from the model.
     pub fn compare_pages(&self, view: &dyn View, keys: Keys) -> Result<Option<String>, ViewError> {
-        let (mut range, mut found) = (self.range(keys), Vec::new());
+        let mut range = self.range(keys);
+        let mut found = Vec::new();
         loop {
             let page = view.page(&range, PageLimit { pairs_max: 100, bytes_max: 1 << 20 })?;
             let Some((last, _)) = page.last() else { return Ok(self.difference(keys.0..keys.1, found)) };
@@ -157,7 +159,8 @@ impl Model {
 
     /// Like [`Self::compare_pages`], with point reads and with a visit.
     pub fn compare_reads(&self, view: &dyn View, keys: Keys) -> Result<Option<String>, ViewError> {
-        let (mut read, mut visited) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut visited = Vec::new();
         for key in keys.numbers().map(|number| self.key(number)) {
             read.extend(view.get(&key)?.map(|value| (key, value)));
         }
