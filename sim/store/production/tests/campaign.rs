@@ -33,20 +33,18 @@ fn member_that_loses_power_after_a_snapshot_offer_recovers() {
 }
 
 #[test]
-fn storage_and_deletions_scenarios_pass_their_first_seed() {
-    for scenario in ["storage", "deletions"] {
-        let mut fuzz = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
-        fuzz.args([
-            "fuzz",
-            scenario,
-            "--seeds",
-            "0..1",
-            "--check-determinism",
-            "0",
-            "--out",
-            env!("CARGO_TARGET_TMPDIR"),
-        ]);
-        let run = fuzz.output().unwrap();
-        assert!(run.status.success(), "{}", String::from_utf8_lossy(&[run.stdout, run.stderr].concat()));
-    }
+fn storage_scenario_passes_its_first_seed() {
+    assert_first_seed_passes("storage");
+}
+
+#[test]
+fn deletions_scenario_passes_its_first_seed() {
+    assert_first_seed_passes("deletions");
+}
+
+fn assert_first_seed_passes(scenario: &str) {
+    let mut fuzz = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
+    fuzz.args(["fuzz", scenario, "--seeds", "0..1", "--check-determinism", "0"]);
+    let run = fuzz.args(["--out", env!("CARGO_TARGET_TMPDIR")]).output().unwrap();
+    assert!(run.status.success(), "{}", String::from_utf8_lossy(&[run.stdout, run.stderr].concat()));
 }
