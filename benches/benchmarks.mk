@@ -50,6 +50,10 @@ bench-search: ## compare guided and random search on the hard bugs that it was n
 bench-shards: setup ## time the migration of 100 MB of shards, and of one large shard
 	@scripts/bench-shards
 
+bench-storage: setup ## measure the storage engine and its views beside another build: BASELINE=DIRECTORY
+	@cargo build -q --release -p eraft -p eraft-etcd
+	@scripts/bench-storage $(BASELINE)
+
 bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and turmoil
 	@scripts/bench-testbed
 
