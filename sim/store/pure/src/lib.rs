@@ -16,6 +16,8 @@ pub mod core;
 pub mod counterexample;
 pub mod coverage;
 pub mod cpu;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod diagnosis;
 pub mod invariants;
 pub mod model;
 pub mod outcome;

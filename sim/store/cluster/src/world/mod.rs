@@ -28,6 +28,7 @@ use eraft_client::history;
 use eraft_env::BoxFuture;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draws;
+use eraft_sim_pure::diagnosis::{Breach, Statement};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 use tokio::sync::mpsc;
@@ -36,7 +37,7 @@ use crate::buggify::Points;
 use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, NoticeConfig, SimNet};
 use crate::observer::{NodeView, Watcher};
-use crate::outcome::{Hit, Violation};
+use crate::outcome::Hit;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Disk, FaultKind, Network};
 use crate::scene::{Stage, label};
@@ -169,16 +170,28 @@ impl World {
 
     /// Counts one check by `oracle`, and reports its `violation` if there is one.
     pub fn check(&self, oracle: &'static str, violation: Option<String>) {
+        self.verify(oracle, violation.map(Statement::from));
+    }
+
+    /// [`Self::check`], with the data of the violation.
+    #[doc(hidden)]
+    pub fn verify(&self, oracle: &'static str, violation: Option<Statement>) {
         self.judged(oracle, 1);
-        if let Some(message) = violation {
-            self.report(oracle, message);
+        if let Some(statement) = violation {
+            self.fail(oracle, statement);
         }
     }
 
     /// Reports a violation of `oracle`, if the run checks it.
     pub fn report(&self, oracle: &'static str, message: String) {
+        self.fail(oracle, message.into());
+    }
+
+    /// [`Self::report`], with the data of the violation.
+    #[doc(hidden)]
+    pub fn fail(&self, oracle: &'static str, statement: Statement) {
         if self.watcher.checks(oracle) {
-            self.watcher.violate(Violation::new(oracle, message));
+            self.watcher.report(Breach::new(oracle, statement));
         }
     }
 

@@ -14,6 +14,7 @@ mod ledger;
 #[doc(hidden)]
 pub mod logs;
 mod lost;
+mod naming;
 #[doc(hidden)]
 pub mod records;
 #[doc(hidden)]
@@ -36,6 +37,7 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId, Term};
 use eraft_env::observe::{Event, Observer};
 use eraft_machine::ctrler::Config;
 use eraft_raft::{Membership, Raft};
+use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::shards::Mirror;
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, oneshot};
@@ -82,7 +84,7 @@ struct State {
     /// for them.
     compares_replicas: bool,
     counts_effects: bool,
-    violation: Option<Violation>,
+    breach: Option<Breach>,
     views: BTreeMap<NodeId, NodeView>,
     names: BTreeMap<NodeId, String>,
     waiting: BTreeMap<Trigger, Vec<oneshot::Sender<NodeId>>>,
@@ -138,7 +140,7 @@ impl Watcher {
             checks: checks.iter().cloned().collect(),
             compares_replicas: ids.contains(&"kv.replicas_equal"),
             counts_effects: ids.contains(&"kv.exactly_once"),
-            violation: None,
+            breach: None,
             views: BTreeMap::new(),
             names: BTreeMap::new(),
             waiting: BTreeMap::new(),
@@ -190,7 +192,7 @@ impl Watcher {
             self.violated.notify_one();
             return false;
         }
-        state.violation.is_none() && !state.is_closed
+        state.breach.is_none() && !state.is_closed
     }
 
     /// Records an event of the scenario or of a client. `text` is canonical: it goes into the digest.
@@ -208,16 +210,28 @@ impl Watcher {
 
     /// Reports a violation that an oracle outside of the nodes has found.
     pub fn violate(&self, violation: Violation) {
+        self.report(violation.into());
+    }
+
+    /// [`Self::violate`], with the diagnosis.
+    #[doc(hidden)]
+    pub fn report(&self, breach: Breach) {
         if !self.is_cut_off() {
             let at_ns = self.now_ns();
-            self.lock().violate(violation, at_ns);
+            self.lock().violate(breach, at_ns);
         }
         self.violated.notify_one();
     }
 
+    /// The first violation.
+    #[doc(hidden)]
+    pub fn breach(&self) -> Option<Breach> {
+        self.lock().breach.clone()
+    }
+
     /// Resolves when an invariant is violated, or the run is cut off.
     pub async fn violated(&self) {
-        if self.lock().violation.is_none() {
+        if self.lock().breach.is_none() {
             self.violated.notified().await;
         }
     }
@@ -349,10 +363,10 @@ impl Watcher {
         let held = {
             let state = &mut *self.lock();
             let checks = |oracle: &str| state.checks.contains(oracle);
-            state.configs.told(open, told, &checks)
+            state.configs.check_told(open, told, &checks)
         };
-        if let Err(violation) = held {
-            self.violate(renamed(violation));
+        if let Err(breach) = held {
+            self.report(breach);
         }
     }
 
@@ -394,8 +408,8 @@ impl Observer for Watcher {
         if let Some(ledger) = &mut state.ledger {
             ledger.observe(event);
         }
-        if let Err(violation) = state.judge(at_ns, node, event) {
-            state.violate(violation, at_ns);
+        if let Err(breach) = state.judge(at_ns, node, event) {
+            state.violate(naming::detected_on(breach, node), at_ns);
             drop(state);
             self.violated.notify_one();
         }
@@ -428,16 +442,20 @@ impl State {
         }
     }
 
-    fn violate(&mut self, violation: Violation, at_ns: u64) {
-        if self.violation.is_none() {
-            let text = format!("{}: {}", violation.oracle, violation.message);
-            self.recorder.record(at_ns, "world", "violation", text.as_bytes(), || text.clone());
-            logs::note("world", "violation", &text);
-            if let Some(stage) = &self.stage {
-                scene::note(&mut stage.lock(), at_ns / 1_000, "world", "violation", &text);
-            }
-            self.violation = Some(violation);
+    fn violate(&mut self, breach: Breach, at_ns: u64) {
+        if self.breach.is_some() {
+            return;
         }
+        let breach = naming::with_node_names(breach);
+        let text = format!("{}: {}", breach.violation.oracle, breach.violation.message);
+        self.recorder.record(at_ns, "world", "violation", text.as_bytes(), || text.clone());
+        logs::note("world", "violation", &text);
+        if let Some(stage) = &self.stage {
+            let scene = &mut *stage.lock();
+            let lane = naming::lane_of(&breach.diagnosis, scene);
+            scene.happened(at_ns / 1_000, &lane, "violation", &text, 0, (0, 0));
+        }
+        self.breach = Some(breach);
     }
 
     /// How far the group of `node` has followed the configs, and what its shards are doing; `None` if it serves no
@@ -500,10 +518,10 @@ impl State {
         }
     }
 
-    fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+    fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
         let Some(group) = self.groups.get_mut(&Place::of(node)) else { return Ok(()) };
         if !group.is_recovered {
-            group.suite.observe(node, at_ns, event).map_err(renamed)?;
+            group.suite.check_event(node, at_ns, event)?;
         }
         if self.compares_replicas {
             match event {
@@ -528,7 +546,7 @@ impl State {
             && Place::of(node) == Place::Ctrlers
         {
             let checks = |oracle: &str| self.checks.contains(oracle);
-            self.configs.applied(node, entry, batch, &checks).map_err(renamed)?;
+            self.configs.check_applied(node, entry, batch, &checks)?;
             self.note_former_owners();
         }
         if let (Event::Applied { entry, batch, .. }, Some(mirror)) = (event, &mut self.mirror) {
@@ -540,16 +558,16 @@ impl State {
         }
         if let (Event::Applied { entry, batch, .. }, Place::Group(group)) = (event, Place::of(node)) {
             let checks = |oracle: &str| self.checks.contains(oracle);
-            self.shards.applied(group, entry, batch, self.configs.kept(), &checks).map_err(renamed)?;
+            self.shards.check_applied(group, entry, batch, self.configs.kept(), &checks)?;
             for turn in std::mem::take(&mut self.shards.turns) {
                 self.fire(triggers::of(turn), node);
             }
         }
         if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &mut self.writes)
-            && let Err(violation) = writes.applied(Place::of(node), entry, batch)
-            && self.checks.contains(&violation.oracle)
+            && let Err(breach) = writes.applied(Place::of(node), entry, batch).map_err(Breach::from)
+            && self.checks.contains(&breach.violation.oracle)
         {
-            return Err(violation);
+            return Err(breach);
         }
         if let (Event::Applied { entry, batch, .. }, Some(applied)) = (event, &mut self.transactions) {
             applied.record(Duration::from_nanos(at_ns), Place::of(node), entry, batch);
@@ -559,13 +577,8 @@ impl State {
         }
         self.check_reference(node, event)?;
         match &mut self.health {
-            Some(health) => health.observe(Duration::from_nanos(at_ns), node, event, &self.checks),
+            Some(health) => Ok(health.observe(Duration::from_nanos(at_ns), node, event, &self.checks)?),
             None => Ok(()),
         }
     }
-}
-
-/// The violation of an invariant, with the names that the nodes have in this world.
-fn renamed(violation: Violation) -> Violation {
-    Violation { message: places::renamed(&violation.message), ..violation }
 }

@@ -175,12 +175,6 @@ fn is_operator(name: &str) -> bool {
     name.starts_with('o') && places::client_of(name).is_some()
 }
 
-/// The first node of the first group that `text` names.
-fn some_node_of(text: &str) -> Option<String> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
-    words.filter_map(Place::parse).next().map(|place| places::name(place.node(1)))
-}
-
 /// The group that the node `lane` belongs to.
 fn place_of(lane: &str) -> Place {
     places::node_of(lane).map_or(Place::Alone, Place::of)
@@ -206,12 +200,6 @@ fn numbers(raft: &Raft) -> [u64; STATE_NUMBERS] {
 pub fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
     match (lane, kind) {
         ("world", "fault.end") => scene.finish(at, text, ""),
-        ("world", "violation") => {
-            let trimmed = |word: &str| word.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
-            let lane = text.split_whitespace().map(trimmed).find(|word| places::node_of(word).is_some());
-            let lane = lane.or_else(|| some_node_of(text)).unwrap_or_else(|| scene.lanes.word(0).to_owned());
-            scene.happened(at, &lane, "violation", text, 0, (0, 0));
-        }
         ("world", "phase") => {
             if text == "liveness" {
                 scene.finish_faults(at);

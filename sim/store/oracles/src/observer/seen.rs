@@ -73,7 +73,7 @@ impl Watcher {
             Record { text, ..record.clone() }
         };
         Seen {
-            violation: state.violation.clone(),
+            violation: state.breach.clone().map(Violation::from),
             digest: state.recorder.digest().clone(),
             tail: state.recorder.tail().map(with_words).collect(),
             judged,

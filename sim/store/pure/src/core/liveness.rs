@@ -8,7 +8,7 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Raft, Timer};
 
 use super::world::World;
-use crate::invariants::Violation;
+use crate::diagnosis::Breach;
 
 /// Within this many rounds a leader must have committed a new entry, and every member must have applied it.
 const ROUNDS_MAX: usize = 200;
@@ -19,7 +19,7 @@ const CHECK_QUORUM_EVERY: usize = 4;
 
 impl World {
     /// Heals everything and waits for the group to work again.
-    pub(super) fn prove_liveness(&mut self) -> Result<(), Violation> {
+    pub(super) fn prove_liveness(&mut self) -> Result<(), Breach> {
         self.heal();
         for node in 0..self.nodes.len() {
             self.start(node)?;
@@ -72,7 +72,7 @@ impl World {
     }
 
     /// Proposes an entry at `leader`. Returns the entry's index, or `None` if the proposal was refused.
-    fn propose_one(&mut self, leader: usize) -> Result<Option<Index>, Violation> {
+    fn propose_one(&mut self, leader: usize) -> Result<Option<Index>, Breach> {
         let before = self.last_index(leader);
         let through = self.nodes[leader].disk.state.applied.index;
         self.compact(leader, through)?;
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Delivers messages and completes writes until nothing is in flight.
-    fn settle(&mut self) -> Result<(), Violation> {
+    fn settle(&mut self) -> Result<(), Breach> {
         for _ in 0..ACTIONS_PER_ROUND_MAX {
             let mut quiet = true;
             for node in 0..self.nodes.len() {
@@ -103,7 +103,7 @@ impl World {
         Err(self.stuck("the group never comes to rest", "though no timer fires"))
     }
 
-    fn fire_timers(&mut self, round: usize) -> Result<(), Violation> {
+    fn fire_timers(&mut self, round: usize) -> Result<(), Breach> {
         let count = self.nodes.len();
         let mut elected = false;
         for node in (0..count).map(|offset| (round + offset) % count) {
@@ -122,7 +122,7 @@ impl World {
         Ok(())
     }
 
-    fn stuck(&self, what: &str, details: &str) -> Violation {
+    fn stuck(&self, what: &str, details: &str) -> Breach {
         let oracle = "raft.liveness";
         let nodes: Vec<String> = self
             .nodes
@@ -154,10 +154,6 @@ impl World {
                 )
             })
             .collect();
-        Violation {
-            oracle: oracle.into(),
-            fingerprint: format!("{oracle}: {what}"),
-            message: format!("{what} {details}: {}", nodes.join("; ")),
-        }
+        Breach::of_kind(oracle, what, format!("{what} {details}: {}", nodes.join("; ")))
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::quiet;
 use super::{CoreViolation, Options};
 use crate::cpu::thread_core_seconds;
-use crate::invariants::Violation;
+use crate::diagnosis::Breach;
 
 /// What one or more runs did.
 pub(crate) trait Tally: Default + Send {
@@ -47,24 +47,20 @@ pub(crate) fn note_step(step: u64) {
 /// Runs one seed; a panic becomes a violation.
 pub(crate) fn caught<T: Tally>(
     seed: u64,
-    run: impl FnOnce() -> (T, Result<(), Violation>),
+    run: impl FnOnce() -> (T, Result<(), Breach>),
 ) -> (T, Option<CoreViolation>) {
     note_step(0);
     let (total, result) =
         quiet::catch(run).unwrap_or_else(|message| (T::of_steps(STEP.get()), Err(panic_violation(message))));
-    (total, result.err().map(|violation| CoreViolation { seed, step: STEP.get(), violation }))
+    (total, result.err().map(|breach| CoreViolation { seed, step: STEP.get(), violation: breach.violation }))
 }
 
 /// The oracle that reports panics.
 pub(crate) const PANIC: &str = "sim.panic";
 
 /// The violation for a panic with this message.
-pub(crate) fn panic_violation(message: String) -> Violation {
-    Violation {
-        oracle: PANIC.into(),
-        fingerprint: format!("{PANIC}: {}", without_numbers(&message)),
-        message,
-    }
+pub(crate) fn panic_violation(message: String) -> Breach {
+    Breach::of_kind(PANIC, &without_numbers(&message), message)
 }
 
 /// `text` with every number replaced by `#`.

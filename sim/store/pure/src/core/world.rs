@@ -16,7 +16,8 @@ use super::node::{Node, State};
 use super::recording::Recording;
 use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
-use crate::invariants::{Kind, Suite, Violation};
+use crate::diagnosis::Breach;
+use crate::invariants::{Kind, Suite};
 
 /// The maximum number of packets in flight. Beyond it, random packets are dropped.
 const PACKETS_MAX: usize = 128;
@@ -105,7 +106,7 @@ impl World {
     }
 
     /// The random phase.
-    pub(super) fn run(&mut self) -> Result<(), Violation> {
+    pub(super) fn run(&mut self) -> Result<(), Breach> {
         for node in 0..self.nodes.len() {
             self.start(node)?;
         }
@@ -116,7 +117,7 @@ impl World {
         Ok(())
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Violation> {
+    fn act(&mut self, action: Action) -> Result<(), Breach> {
         let node = self.dice.below(self.nodes.len());
         match action {
             Action::Deliver => self.deliver_any(),
@@ -177,7 +178,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, node: usize, loses_state: bool) -> Result<(), Violation> {
+    fn crash(&mut self, node: usize, loses_state: bool) -> Result<(), Breach> {
         let kept = self.dice.below(self.nodes[node].writes() + 1);
         self.power_off(node, kept, loses_state);
         if self.dice.percent(self.swarm.restart_at_once_percent) { self.start(node) } else { Ok(()) }
@@ -217,7 +218,7 @@ impl World {
     }
 
     /// Starts `node` if it is down.
-    pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
+    pub(super) fn start(&mut self, node: usize) -> Result<(), Breach> {
         let id = NodeId(node as u64 + 1);
         let Node { raft: None, is_outside: false, .. } = &self.nodes[node] else { return Ok(()) };
         self.note_event(node, Event::Start);
@@ -229,11 +230,11 @@ impl World {
             recording.note_state(raft, None, &effects);
         }
         let kind = Kind::Opened { raft, applied: state.applied, replica_hash: state.hash };
-        self.suite.step(id, self.stats.steps, kind)?;
+        self.suite.check_step(id, self.stats.steps, kind)?;
         self.execute(node, effects, None)
     }
 
-    pub(super) fn timeout(&mut self, node: usize, timer: Timer) -> Result<(), Violation> {
+    pub(super) fn timeout(&mut self, node: usize, timer: Timer) -> Result<(), Breach> {
         if !std::mem::take(self.nodes[node].armed(timer)) {
             return Ok(());
         }
@@ -251,7 +252,7 @@ impl World {
         true
     }
 
-    pub(super) fn propose(&mut self, node: usize, count: usize) -> Result<(), Violation> {
+    pub(super) fn propose(&mut self, node: usize, count: usize) -> Result<(), Breach> {
         let Some(raft) = &self.nodes[node].raft else { return Ok(()) };
         if raft.log().last().index.0 - raft.log().base().index.0 > LOG_ENTRIES_MAX {
             return Ok(());
@@ -272,12 +273,12 @@ impl World {
         RequestId(self.requests)
     }
 
-    fn read(&mut self, node: usize) -> Result<(), Violation> {
+    fn read(&mut self, node: usize) -> Result<(), Breach> {
         let id = self.request();
         self.step(node, Input::Read(id), None)
     }
 
-    fn transfer(&mut self, node: usize, to: NodeId) -> Result<(), Violation> {
+    fn transfer(&mut self, node: usize, to: NodeId) -> Result<(), Breach> {
         let id = self.request();
         self.step(node, Input::Transfer { id, to }, None)
     }
@@ -291,7 +292,7 @@ impl World {
         )
     }
 
-    pub(super) fn flush(&mut self, node: usize) -> Result<(), Violation> {
+    pub(super) fn flush(&mut self, node: usize) -> Result<(), Breach> {
         let Node { raft: Some(_), disk, state, .. } = &mut self.nodes[node] else { return Ok(()) };
         if disk.state.applied == state.applied {
             return Ok(());
@@ -299,15 +300,15 @@ impl World {
         disk.state.clone_from(state);
         let kind = Kind::Flushed { applied: disk.state.applied };
         self.note_event(node, Event::Flush);
-        self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)
+        self.suite.check_step(NodeId(node as u64 + 1), self.stats.steps, kind)
     }
 
-    pub(super) fn compact(&mut self, node: usize, through: Index) -> Result<(), Violation> {
+    pub(super) fn compact(&mut self, node: usize, through: Index) -> Result<(), Breach> {
         self.step(node, Input::Compact { through }, None)
     }
 
     /// Completes the first `count` writes of `node`, sends the messages that waited for them, and tells the core.
-    pub(super) fn persist(&mut self, node: usize, count: usize) -> Result<(), Violation> {
+    pub(super) fn persist(&mut self, node: usize, count: usize) -> Result<(), Breach> {
         let Some(id) = self.nodes[node].complete(count) else { return Ok(()) };
         self.note_event(node, Event::Persist { writes: count });
         let (from, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
@@ -323,7 +324,7 @@ impl World {
     }
 
     /// Takes a packet at random and delivers, loses or repeats it.
-    fn deliver_any(&mut self) -> Result<(), Violation> {
+    fn deliver_any(&mut self) -> Result<(), Breach> {
         while self.packets.len() > PACKETS_MAX {
             let at = self.dice.below(self.packets.len());
             let packet = self.packets.swap_remove_back(at);
@@ -369,7 +370,7 @@ impl World {
     }
 
     /// Delivers a packet, if its receiver is up and reachable.
-    pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
+    pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Breach> {
         self.note_arriving(&packet);
         match packet {
             Packet::Message { from, store, to, message } => {
@@ -409,7 +410,7 @@ impl World {
         node: usize,
         input: Input,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         self.note_input(node, &input);
         let mut effects = std::mem::take(&mut self.effects);
         let Node { raft: Some(raft), .. } = &mut self.nodes[node] else { return Ok(()) };
@@ -425,7 +426,7 @@ impl World {
             recording.note_state(raft, Some(&input), &effects);
         }
         let kind = Kind::Stepped { input: &input, effects: &effects, raft };
-        self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)?;
+        self.suite.check_step(NodeId(node as u64 + 1), self.stats.steps, kind)?;
         self.execute(node, effects, snapshot)
     }
 
@@ -435,7 +436,7 @@ impl World {
         node: usize,
         mut effects: Vec<Effect>,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let id = NodeId(node as u64 + 1);
         for effect in effects.drain(..) {
             let (me, packets) = (&mut self.nodes[node], &mut self.packets);
@@ -447,7 +448,7 @@ impl World {
                     for entry in &entries {
                         me.state.apply(entry);
                         let kind = Kind::Applied { entry, replica_hash: me.state.hash };
-                        self.suite.step(id, self.stats.steps, kind)?;
+                        self.suite.check_step(id, self.stats.steps, kind)?;
                     }
                 }
                 Effect::ReadReady { .. } => self.stats.reads += 1,
@@ -485,7 +486,7 @@ impl World {
         node: usize,
         position: Position,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let Some((from, state)) = snapshot else { return Ok(()) };
         let id = NodeId(node as u64 + 1);
         self.nodes[node].state.clone_from(state);
@@ -493,6 +494,6 @@ impl World {
         self.stats.snapshots += 1;
         self.post(Packet::Ended { to: from, peer: id, installed: Some(position.index) });
         let kind = Kind::SnapshotInstalled { applied: state.applied, replica_hash: state.hash };
-        self.suite.step(id, self.stats.steps, kind)
+        self.suite.check_step(id, self.stats.steps, kind)
     }
 }

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::core::replay::{Matching, Replayed, Step};
 use crate::core::steps as raft;
 pub use crate::core::story::{Event, Label, Line, Story, Transmission};
+use crate::diagnosis::Diagnosis;
 use crate::invariants::Violation;
 use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
@@ -81,6 +82,8 @@ pub struct Replay {
     pub skipped: Vec<u32>,
     /// The violation, if any.
     pub violation: Option<Violation>,
+    /// The data of the violation. It is empty if there is no violation.
+    pub diagnosis: Diagnosis,
     /// The description of the run.
     pub story: Story,
 }
@@ -99,7 +102,14 @@ pub struct Invalid {
 impl Replay {
     fn new<A>(replayed: Replayed<A>, plan: impl FnOnce(Vec<Step<A>>) -> Plan) -> Self {
         let Replayed { steps, skipped, violation, story } = replayed;
-        Self { executed: Counterexample(plan(steps)), skipped, violation, story: story.unwrap_or_default() }
+        let (violation, diagnosis) = violation.map(|breach| (breach.violation, *breach.diagnosis)).unzip();
+        Self {
+            executed: Counterexample(plan(steps)),
+            skipped,
+            violation,
+            diagnosis: diagnosis.unwrap_or_default(),
+            story: story.unwrap_or_default(),
+        }
     }
 
     /// A hash of every step, the state changes that it caused and the messages that it sent.
@@ -231,7 +241,13 @@ impl Counterexample {
                     format!("seed {seed} runs as a whole, because the violation has no recorded steps");
                 let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
                 let violation = scheduler.run(*seed, mutants);
-                Replay { executed: self.clone(), skipped: Vec::new(), violation, story }
+                Replay {
+                    executed: self.clone(),
+                    skipped: Vec::new(),
+                    violation,
+                    diagnosis: Diagnosis::default(),
+                    story,
+                }
             }
             Plan::Raft { setup, steps } => {
                 let replayed = raft::replay(setup, steps, mutants, matching, narrates);

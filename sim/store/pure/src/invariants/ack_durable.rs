@@ -2,10 +2,13 @@
 //! counting replicas, the entry is durable on a quorum; the leader counts itself only once its own write is durable
 //! (dissertation, section 10.2.1). A node applies only entries that are durable on its own disk.
 
+use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Body, Effect};
 
 use super::facts::{members_before, quorum_holds};
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.ack_durable";
 
@@ -15,15 +18,26 @@ pub struct AckDurable {
     judged: u64,
 }
 
+/// The nodes on which the log with `prefix` is durable up to `index`.
+fn holders(step: &Step<'_>, index: Index, prefix: u64) -> Vec<NodeId> {
+    step.facts.nodes.iter().filter(|(_, node)| node.holds(index, prefix)).map(|(id, _)| *id).collect()
+}
+
 impl AckDurable {
-    fn acknowledgements(&mut self, step: &Step<'_>, effects: &[Effect]) -> Result<(), Violation> {
+    fn acknowledgements(&mut self, step: &Step<'_>, effects: &[Effect]) -> Result<(), Breach> {
         for effect in effects {
             let Effect::Send { to, message, after } = effect else { continue };
             let Body::AppendAccepted { matched } = message.body else { continue };
             self.judged += 1;
             let durable = step.me.last_durable_after(*after);
             if matched > durable {
-                let text = format!("may acknowledge {matched} to {to} while its disk ends at {durable}");
+                let text = statement!(
+                    "{node} acknowledges the entries up to index {actual} to {to} without waiting for their fsync; its durable log ends at index {expected}",
+                    node = step.node,
+                    actual = matched,
+                    to,
+                    expected = durable
+                );
                 return Err(step.violation(ID, "an acknowledgement left before its write", text));
             }
         }
@@ -31,20 +45,24 @@ impl AckDurable {
     }
 }
 
-impl Invariant for AckDurable {
+impl Check for AckDurable {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let me = step.me;
         match step.kind {
             Kind::Opened { .. } => {
                 let Some(reopened) = me.reopened else { return Ok(()) };
                 self.judged += 1;
                 if !reopened.log_kept {
-                    let (found, durable) = (me.durable.last(), reopened.last_durable);
-                    let message = format!("came back with a log up to {found}; {durable} was durable");
+                    let message = statement!(
+                        "{node} restarts with a log that ends at {actual}, although it had persisted {expected}",
+                        node = step.node,
+                        actual = me.durable.last(),
+                        expected = reopened.last_durable
+                    );
                     return Err(step.violation(ID, "a durable entry was lost", message));
                 }
             }
@@ -52,7 +70,12 @@ impl Invariant for AckDurable {
                 self.acknowledgements(step, effects)?;
                 let durable = me.last_durable_after(None).max(me.installing);
                 if me.now.applying > durable {
-                    let message = format!("applies {} while its disk ends at {durable}", me.now.applying);
+                    let message = statement!(
+                        "{node} applies entry {actual} before persisting it; its durable log ends at index {expected}",
+                        node = step.node,
+                        actual = me.now.applying,
+                        expected = durable
+                    );
                     return Err(step.violation(ID, "the state ran ahead of the log", message));
                 }
                 if me.has_counted() {
@@ -60,7 +83,13 @@ impl Invariant for AckDurable {
                     let commit = me.now.commit;
                     let prefix = me.memory.prefix_at(commit).unwrap_or_default();
                     if !quorum_holds(step.facts, members_before(raft, effects), commit, prefix) {
-                        let message = format!("commits {commit}, which is not durable at a quorum");
+                        let message = statement!(
+                            "leader {node} commits entry {commit} in term {term} before a majority of the voters has persisted it; it is durable on {holders}",
+                            node = step.node,
+                            commit,
+                            term = me.now.term,
+                            holders = holders(step, commit, prefix)
+                        );
                         return Err(step.violation(ID, "committed without a durable quorum", message));
                     }
                 }

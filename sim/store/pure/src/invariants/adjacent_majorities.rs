@@ -7,7 +7,9 @@ use eraft_base::types::NodeId;
 use eraft_raft::{Membership, Payload, Raft};
 
 use super::facts::appended;
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::{Breach, Statement};
+use crate::statement;
 
 const ID: &str = "raft.adjacent_majorities";
 
@@ -40,47 +42,57 @@ fn share(one: &Membership, other: &Membership) -> bool {
 /// Compares the newest members in the log of the leader `raft` with those that may still decide beside them. Returns
 /// what is wrong, in words that do not vary from run to run, and a sentence about it.
 pub fn judge(raft: &Raft) -> Result<(), (&'static str, String)> {
+    diagnose(raft).map_err(|(what, statement)| (what, statement.to_string()))
+}
+
+/// [`judge`], with the nodes that the sentence mentions.
+pub(crate) fn diagnose(raft: &Raft) -> Result<(), (&'static str, Statement)> {
     let memberships: Vec<&Membership> = raft.log().memberships_from(raft.commit()).collect();
     match memberships[..] {
         [committed, newest] if !share(committed, newest) => {
-            let (committed, newest) = (voters(committed), voters(newest));
-            let message = format!("majorities of {committed} and of {newest} may have no common node");
+            let message = statement!(
+                "leader {node} changes the voters from {committed} to {newest} in one step, although majorities of the two need not intersect",
+                node = raft.id(),
+                committed = voters(committed),
+                newest = voters(newest)
+            );
             Err(("two majorities that could decide without each other", message))
         }
         [_, .., under_way, newest] => {
-            let (under_way, newest) = (voters(under_way), voters(newest));
-            let message = format!("names {newest} as voters before {under_way} are committed");
+            let message = statement!(
+                "leader {node} changes the voters to {newest} before the previous change, to {pending}, is committed",
+                node = raft.id(),
+                newest = voters(newest),
+                pending = voters(under_way)
+            );
             Err(("members changed before the change before was committed", message))
         }
         _ => Ok(()),
     }
 }
 
-/// Formats the voters: `n1, n2`, or `n1, n2 with n3` during joint consensus.
-fn voters(membership: &Membership) -> String {
-    let list = |nodes: &BTreeSet<NodeId>| {
-        let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-        names.join(", ")
-    };
-    match list(&membership.voters) {
-        voters if membership.outgoing.is_empty() => voters,
-        voters => format!("{} with {voters}", list(&membership.outgoing)),
+/// The voters: `[n1 and n2]`, or `[n1 and n2] jointly with [n3]`.
+fn voters(membership: &Membership) -> Statement {
+    let Membership { voters, outgoing, .. } = membership;
+    match outgoing.is_empty() {
+        true => statement!("[{voters}]", voters),
+        false => statement!("[{outgoing}] jointly with [{voters}]", outgoing, voters),
     }
 }
 
-impl Invariant for AdjacentMajorities {
+impl Check for AdjacentMajorities {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         let names_members = || appended(effects).any(|entry| matches!(entry.payload, Payload::Membership(_)));
         if !step.me.now.leads || !names_members() {
             return Ok(());
         }
         self.judged += 1;
-        judge(raft).map_err(|(what, message)| step.violation(ID, what, message))
+        diagnose(raft).map_err(|(what, message)| step.violation(ID, what, message))
     }
 
     fn judged(&self) -> u64 {

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::{NodeId, Term};
 use eraft_raft::{Body, Input, Timer, quorum};
 
-use super::facts::names;
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.check_quorum";
 
@@ -27,12 +28,12 @@ pub struct CheckQuorum {
     judged: u64,
 }
 
-impl Invariant for CheckQuorum {
+impl Check for CheckQuorum {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let Kind::Stepped { input, raft, .. } = step.kind else { return Ok(()) };
         let (before, now) = (step.me.before, step.me.now);
         if !before.leads {
@@ -60,7 +61,12 @@ impl Invariant for CheckQuorum {
                 };
                 let quorum = quorum::is_quorum(raft.membership(), heard);
                 if !quorum && now.leads && now.term == before.term {
-                    let message = format!("leads term {} on, and heard {}", now.term, names(&leading.heard));
+                    let message = statement!(
+                        "{node} remains the leader of term {term} after an election timeout without replies from a majority; the followers that replied: {heard}",
+                        node = step.node,
+                        term = now.term,
+                        heard = leading.heard
+                    );
                     return Err(step.violation(ID, "a leader without a quorum leads on", message));
                 }
                 leading.heard.clear();

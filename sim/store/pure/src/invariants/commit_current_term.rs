@@ -1,6 +1,8 @@
 //! A leader commits by counting replicas only for entries of its own term (Raft, section 5.4.2 and figure 8).
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.commit_current_term";
 
@@ -10,12 +12,12 @@ pub struct CommitCurrentTerm {
     judged: u64,
 }
 
-impl Invariant for CommitCurrentTerm {
+impl Check for CommitCurrentTerm {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let me = step.me;
         let moved = me.now.commit > me.before.commit;
         if !matches!(step.kind, Kind::Stepped { .. }) || !moved || !me.now.leads {
@@ -24,8 +26,13 @@ impl Invariant for CommitCurrentTerm {
         self.judged += 1;
         let term = me.memory.term_at(me.now.commit);
         if term != Some(me.now.term) {
-            let of = term.map_or("unknown term".into(), |term| format!("term {term}"));
-            let message = format!("leads term {} and commits entry {} of {of}", me.now.term, me.now.commit);
+            let message = statement!(
+                "{node}, the leader of term {expected}, commits entry {index} of term {actual} by counting replicas. A leader may do that only for entries of its own term",
+                node = step.node,
+                expected = me.now.term,
+                index = me.now.commit,
+                actual = term
+            );
             return Err(step.violation(ID, "an entry of an earlier term was committed by counting", message));
         }
         Ok(())

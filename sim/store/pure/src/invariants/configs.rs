@@ -18,6 +18,7 @@ use super::ctrler_deterministic::Deterministic;
 use super::ctrler_linearizable::Linearizable;
 use super::ctrler_minimal::Minimal;
 use super::ctrler_refused::Refused;
+use crate::diagnosis::{Breach, Statement};
 
 /// The keys of configs begin with this.
 const CONFIG_PREFIX: &[u8] = b"c/";
@@ -87,6 +88,18 @@ impl Configs {
         batch: &Batch,
         checks: &dyn Fn(&str) -> bool,
     ) -> Result<(), Violation> {
+        Ok(self.check_applied(node, entry, batch, checks)?)
+    }
+
+    /// [`Self::applied`], with the diagnosis.
+    #[doc(hidden)] // shared with the simulator
+    pub fn check_applied(
+        &mut self,
+        node: NodeId,
+        entry: &Entry,
+        batch: &Batch,
+        checks: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Breach> {
         let mut written = Vec::new();
         for (key, value) in batch.writes.iter().filter(|(key, _)| key.starts_with(CONFIG_PREFIX)) {
             match value {
@@ -138,12 +151,7 @@ impl Configs {
         change.map_or(Ok(()), |change| self.made(num, &change, checks))
     }
 
-    fn made(
-        &mut self,
-        num: ConfigNum,
-        change: &Change,
-        checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Violation> {
+    fn made(&mut self, num: ConfigNum, change: &Change, checks: &dyn Fn(&str) -> bool) -> Result<(), Breach> {
         let config = &self.kept[&num];
         let empty = Config::empty(config.shards.len());
         let before = num.0.checked_sub(1).and_then(|before| self.kept.get(&ConfigNum(before)));
@@ -160,6 +168,17 @@ impl Configs {
 
     /// Checks the answer to an operator's request.
     pub fn told(&mut self, open: &Open, told: &Told, checks: &dyn Fn(&str) -> bool) -> Result<(), Violation> {
+        Ok(self.check_told(open, told, checks)?)
+    }
+
+    /// [`Self::told`], with the diagnosis.
+    #[doc(hidden)] // shared with the simulator
+    pub fn check_told(
+        &mut self,
+        open: &Open,
+        told: &Told,
+        checks: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Breach> {
         judge("ctrler.deterministic", checks, self.deterministic.told(&open.asked, told, &self.kept))?;
         if let (Asked::Change(change), Told::Refused) = (&open.asked, told) {
             let within = self.kept.range(open.floor..).map(|(_, config)| config);
@@ -200,17 +219,10 @@ impl Configs {
 pub(super) fn judge(
     oracle: &str,
     checks: &dyn Fn(&str) -> bool,
-    held: Result<(), String>,
-) -> Result<(), Violation> {
+    held: Result<(), impl Into<Statement>>,
+) -> Result<(), Breach> {
     match held {
-        Err(message) if checks(oracle) => {
-            // Only words that do not vary from run to run go into the fingerprint.
-            let is_word =
-                |word: &&str| !word.chars().any(|c| c.is_ascii_digit() || matches!(c, '{' | '[' | '"'));
-            let words: Vec<&str> = message.split(' ').filter(is_word).collect();
-            let fingerprint = format!("{oracle}: {}", words.join(" "));
-            Err(Violation { oracle: oracle.to_owned(), fingerprint, message })
-        }
+        Err(statement) if checks(oracle) => Err(Breach::new(oracle, statement)),
         _ => Ok(()),
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.election_safety";
 
@@ -15,12 +17,12 @@ pub struct ElectionSafety {
     judged: u64,
 }
 
-impl Invariant for ElectionSafety {
+impl Check for ElectionSafety {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let me = step.me;
         if !matches!(step.kind, Kind::Stepped { .. }) || !me.now.leads || me.led_throughout() {
             return Ok(());
@@ -29,7 +31,12 @@ impl Invariant for ElectionSafety {
         let term = me.now.term;
         let leader = *self.leaders.entry(term).or_insert(step.node);
         if leader != step.node {
-            let message = format!("leads term {term}, which {leader} led");
+            let message = statement!(
+                "{actual} becomes the leader of term {term}, which already has the leader {expected}",
+                actual = step.node,
+                term,
+                expected = leader
+            );
             return Err(step.violation(ID, "two leaders in one term", message));
         }
         Ok(())

@@ -2,7 +2,9 @@
 
 use eraft_raft::Effect;
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.leader_append_only";
 
@@ -12,12 +14,12 @@ pub struct LeaderAppendOnly {
     judged: u64,
 }
 
-impl Invariant for LeaderAppendOnly {
+impl Check for LeaderAppendOnly {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         if !step.me.led_throughout() {
             return Ok(());
@@ -27,24 +29,27 @@ impl Invariant for LeaderAppendOnly {
                 Effect::Persist(persist) => {
                     self.judged += 1;
                     if let Some(from) = persist.truncate {
-                        let message = format!("removes the entries from {from} on while it leads");
+                        let message = statement!(
+                            "leader {node} truncates its own log from index {from} in term {term}",
+                            node = step.node,
+                            from,
+                            term = step.me.now.term
+                        );
                         return Err(step.violation(ID, "a leader truncated its log", message));
                     }
                 }
                 Effect::InstallSnapshot { base } => {
-                    let at = base.position.index;
-                    let message = format!("replaces its state by a snapshot at {at} while it leads");
+                    let message = statement!(
+                        "leader {node} replaces its state by a snapshot that ends at {last}",
+                        node = step.node,
+                        last = base.position
+                    );
                     return Err(step.violation(ID, "a leader installed a snapshot", message));
                 }
                 _ => {}
             }
         }
-        let (written, held) = (step.me.memory.last(), raft.log().last());
-        if written != held {
-            let message = format!("holds a log up to {held}, but wrote one up to {written}");
-            return Err(step.violation(ID, "a log changed without a write", message));
-        }
-        Ok(())
+        step.check_written(ID, raft)
     }
 
     fn judged(&self) -> u64 {

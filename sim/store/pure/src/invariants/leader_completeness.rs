@@ -2,9 +2,12 @@
 //! 3).
 
 use eraft_base::types::{Index, NodeId};
+use eraft_raft::Position;
 
 use super::facts::NodeFacts;
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.leader_completeness";
 
@@ -21,7 +24,7 @@ impl LeaderCompleteness {
         leader: NodeId,
         log: &NodeFacts,
         index: Index,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let Some(committed) = step.facts.ledger.committed.get(index) else { return Ok(()) };
         if index < log.memory.base().index {
             return Ok(());
@@ -30,20 +33,24 @@ impl LeaderCompleteness {
         if log.memory.prefix_at(index) == Some(committed.link.prefix) {
             return Ok(());
         }
-        let message = format!(
-            "{leader} leads term {} without entry {index} of term {}, which was committed in term {}",
-            log.now.term, committed.link.term, committed.in_term
+        let message = statement!(
+            "{leader} is the leader of term {term}, but its log lacks {expected}, which was committed in term {committed_in}; its log ends at {actual}",
+            leader,
+            term = log.now.term,
+            expected = Position { index, term: committed.link.term },
+            committed_in = committed.in_term,
+            actual = log.memory.last()
         );
         Err(step.violation(ID, "a leader lacks a committed entry", message))
     }
 }
 
-impl Invariant for LeaderCompleteness {
+impl Check for LeaderCompleteness {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let me = step.me;
         if !matches!(step.kind, Kind::Stepped { .. }) {
             return Ok(());

@@ -5,7 +5,9 @@ use eraft_base::types::Term;
 
 use super::chain::Table;
 use super::facts::appended;
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.log_matching";
 
@@ -44,12 +46,12 @@ impl Row {
     }
 }
 
-impl Invariant for LogMatching {
+impl Check for LogMatching {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         for entry in appended(effects) {
             if self.seen.is_below(entry.index) {
@@ -66,18 +68,15 @@ impl Invariant for LogMatching {
             let Some(known) = row.prefix(entry.term, link.prefix) else { continue };
             self.judged += 1;
             if known != link.prefix {
-                let message = format!(
-                    "entry {} of term {} follows another log here than elsewhere",
-                    entry.index, entry.term
+                let message = statement!(
+                    "{node} appends {entry} to a log whose earlier entries differ from those of another log with that entry",
+                    node = step.node,
+                    entry = entry.position()
                 );
                 return Err(step.violation(ID, "two logs share a position and differ before it", message));
             }
         }
-        let (written, held) = (step.me.memory.last(), raft.log().last());
-        if written != held {
-            let message = format!("holds a log up to {held}, but wrote one up to {written}");
-            return Err(step.violation(ID, "a log changed without a write", message));
-        }
+        step.check_written(ID, raft)?;
         if self.seen.last().0.is_multiple_of(ROWS_MAX) {
             let lowest = step.facts.nodes.values().map(|node| node.durable.base().index).min();
             self.seen.forget_below(lowest.unwrap_or_default());

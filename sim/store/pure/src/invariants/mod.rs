@@ -38,7 +38,9 @@ use eraft_base::types::{NodeId, Term};
 use eraft_env::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
+use crate::diagnosis::{Breach, Statement};
 pub use crate::outcome::Violation;
+use crate::statement;
 use facts::{Facts, NodeFacts};
 
 /// The events that invariants check, a subset of [`Event`].
@@ -119,18 +121,25 @@ pub struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// A violation of `oracle`. `what` says which kind, in words that do not vary from run to run.
-    pub(crate) fn violation(&self, oracle: &'static str, what: &str, message: String) -> Violation {
-        let when = if self.is_timed {
-            format!("{:.6} s", self.at as f64 / 1e9)
-        } else {
-            format!("step {}", self.at)
-        };
-        Violation {
-            oracle: oracle.into(),
-            fingerprint: format!("{oracle}: {what}"),
-            message: format!("{} (incarnation {}) at {when}: {message}", self.node, self.incarnation),
+    /// A violation of `oracle`. `kind` is its fingerprint, which stored artifacts keep, so it must not be reworded.
+    pub(crate) fn violation(&self, oracle: &'static str, kind: &str, statement: Statement) -> Breach {
+        Breach::of_kind(oracle, kind, statement.about(self.node))
+    }
+
+    /// Checks that the log in `raft` is the one that its writes describe.
+    fn check_written(&self, oracle: &'static str, raft: &Raft) -> Result<(), Breach> {
+        let expected = self.me.memory.last();
+        let actual = raft.log().last();
+        if expected == actual {
+            return Ok(());
         }
+        let message = statement!(
+            "the log of {node} ends at {actual} in memory, but its disk writes end at {expected}",
+            node = self.node,
+            actual,
+            expected
+        );
+        Err(self.violation(oracle, "a log changed without a write", message))
     }
 }
 
@@ -154,10 +163,41 @@ pub trait Invariant {
     fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
 }
 
+/// An [`Invariant`] whose violations have a diagnosis. The methods are those of that released trait.
+pub(crate) trait Check {
+    fn id(&self) -> &'static str;
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach>;
+    fn judged(&self) -> u64;
+    fn forget(&mut self, _node: NodeId) {}
+    fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
+}
+
+impl<T: Check> Invariant for T {
+    fn id(&self) -> &'static str {
+        Check::id(self)
+    }
+
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+        Ok(Check::step(self, step)?)
+    }
+
+    fn judged(&self) -> u64 {
+        Check::judged(self)
+    }
+
+    fn forget(&mut self, node: NodeId) {
+        Check::forget(self, node);
+    }
+
+    fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
+        Check::leader_suspected(self, node, leader, term);
+    }
+}
+
 /// All invariants, in order.
 pub struct Suite {
     facts: Facts,
-    invariants: Vec<Box<dyn Invariant + Send>>,
+    invariants: Vec<Box<dyn Check + Send>>,
     /// The IDs to which the suite is restricted, if it is.
     selected: Option<Vec<String>>,
 }
@@ -199,8 +239,8 @@ impl Suite {
     }
 
     /// Adds `invariant` after the others, unless [`Suite::only`] has left it out.
-    pub(crate) fn extended(mut self, invariant: impl Invariant + Send + 'static) -> Self {
-        if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == invariant.id())) {
+    pub(crate) fn extended(mut self, invariant: impl Check + Send + 'static) -> Self {
+        if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == Check::id(&invariant))) {
             self.invariants.push(Box::new(invariant));
         }
         self
@@ -225,15 +265,26 @@ impl Suite {
 
     /// Checks an event of a whole node; `at` is in simulated nanoseconds.
     pub fn observe(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Violation> {
+        Ok(self.check_event(node, at, event)?)
+    }
+
+    /// [`Self::observe`], with the diagnosis.
+    #[doc(hidden)] // shared with the observer of simulated clusters
+    pub fn check_event(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Breach> {
         Kind::of(event).map_or(Ok(()), |kind| self.judge(node, at, kind, true))
     }
 
     /// Checks one step of a core; `at` is its number.
     pub fn step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Violation> {
+        Ok(self.check_step(node, at, kind)?)
+    }
+
+    /// [`Self::step`], with the diagnosis.
+    pub(crate) fn check_step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Breach> {
         self.judge(node, at, kind, false)
     }
 
-    fn judge(&mut self, node: NodeId, at: u64, kind: Kind<'_>, is_timed: bool) -> Result<(), Violation> {
+    fn judge(&mut self, node: NodeId, at: u64, kind: Kind<'_>, is_timed: bool) -> Result<(), Breach> {
         self.facts.update(node, &kind);
         let me = &self.facts.nodes[&node];
         let step = Step { node, incarnation: me.incarnation, at, is_timed, kind, me, facts: &self.facts };

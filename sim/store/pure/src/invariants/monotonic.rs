@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId, Term};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.monotonic";
 
@@ -16,12 +18,12 @@ pub struct Monotonic {
     judged: u64,
 }
 
-impl Invariant for Monotonic {
+impl Check for Monotonic {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let (before, now) = (step.me.before, step.me.now);
         match step.kind {
             Kind::Stepped { .. } => {
@@ -32,12 +34,22 @@ impl Invariant for Monotonic {
                     ("the applied index", before.applying.0, now.applying.0),
                 ] {
                     if to < from {
-                        let message = format!("{what} goes back from {from} to {to}");
+                        let message = statement!(
+                            "{what} of {node} decreases from {expected} to {actual}",
+                            node = step.node,
+                            expected = from,
+                            actual = to
+                        );
                         return Err(step.violation(ID, &format!("{what} went back"), message));
                     }
                 }
                 if now.applying > now.commit {
-                    let message = format!("applies up to {}, committed is {}", now.applying, now.commit);
+                    let message = statement!(
+                        "{node} applies entry {actual}, although its commit index is {expected}",
+                        node = step.node,
+                        actual = now.applying,
+                        expected = now.commit
+                    );
                     return Err(step.violation(ID, "applied beyond the commit index", message));
                 }
                 let term = step.me.durable_hard.term;
@@ -52,17 +64,31 @@ impl Invariant for Monotonic {
                 let durable = *self.durable.entry(step.node).or_default();
                 let last = step.me.memory.last();
                 if last.term > now.term {
-                    let message = format!("came back in term {} with a log up to {last}", now.term);
+                    let message = statement!(
+                        "{node} restarts in term {term} with {last} in its log, so it has not persisted that term",
+                        node = step.node,
+                        term = now.term,
+                        last
+                    );
                     return Err(step.violation(ID, "the log is of a later term than its node", message));
                 }
                 self.judged += u64::from(step.incarnation > 1);
                 if now.term < durable.0 {
-                    let message = format!("came back in term {}, {} was durable", now.term, durable.0);
+                    let message = statement!(
+                        "{node} restarts in term {actual}, although it had persisted term {expected}",
+                        node = step.node,
+                        actual = now.term,
+                        expected = durable.0
+                    );
                     return Err(step.violation(ID, "the term went back over a restart", message));
                 }
                 if applied.index < durable.1 && !step.me.state_is_bad {
-                    let message =
-                        format!("came back with the state at {}, {} was durable", applied.index, durable.1);
+                    let message = statement!(
+                        "{node} restarts with its state machine at index {actual}, although it had persisted the state at index {expected}",
+                        node = step.node,
+                        actual = applied.index,
+                        expected = durable.1
+                    );
                     return Err(step.violation(ID, "the state went back over a restart", message));
                 }
             }

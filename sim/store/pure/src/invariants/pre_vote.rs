@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::NodeId;
 use eraft_raft::{Body, Input, Timer, quorum};
 
-use super::facts::names;
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.pre_vote";
 
@@ -19,12 +20,12 @@ pub struct PreVote {
     judged: u64,
 }
 
-impl Invariant for PreVote {
+impl Check for PreVote {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let (input, raft) = match step.kind {
             Kind::Stepped { input, raft, .. } => (input, raft),
             Kind::Opened { .. } => {
@@ -57,7 +58,12 @@ impl Invariant for PreVote {
         if !is_wanted
             && !quorum::is_quorum(raft.membership(), |node| node == step.node || promised.contains(&node))
         {
-            let message = format!("asks for votes in term {term}, which {} promised", names(&promised));
+            let message = statement!(
+                "{node} increments its term to {term} and sends RequestVote without having won a pre-vote; the nodes that granted one: {promised}",
+                node = step.node,
+                term,
+                promised
+            );
             return Err(step.violation(ID, "a term was raised without the consent of a quorum", message));
         }
         Ok(())

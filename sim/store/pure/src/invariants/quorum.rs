@@ -9,8 +9,10 @@ use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Body, Effect, Input, Message, Raft};
 
-use super::facts::{members_before, names};
-use super::{Invariant, Kind, Step, Violation};
+use super::facts::members_before;
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.quorum";
 
@@ -51,7 +53,7 @@ impl Quorum {
         }
     }
 
-    fn judge(&mut self, step: &Step<'_>, effects: &[Effect], raft: &Raft) -> Result<(), Violation> {
+    fn judge(&mut self, step: &Step<'_>, effects: &[Effect], raft: &Raft) -> Result<(), Breach> {
         let (me, own_id) = (step.me, step.node);
         let is_elected = me.now.leads && !me.before.leads;
         if !is_elected && !me.has_counted() {
@@ -63,7 +65,13 @@ impl Quorum {
         let answers = self.answers.get(&own_id).filter(|answers| answers.term == me.now.term);
         let Answers { votes, acknowledged, .. } = answers.unwrap_or(&none);
         if is_elected && !is_quorum(members, |node| node == own_id || votes.contains(&node)) {
-            let message = format!("leads term {}, in which {} voted for it", me.now.term, names(votes));
+            let message = statement!(
+                "{node} becomes the leader of term {term} without a majority of the voters {voters}; the other nodes that voted for it in that term: {votes}",
+                node = own_id,
+                term = me.now.term,
+                voters = members.voters,
+                votes
+            );
             return Err(step.violation(ID, "a leader without the votes of a quorum", message));
         }
         let commit = me.now.commit;
@@ -73,19 +81,24 @@ impl Quorum {
             && me.has_counted()
             && !is_quorum(members, has)
         {
-            let message = format!("commits {commit} because {node} has it, which has no vote");
+            let message = statement!(
+                "leader {leader} commits entry {commit} by counting the acknowledgement of {node}, which is not a voter",
+                leader = own_id,
+                commit,
+                node
+            );
             return Err(step.violation(ID, "a node without a vote was counted", message));
         }
         Ok(())
     }
 }
 
-impl Invariant for Quorum {
+impl Check for Quorum {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         match step.kind {
             Kind::Opened { .. } => {
                 self.answers.remove(&step.node);

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Effect, Input, RequestId};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.read_index";
 
@@ -17,12 +19,12 @@ pub struct ReadIndex {
     judged: u64,
 }
 
-impl Invariant for ReadIndex {
+impl Check for ReadIndex {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let node = step.node;
         let (input, effects) = match step.kind {
             Kind::Stepped { input, effects, .. } => (input, effects),
@@ -39,13 +41,22 @@ impl Invariant for ReadIndex {
             match effect {
                 Effect::ReadReady { id, index } => {
                     let Some(committed) = self.reads.remove(&(node, *id)) else {
-                        let message = format!("answers read {}, which nobody asked for", id.0);
+                        let message = statement!(
+                            "{node} answers read {number}, which is not pending",
+                            node,
+                            number = id.0
+                        );
                         return Err(step.violation(ID, "a read was answered twice", message));
                     };
                     self.judged += 1;
                     if *index < committed {
-                        let message =
-                            format!("reads at {index}, {committed} was committed when the read came");
+                        let message = statement!(
+                            "{node} serves a linearizable read at index {actual} in term {term}, but entry {expected} was committed before the read arrived",
+                            node,
+                            actual = index,
+                            term = step.me.now.term,
+                            expected = committed
+                        );
                         return Err(step.violation(ID, "a stale read", message));
                     }
                 }

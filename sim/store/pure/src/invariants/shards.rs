@@ -18,6 +18,7 @@ use super::shard_config_order::ConfigOrder;
 use super::shard_no_loss::NoLoss;
 use super::shard_single_owner::SingleOwner;
 use crate::coverage::Placement;
+use crate::diagnosis::Breach;
 
 const ADOPTED_KEY: &[u8] = b"n";
 const TENURES_PREFIX: &[u8] = b"h/";
@@ -227,6 +228,19 @@ impl Shards {
         kept: &Kept,
         checks: &dyn Fn(&str) -> bool,
     ) -> Result<(), Violation> {
+        Ok(self.check_applied(group, entry, batch, kept, checks)?)
+    }
+
+    /// [`Self::applied`], with the diagnosis.
+    #[doc(hidden)] // shared with the simulator
+    pub fn check_applied(
+        &mut self,
+        group: GroupId,
+        entry: &Entry,
+        batch: &Batch,
+        kept: &Kept,
+        checks: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Breach> {
         self.turns.clear();
         let before = self.groups.get(&group).cloned().unwrap_or_default();
         if entry.index <= before.seen {

@@ -3,7 +3,9 @@
 
 use eraft_raft::{Effect, Position};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.snapshot";
 
@@ -14,7 +16,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    fn committed(&mut self, step: &Step<'_>, position: Position, what: &str) -> Result<(), Violation> {
+    fn committed(&mut self, step: &Step<'_>, position: Position, what: &str) -> Result<(), Breach> {
         let ledger = &step.facts.ledger;
         if position.index.0 == 0
             || (position.index <= ledger.before && ledger.committed.is_below(position.index))
@@ -29,29 +31,36 @@ impl Snapshot {
             return Ok(());
         }
         let message = match committed {
-            Some(term) => format!("{what} {position}, where an entry of term {term} is committed"),
-            None => format!("{what} {position}, which is not committed"),
+            Some(term) => statement!(
+                "{node} {what} {actual}, but the committed entry at that index is {expected}",
+                node = step.node,
+                actual = position,
+                expected = Position { term, ..position }
+            ),
+            None => {
+                statement!("{node} {what} {position}, which is not committed", node = step.node, position)
+            }
         };
         Err(step.violation(ID, "a position that is not committed", message))
     }
 }
 
-impl Invariant for Snapshot {
+impl Check for Snapshot {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let (raft, state) = match step.kind {
             Kind::Stepped { effects, raft, .. } => {
                 for effect in effects {
                     match effect {
                         Effect::InstallSnapshot { base } => {
-                            self.committed(step, base.position, "installs a snapshot at")?;
+                            self.committed(step, base.position, "installs a snapshot that ends at")?;
                         }
                         Effect::Persist(persist) => {
                             if let Some(base) = &persist.base {
-                                self.committed(step, base.position, "starts its log after")?;
+                                self.committed(step, base.position, "discards its log up to")?;
                             }
                         }
                         _ => {}
@@ -64,7 +73,12 @@ impl Invariant for Snapshot {
         };
         let base = raft.log().base().index;
         if base > state && !(step.me.state_is_bad && raft.lacks_state()) {
-            let message = format!("its log starts after {base}, its state ends at {state}");
+            let message = statement!(
+                "{node} has discarded its log up to index {actual}, but its state machine has reached only index {expected}",
+                node = step.node,
+                actual = base,
+                expected = state
+            );
             return Err(step.violation(ID, "a gap between state and log", message));
         }
         Ok(())

@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId};
+use eraft_raft::Position;
 
 use super::chain::{Table, hash_entry};
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.state_machine_safety";
 
@@ -22,12 +25,17 @@ pub struct StateMachineSafety {
 }
 
 impl StateMachineSafety {
-    fn state(&mut self, step: &Step<'_>, index: Index, hash: u64) -> Result<(), Violation> {
+    fn state(&mut self, step: &Step<'_>, index: Index, hash: u64) -> Result<(), Breach> {
         if let Some(known) = self.states.get(index) {
             self.judged += 1;
             if *known != hash {
-                let message =
-                    format!("its state at {index} has hash {hash:016x}, elsewhere it is {known:016x}");
+                let message = statement!(
+                    "the state of {node} after entry {index} differs from that of an earlier replica: its hash is {actual} instead of {expected}",
+                    node = step.node,
+                    index,
+                    actual = format!("{hash:016x}"),
+                    expected = format!("{known:016x}")
+                );
                 return Err(step.violation(ID, "two states at one index differ", message));
             }
         } else if index == self.states.last().next() {
@@ -41,12 +49,12 @@ impl StateMachineSafety {
     }
 }
 
-impl Invariant for StateMachineSafety {
+impl Check for StateMachineSafety {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         match step.kind {
             Kind::Opened { applied, .. } => {
                 self.applied.insert(step.node, applied.index);
@@ -57,22 +65,33 @@ impl Invariant for StateMachineSafety {
             Kind::Applied { entry, replica_hash } => {
                 let last = self.applied.entry(step.node).or_default();
                 if entry.index != last.next() {
-                    let message = format!("applies entry {} after {last}", entry.index);
+                    let message = statement!(
+                        "{node} applies entry {actual} when entry {expected} is next",
+                        node = step.node,
+                        actual = entry.index,
+                        expected = last.next()
+                    );
                     return Err(step.violation(ID, "entries applied out of order", message));
                 }
                 *last = entry.index;
                 match step.facts.ledger.committed.get(entry.index) {
                     Some(committed) if committed.link.entry == hash_entry(entry) => self.judged += 1,
                     Some(committed) => {
-                        let message = format!(
-                            "applies entry {} of term {}; the one committed there has term {}",
-                            entry.index, entry.term, committed.link.term
+                        let message = statement!(
+                            "{node} applies {actual}, which differs from the committed {expected}",
+                            node = step.node,
+                            actual = entry.position(),
+                            expected = Position { index: entry.index, term: committed.link.term }
                         );
                         return Err(step.violation(ID, "two nodes applied different entries", message));
                     }
                     None if step.facts.ledger.committed.is_below(entry.index) => {}
                     None => {
-                        let message = format!("applies entry {}, which nobody has committed", entry.index);
+                        let message = statement!(
+                            "{node} applies {entry}, which no node has committed",
+                            node = step.node,
+                            entry = entry.position()
+                        );
                         return Err(step.violation(ID, "an uncommitted entry was applied", message));
                     }
                 }
@@ -85,9 +104,11 @@ impl Invariant for StateMachineSafety {
             Kind::Flushed { .. } => {}
         }
         if let Some(conflict) = step.facts.ledger.conflict {
-            let message = format!(
-                "commits entry {} of term {}; the one committed there has term {}",
-                conflict.index, conflict.ours, conflict.committed
+            let message = statement!(
+                "{node} commits {actual}, but a different log has already been committed up to {expected}",
+                node = step.node,
+                actual = Position { index: conflict.index, term: conflict.ours },
+                expected = Position { index: conflict.index, term: conflict.committed }
             );
             return Err(step.violation(ID, "two nodes committed different entries", message));
         }

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use eraft_base::types::NodeId;
 use eraft_raft::{Body, Effect, Input, Role};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.transfer";
 
@@ -18,12 +20,12 @@ pub struct Transfer {
     judged: u64,
 }
 
-impl Invariant for Transfer {
+impl Check for Transfer {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let (input, effects, raft) = match step.kind {
             Kind::Stepped { input, effects, raft } => (input, effects, raft),
             Kind::Opened { .. } => {
@@ -33,8 +35,12 @@ impl Invariant for Transfer {
             _ => return Ok(()),
         };
         if raft.is_leader() && raft.lacks_state() {
-            let message =
-                format!("leads, but its log begins at {} and its state ends before", raft.log().base().index);
+            let message = statement!(
+                "{node} is the leader of term {term}, although it has lost the state up to index {base} and needs a snapshot",
+                node = step.node,
+                term = raft.hard().term,
+                base = raft.log().base().index
+            );
             return Err(step.violation(ID, "a node leads that lacks its state", message));
         }
         match input {
@@ -42,7 +48,11 @@ impl Invariant for Transfer {
                 self.judged += 1;
                 let taken = effects.iter().any(|effect| matches!(effect, Effect::Proposed { .. }));
                 if taken && self.transferring.contains(&step.node) {
-                    let message = "takes a proposal while leadership is on its way to another".to_owned();
+                    let message = statement!(
+                        "leader {node} accepts a proposal during a leadership transfer in term {term}",
+                        node = step.node,
+                        term = raft.hard().term
+                    );
                     return Err(step.violation(ID, "a proposal was taken during a transfer", message));
                 }
             }
@@ -63,8 +73,14 @@ impl Invariant for Transfer {
                     let matched = leader.progress.get(to).map(|progress| progress.matched);
                     let last = raft.log().last().index;
                     if matched != Some(last) || !raft.membership().is_voter(*to) {
-                        let held = matched.unwrap_or_default();
-                        let message = format!("tells {to} to lead, which holds {held} of {last} entries");
+                        let role = if raft.membership().is_voter(*to) { "voter" } else { "non-voter" };
+                        let message = statement!(
+                            "leader {node} sends TimeoutNow to the {role} {to}, which has acknowledged index {actual} of {expected}. Only a voter with the whole log may take over",
+                            node = step.node,
+                            to,
+                            actual = matched.unwrap_or_default(),
+                            expected = last
+                        );
                         return Err(step.violation(
                             ID,
                             "a member was told to lead that lacks entries",

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use eraft_base::types::{NodeId, Term};
-use eraft_raft::{Body, Effect, Input, WriteId};
+use eraft_raft::{Body, Effect, HardState, Input, WriteId};
 
-use super::{Invariant, Kind, Step, Violation};
+use super::{Check, Kind, Step};
+use crate::diagnosis::Breach;
+use crate::statement;
 
 const ID: &str = "raft.vote_once";
 
@@ -21,7 +23,7 @@ pub struct VoteOnce {
 
 impl VoteOnce {
     /// Counts the votes whose writes are durable.
-    fn persisted(&mut self, step: &Step<'_>, through: WriteId) -> Result<(), Violation> {
+    fn persisted(&mut self, step: &Step<'_>, through: WriteId) -> Result<(), Breach> {
         while let Some(waiting) = self.waiting.get_mut(&step.node)
             && let Some((write, term, candidate)) = waiting.front().copied()
             && write <= through
@@ -34,13 +36,17 @@ impl VoteOnce {
 
     /// Counts the vote that the node finds on its disk, since it may have been sent. A vote that is not on the disk was
     /// never sent.
-    fn opened(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn opened(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         self.waiting.remove(&step.node);
         if let Some(reopened) = step.me.reopened {
             self.judged += 1;
             if !reopened.hard_kept {
-                let (found, durable) = (step.me.durable_hard, reopened.hard_durable);
-                let message = format!("came back with {found}; {durable} was durable");
+                let message = statement!(
+                    "{node} restarts with {actual}, although it had persisted {expected}",
+                    node = step.node,
+                    actual = step.me.durable_hard,
+                    expected = reopened.hard_durable
+                );
                 return Err(step.violation(ID, "a durable vote or term was lost", message));
             }
         }
@@ -48,11 +54,17 @@ impl VoteOnce {
         hard.vote.map_or(Ok(()), |candidate| self.vote(step, hard.term, candidate))
     }
 
-    fn vote(&mut self, step: &Step<'_>, term: Term, candidate: NodeId) -> Result<(), Violation> {
+    fn vote(&mut self, step: &Step<'_>, term: Term, candidate: NodeId) -> Result<(), Breach> {
         self.judged += 1;
         let (latest, voted) = *self.votes.get(&step.node).unwrap_or(&(Term(0), candidate));
         if term == latest && voted != candidate {
-            let message = format!("votes for {candidate} in term {term}, in which it voted for {voted}");
+            let message = statement!(
+                "{node} votes for {actual} in term {term}, although it has already voted for {expected} in that term",
+                node = step.node,
+                actual = candidate,
+                term,
+                expected = voted
+            );
             return Err(step.violation(ID, "two votes in one term", message));
         }
         if term > latest {
@@ -62,12 +74,12 @@ impl VoteOnce {
     }
 }
 
-impl Invariant for VoteOnce {
+impl Check for VoteOnce {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let (input, effects) = match step.kind {
             Kind::Opened { .. } => return self.opened(step),
             Kind::Stepped { input, effects, .. } => (input, effects),
@@ -86,9 +98,12 @@ impl Invariant for VoteOnce {
             let written = after.and_then(|id| step.me.write(id)).map(|write| write.hard);
             let durable = written.unwrap_or(step.me.durable_hard);
             if (durable.term, durable.vote) != (message.term, Some(candidate)) {
-                let text = format!(
-                    "may tell {to} about its vote for {candidate} in term {} while its disk says {durable}",
-                    message.term
+                let text = statement!(
+                    "{node} sends a vote to {to} before persisting it: the message needs {expected}, but the disk has {actual}",
+                    node = step.node,
+                    to,
+                    expected = HardState { term: message.term, vote: Some(candidate) },
+                    actual = durable
                 );
                 return Err(step.violation(ID, "a vote left before it was durable", text));
             }

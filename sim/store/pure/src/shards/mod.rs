@@ -39,7 +39,7 @@ pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict, verdict};
-use crate::invariants::Violation;
+use crate::diagnosis::Breach;
 use world::World;
 
 /// The results of a shard scheduler campaign.
@@ -77,8 +77,8 @@ pub fn run(options: &Options) -> ShardsReport {
     report(searched)
 }
 
-pub(crate) fn violation((oracle, message): clients::Wrong) -> Violation {
-    Violation { oracle: oracle.to_owned(), fingerprint: oracle.to_owned(), message }
+pub(crate) fn violation((oracle, message): clients::Wrong) -> Breach {
+    Breach::new(oracle, message).with_fingerprint(oracle)
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {

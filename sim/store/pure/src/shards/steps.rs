@@ -16,7 +16,7 @@ use super::{story, violation};
 use crate::core::dice::Dice;
 use crate::core::quiet;
 use crate::core::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
-use crate::invariants::Violation;
+use crate::diagnosis::Breach;
 
 /// The maximum number of groups, shards and clients in a counterexample.
 const COUNT_MAX: u64 = 64;
@@ -336,11 +336,11 @@ impl Driven for World {
         &mut self.recording.get_or_insert_default().recorder
     }
 
-    fn begin(&mut self) -> Result<(), Violation> {
+    fn begin(&mut self) -> Result<(), Breach> {
         Ok(())
     }
 
-    fn perform(&mut self, action: &Action, mail: Option<Mail>, _: &Network<Mail>) -> Result<(), Violation> {
+    fn perform(&mut self, action: &Action, mail: Option<Mail>, _: &Network<Mail>) -> Result<(), Breach> {
         self.perform_action(action, mail).map_err(violation)
     }
 

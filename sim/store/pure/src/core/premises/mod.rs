@@ -38,7 +38,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use crate::invariants::{Invariant, Kind, Step, Violation};
+use crate::diagnosis::Breach;
+use crate::invariants::{Check, Kind, Step};
 use shadow::Shadow;
 
 const ACK_DURABLE: &str = "raft.ack_durable";
@@ -76,12 +77,12 @@ pub(crate) struct Premises {
     judged: u64,
 }
 
-impl Invariant for Premises {
+impl Check for Premises {
     fn id(&self) -> &'static str {
         "raft.premises"
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let checked = match step.kind {
             Kind::Opened { raft, applied, .. } => {
                 let shadow = Shadow::open(raft, applied.index);
@@ -97,7 +98,7 @@ impl Invariant for Premises {
             _ => Ok(()),
         };
         checked.map_err(|broken| {
-            step.violation(broken.oracle, broken.rule, format!("{}: {}", broken.rule, broken.detail))
+            step.violation(broken.oracle, broken.rule, format!("{}: {}", broken.rule, broken.detail).into())
         })
     }
 

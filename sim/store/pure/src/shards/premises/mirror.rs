@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use super::controllers::{check_change, check_sources};
 use super::migration::{Applied, ClusterView};
-use crate::invariants::Violation;
+use crate::diagnosis::Breach;
 use crate::invariants::configs::{Kept, change_of};
 use crate::shards::clients::{Clients, Wrong};
 use crate::shards::group::{Group, write};
@@ -45,7 +45,7 @@ impl Mirror {
     }
 
     /// Checks the configs in `kept` that a controller has just created by applying `entry`.
-    pub fn controller_applied(&mut self, entry: &Entry, kept: &Kept) -> Result<(), Violation> {
+    pub fn controller_applied(&mut self, entry: &Entry, kept: &Kept) -> Result<(), Breach> {
         for config in kept.values().skip(self.configs.len()) {
             let change = change_of(entry).and_then(|change| change.change);
             match (self.configs.last(), &change) {
@@ -65,7 +65,7 @@ impl Mirror {
     }
 
     /// Checks `entry`, which has written `batch` at a replica of `group`, unless another replica has applied it before.
-    pub fn group_applied(&mut self, group: GroupId, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+    pub fn group_applied(&mut self, group: GroupId, entry: &Entry, batch: &Batch) -> Result<(), Breach> {
         let place = self.groups.iter().position(|seen| seen.group.id == group).unwrap_or_else(|| {
             self.groups.push(Seen::new(Group::new(group, self.mutants)));
             self.groups.len() - 1
