@@ -17,6 +17,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::diagnosis::{Diagnosed, Diagnosis};
 use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
 use crate::scenario;
@@ -253,15 +254,33 @@ impl Artifact {
 
     /// Writes the artifact into `directory` under [`Self::file_name`].
     pub fn write_into(&self, directory: &Path) -> Result<PathBuf, ArtifactError> {
+        self.write_diagnosed_into(directory, None)
+    }
+
+    /// Like [`Self::write_into`], with the data of the violation.
+    pub(crate) fn write_diagnosed_into(
+        &self,
+        directory: &Path,
+        diagnosis: Option<&Diagnosis>,
+    ) -> Result<PathBuf, ArtifactError> {
         let path = directory.join(self.file_name());
         create_directory(directory)?;
-        self.write(&path)?;
+        self.write_diagnosed(&path, diagnosis)?;
         Ok(path)
     }
 
     /// Writes the artifact to `path`.
     pub fn write(&self, path: &Path) -> Result<(), ArtifactError> {
-        write_text(path, &self.text()?)
+        self.write_diagnosed(path, None)
+    }
+
+    /// Like [`Self::write`], with the data of the violation.
+    pub(crate) fn write_diagnosed(
+        &self,
+        path: &Path,
+        diagnosis: Option<&Diagnosis>,
+    ) -> Result<(), ArtifactError> {
+        write_text(path, &json_text(&Diagnosed { report: self, diagnosis })?)
     }
 
     /// Serializes the artifact as JSON.

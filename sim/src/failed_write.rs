@@ -12,7 +12,7 @@ use serde_json::Value;
 /// A write that was reported as failed, although its value was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FailedWrite {
-    process: u64,
+    pub(crate) process: u64,
     /// The history lines of the invocation and the result, counted from 1.
     pub(crate) lines: (usize, usize),
     /// The request and its result, formatted for display.
@@ -67,16 +67,6 @@ impl FailedWrite {
             })
         })
     }
-
-    /// Names the write at the end of a violation's message. `clients` has the client of each process.
-    #[cfg(any(madsim, test))]
-    pub(crate) fn clause(&self, clients: &[u64]) -> String {
-        let Self { process, lines: (invoked, failed), text } = self;
-        let client = usize::try_from(*process).ok().and_then(|process| clients.get(process));
-        let name = client
-            .map_or_else(|| format!("process {process}"), |it| crate::scenario::places::client_name(*it));
-        format!("; only a failed write had this value: {name}, {text} (lines {invoked}-{failed})")
-    }
 }
 
 impl Write {
@@ -116,10 +106,8 @@ mod tests {
 
     #[test]
     fn failed_write_is_found_if_only_it_had_the_value() {
-        assert_eq!(
-            find(&HISTORY.join("\n")).unwrap().clause(&[4, 2]),
-            r#"; only a failed write had this value: c4, append "k1" "b," -> refused: no leader (lines 4-5)"#
-        );
+        let text = r#"append "k1" "b," -> refused: no leader"#.to_owned();
+        assert_eq!(find(&HISTORY.join("\n")), Some(FailedWrite { process: 0, lines: (4, 5), text }));
         let mismatch = [
             r#"{"process":0,"type":"invoke","f":"cas","key":"k1","expected":"x","value":"a,b,","time":3000}"#,
             r#"{"process":0,"type":"ok","f":"cas","swapped":false,"time":4000}"#,

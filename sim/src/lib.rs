@@ -11,6 +11,7 @@ pub mod artifact;
 pub mod cli;
 pub mod comparison;
 pub mod corpus;
+mod diagnosis;
 #[cfg(madsim)]
 mod drills;
 pub mod explain;

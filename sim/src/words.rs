@@ -17,18 +17,21 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
     of_run(plan, hits, None, violation)
 }
 
-/// A sentence about something that a client did.
-pub(crate) struct ClientEvent {
-    pub at_ms: u64,
-    pub sentence: String,
+/// Something that a client or a node did.
+#[derive(Clone, Debug)]
+pub(crate) struct Occurrence {
+    /// Microseconds after the start.
+    pub at_us: u64,
+    /// A clause, such as `n1 becomes the leader of term 2`.
+    pub text: String,
 }
 
-/// Like [`of_plan`], but if the clients' `events` are known, they appear among the faults and replace the planned operations.
+/// Like [`of_plan`], but if the run's `events` are known, they appear among the faults and replace the planned operations.
 /// Many of those never start, and for some workloads they only seed the choice of other calls.
 pub(crate) fn of_run(
     plan: &Plan,
     hits: &[Hit],
-    events: Option<Vec<ClientEvent>>,
+    events: Option<Vec<Occurrence>>,
     violation: Option<(&Violation, f64)>,
 ) -> Vec<String> {
     let lists_plan = events.is_none();
@@ -75,7 +78,10 @@ pub(crate) fn of_run(
     }
     let events = events.unwrap_or_default();
     let without_faults = before_faults + events.len();
-    faults.extend(events.into_iter().map(|event| (event.at_ms, event.sentence)));
+    for Occurrence { at_us, text } in events {
+        let at_ms = at_us / 1_000;
+        faults.push((at_ms, format!("At {}, {text}.", seconds(at_ms))));
+    }
     faults.sort_by_key(|(at_ms, _)| *at_ms);
     sentences.extend(faults.into_iter().map(|(_, sentence)| sentence));
     sentences.extend(hits.iter().filter_map(of_rest));

@@ -117,6 +117,7 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
     &["digest", "trace", "cpu", "coverage", "outcome"],
+    &["diagnosis"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
     &["counterexample"],
@@ -128,7 +129,7 @@ const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
     &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded", "failed_write"],
-    &["scene", "artifact", "runner", "drills"],
+    &["scene", "artifact", "runner", "diagnosis", "drills"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence"],
     &["cli", "main"],

@@ -7,6 +7,7 @@ use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use serde::{Deserialize, Serialize};
 
 use super::{ARTIFACT_FORMAT, Artifact, ArtifactError, Head, Versions, file_word, malformed_at};
+use crate::diagnosis::{self, Diagnosis};
 use crate::digest::hex;
 use crate::outcome::Violation;
 
@@ -20,6 +21,8 @@ pub(crate) struct Finding {
     pub seed: Option<u64>,
     pub mutant: Option<String>,
     pub violation: Violation,
+    #[serde(default)]
+    pub diagnosis: Diagnosis,
     /// The digest of the replay.
     #[serde(with = "hex")]
     pub digest: u64,
@@ -60,6 +63,7 @@ impl Finding {
             seed,
             mutant,
             violation: replay.violation.clone()?,
+            diagnosis: diagnosis::of_replay(&replay)?,
             digest: replay.digest(),
             shrunk_from: None,
             counterexample,

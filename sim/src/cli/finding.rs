@@ -12,6 +12,7 @@ use super::output::{self, Output};
 use super::shrink::draw_command;
 use crate::artifact::Versions;
 use crate::artifact::finding::Finding;
+use crate::diagnosis::{self, Diagnosis};
 use crate::digest::hex;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::{Verdict, Violation};
@@ -27,6 +28,8 @@ pub(super) struct Saved {
     artifact: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     artifact_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: Option<Diagnosis>,
 }
 
 /// A report with the keys of [`Saved`] added.
@@ -48,10 +51,11 @@ impl Saved {
         directory: &Path,
     ) -> Self {
         let written = Finding::save(counterexample, seed, mutant, mutants, directory);
-        Self { artifact: written.clone().ok(), artifact_error: written.err() }
+        let diagnosis = written.as_deref().ok().and_then(diagnosis::in_artifact);
+        Self { artifact: written.clone().ok(), artifact_error: written.err(), diagnosis }
     }
 
-    /// The output rows with the artifact and the commands that take it.
+    /// The output rows with the diagnosis, the artifact and the commands that take it.
     pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
         let commands = self.artifact.iter().flat_map(|path| {
             [
@@ -61,7 +65,8 @@ impl Saved {
                 ("timeline", draw_command(path)),
             ]
         });
-        commands.chain(self.artifact_error.iter().map(|error| ("no artifact", error.clone()))).collect()
+        let error = self.artifact_error.iter().map(|error| ("no artifact", error.clone()));
+        self.diagnosis.iter().flat_map(diagnosis::lines).chain(commands).chain(error).collect()
     }
 }
 
@@ -84,6 +89,8 @@ struct Report {
     /// The IDs of the steps that were not applicable.
     skipped: Vec<u32>,
     run: Run,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: Option<Diagnosis>,
 }
 
 #[derive(Debug, Serialize)]
@@ -117,6 +124,7 @@ pub(super) fn replay(
             .as_ref()
             .is_some_and(|it| it.fingerprint == finding.violation.fingerprint),
         built_otherwise: finding.versions.differences(&Versions::current()),
+        diagnosis: diagnosis::of_replay(&replay),
         run: Run {
             source: finding.counterexample.source(),
             seed: finding.seed,
@@ -146,6 +154,7 @@ fn facts(finding: &Finding, report: &Report) -> Vec<(&'static str, String)> {
     if let Some(violation) = &run.violation {
         facts.push(("oracle", violation.oracle.clone()));
         facts.push(("violation", violation.message.clone()));
+        facts.extend(report.diagnosis.iter().flat_map(diagnosis::lines));
         facts.push(("fingerprint", violation.fingerprint.clone()));
     }
     facts.push(("digest check", word(report.digest_same).to_owned()));

@@ -14,6 +14,7 @@ use super::records::Records;
 use crate::artifact::finding::AnyArtifact;
 use crate::artifact::{Artifact, RunRequest, Versions};
 use crate::comparison::{Difference, Told};
+use crate::diagnosis::{self, Diagnosis};
 use crate::fuzz::{Line, replay_command};
 use crate::outcome::Violation;
 use crate::runner::{self, RunOptions, Simulate};
@@ -66,6 +67,8 @@ struct Report {
     /// parties.
     unmatched: Vec<String>,
     run: Line,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: Option<Diagnosis>,
 }
 
 /// Reads a time such as `12.5s`, `1500ms` or `12.5`, as reports have it in seconds, which `humantime` refuses; returns
@@ -111,7 +114,7 @@ pub(super) fn execute(
     arguments.records.check()?;
     let trace = arguments.records.trace.clone();
     let options = RunOptions { trace, until_ms: arguments.until, ..RunOptions::default() };
-    let outcome = runner::run(simulate, &request, &options)?;
+    let (outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let mut difference = artifact.difference(&Artifact::new(&request, &outcome));
     // A run that ended before the time of `--until` is complete and compared as a whole.
@@ -148,6 +151,7 @@ pub(super) fn execute(
         // A fault that has not fired when `--until` cuts the run off may still fire later, so it is not listed.
         unmatched: if is_cut_off { artifact.foreign() } else { artifact.unmatched(&outcome) },
         run: Line::new(&request, &outcome),
+        diagnosis,
     };
     match Output::or_default(arguments.output) {
         Output::Json => {
@@ -228,7 +232,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             facts.push(("events so far", word(report.digest_same).to_owned()));
         }
         (None, violation_same) => {
-            super::run::print(out, &report.run)?;
+            output::facts(out, &super::run::diagnosed_facts(&report.run, report.diagnosis.as_ref(), false))?;
             facts.push(("digest check", word(report.digest_same).to_owned()));
             facts.push(("violation check", word(violation_same == Some(true)).to_owned()));
         }

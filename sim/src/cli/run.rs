@@ -9,11 +9,12 @@ use super::output::{self, Output};
 use super::records::Records;
 use super::{Failure, check_mutant, read_scenario};
 use crate::artifact::RunRequest;
+use crate::diagnosis::{self, Diagnosed, Diagnosis};
 use crate::digest::hex;
 use crate::fuzz::schedulers::Scheduler;
 use crate::fuzz::{Line, shrink_command};
 use crate::outcome::{Outcome, Verdict};
-use crate::runner::{self, RunOptions, Simulate};
+use crate::runner::{RunOptions, Simulate};
 use crate::schedule::FaultEvent;
 use crate::words;
 
@@ -52,14 +53,16 @@ pub(super) fn execute(
     let sources = super::drills::runnable(vec![read_scenario(&arguments.scenario)?])?;
     let request = sources[0].request(arguments.seed, arguments.mutant.as_deref());
     let options = RunOptions { trace: arguments.records.trace.clone(), ..RunOptions::default() };
-    let mut outcome = runner::run(simulate, &request, &options)?;
+    let (mut outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let not_shown = forgive(&request, &mut outcome);
-    let line = Line { not_shown, ..Line::with_artifact(&request, &outcome, &arguments.out) };
+    let diagnosis = diagnosis.as_ref().filter(|_| outcome.violation.is_some());
+    let line =
+        Line { not_shown, ..Line::with_diagnosed_artifact(&request, &outcome, diagnosis, &arguments.out) };
     match Output::or_default(arguments.output) {
-        Output::Json => output::json(out, &line)?,
+        Output::Json => output::json(out, &Diagnosed { report: &line, diagnosis })?,
         Output::Table | Output::Plain => {
-            output::facts(out, &facts(&line, arguments.details))?;
+            output::facts(out, &diagnosed_facts(&line, diagnosis, arguments.details))?;
             let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
             if outcome.is_complete && !silent.is_empty() {
                 output::facts(
@@ -92,8 +95,18 @@ pub(super) fn print(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
     output::facts(out, &facts(line, false))
 }
 
-/// The facts of a run, with the commands that show more of it.
+/// The facts of a campaign's run. Only its artifact has the diagnosis.
 pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
+    let diagnosis = line.artifact.as_deref().and_then(diagnosis::in_artifact);
+    diagnosed_facts(line, diagnosis.as_ref(), details)
+}
+
+/// The facts of a run, with the commands that show more of it.
+pub(super) fn diagnosed_facts(
+    line: &Line,
+    diagnosis: Option<&Diagnosis>,
+    details: bool,
+) -> Vec<(&'static str, String)> {
     let mut facts = vec![("scenario", line.scenario.clone()), ("seed", line.seed.to_string())];
     // A scheduler has no clock, clients or planned faults.
     if !Scheduler::has_produced(line) {
@@ -115,6 +128,7 @@ pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
     if let Some(violation) = &line.violation {
         facts.push(("oracle", violation.oracle.clone()));
         facts.push(("violation", violation.message.clone()));
+        facts.extend(diagnosis.into_iter().flat_map(diagnosis::lines));
         facts.push(("fingerprint", violation.fingerprint.clone()));
     }
     if let Some(artifact) = &line.artifact {

@@ -16,11 +16,12 @@ use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
-use crate::artifact::{Artifact, shell_word};
+use crate::artifact::{Artifact, RunRequest, Versions, shell_word};
+use crate::diagnosis::{self, Diagnosis};
 use crate::explain;
 use crate::fuzz::replay_command;
 use crate::outcome::{Verdict, Violation};
-use crate::runner::Simulate;
+use crate::runner::{self, RunOptions, Simulate};
 use crate::shrink::{Effort, RUNS_MAX, SECONDS_MAX, ShrinkError, Size, operations_of, shrink};
 use crate::words;
 
@@ -64,6 +65,7 @@ struct Report {
     oracle: String,
     fingerprint: String,
     message: String,
+    diagnosis: Diagnosis,
     /// The seed of the shrunk run's random choices.
     seed: u64,
     /// The seed that found the violation.
@@ -102,6 +104,7 @@ struct FindingReport {
     artifact: PathBuf,
     #[serde(flatten)]
     violation: Violation,
+    diagnosis: Diagnosis,
     seed: Option<u64>,
     before: Steps,
     after: Steps,
@@ -157,6 +160,7 @@ pub(super) fn execute(
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
     let bar = progress();
+    let violation = current_wording(simulate, &request, &artifact, violation)?;
     let result = shrink(simulate, &request, &violation.fingerprint, effort, &|runs, plan| {
         let (faults, operations) = (plan.faults.len(), operations_of(plan));
         bar.set_message(format!("{runs} runs, {faults} faults, up to {operations} operations"));
@@ -173,14 +177,18 @@ pub(super) fn execute(
     // An artifact that is shrunk a second time keeps the size that it had before the first time.
     smaller.shrunk_from = Some(artifact.shrunk_from.unwrap_or(shrunk.before));
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
+    // The account repeats the run, and the result of the search must survive its failure.
     smaller.write(&path)?;
+    let account = explain::account::of(simulate, &shrunk.request)?;
+    smaller.write_diagnosed(&path, account.diagnosis.as_ref())?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
-    let calls = crate::explain::calls::of(simulate, &shrunk.request)?;
+
     let report = Report {
         artifact: path,
         oracle: violation.oracle.clone(),
         fingerprint: violation.fingerprint.clone(),
         message: found.map_or_else(String::new, |(violation, _)| violation.message.clone()),
+        diagnosis: account.diagnosis.unwrap_or_default(),
         seed: smaller.seed,
         original_seed: smaller.found_by(),
         before: shrunk.before,
@@ -191,13 +199,27 @@ pub(super) fn execute(
             ended_early: shrunk.is_ended,
             wall_seconds: begun.elapsed().as_secs_f64(),
         },
-        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, calls, found),
+        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, account.events, found),
     };
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &report)?,
         Output::Table | Output::Plain => print(out, &report)?,
     }
     Ok(0)
+}
+
+/// The `recorded` violation as this build reports it. A build that words it differently gives it another fingerprint.
+fn current_wording(
+    simulate: Simulate,
+    request: &RunRequest,
+    artifact: &Artifact,
+    recorded: &Violation,
+) -> Result<Violation, Failure> {
+    if artifact.versions == Versions::current() {
+        return Ok(recorded.clone());
+    }
+    let found = runner::run(simulate, request, &RunOptions::default())?.violation;
+    Ok(found.filter(|found| found.oracle == recorded.oracle).unwrap_or_else(|| recorded.clone()))
 }
 
 fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
@@ -233,6 +255,7 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
     let report = FindingReport {
         artifact: path,
         violation: smaller.violation,
+        diagnosis: smaller.diagnosis,
         seed: finding.seed,
         before: Steps { steps: before },
         after: Steps { steps: after },
@@ -247,8 +270,8 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
     if Output::or_default(arguments.output) == Output::Json {
         return output::json(out, &report).map(|()| 0);
     }
+    let violation = violation_facts(&report.violation.oracle, &report.violation.message, &report.diagnosis);
     let facts = [
-        ("violation", format!("{}: {}", report.violation.oracle, report.violation.message)),
         ("found by", finding.title()),
         ("steps", format!("{before} -> {after}")),
         ("tried", report.search.summary()),
@@ -256,10 +279,14 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
         ("reproduce", replay_command(&report.artifact)),
         ("timeline", draw_command(&report.artifact)),
     ];
-    output::facts(out, &facts)?;
+    output::facts(out, &[&violation[..], &facts].concat())?;
     writeln!(out)?;
     report.schedule.iter().try_for_each(|line| output::line(out, line))?;
     Ok(0)
+}
+
+fn violation_facts(oracle: &str, message: &str, diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
+    [("violation", format!("{oracle}: {message}"))].into_iter().chain(diagnosis::lines(diagnosis)).collect()
 }
 
 fn progress() -> ProgressBar {
@@ -284,23 +311,21 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             report.seed
         ),
     };
-    output::facts(
-        out,
-        &[
-            ("violation", format!("{}: {}", report.oracle, report.message)),
-            ("seed", seed),
-            ("faults", change(before.faults as u64, after.faults as u64) + " planned"),
-            // The number is a bound: a run may end before it has done all planned operations.
-            ("operations", format!("{} -> {} planned", before.operations, after.operations)),
-            ("nodes", change(before.nodes, after.nodes)),
-            ("clients", change(before.clients, after.clients)),
-            ("simulated", format!("{:.3} s -> {:.3} s", before.sim_seconds, after.sim_seconds)),
-            ("tried", report.search.summary()),
-            ("artifact", report.artifact.display().to_string()),
-            ("reproduce", replay_command(&report.artifact)),
-            ("timeline", draw_command(&report.artifact)),
-        ],
-    )?;
+    let violation = violation_facts(&report.oracle, &report.message, &report.diagnosis);
+    let facts = [
+        ("seed", seed),
+        ("faults", change(before.faults as u64, after.faults as u64) + " planned"),
+        // The number is a bound: a run may end before it has done all planned operations.
+        ("operations", format!("{} -> {} planned", before.operations, after.operations)),
+        ("nodes", change(before.nodes, after.nodes)),
+        ("clients", change(before.clients, after.clients)),
+        ("simulated", format!("{:.3} s -> {:.3} s", before.sim_seconds, after.sim_seconds)),
+        ("tried", report.search.summary()),
+        ("artifact", report.artifact.display().to_string()),
+        ("reproduce", replay_command(&report.artifact)),
+        ("timeline", draw_command(&report.artifact)),
+    ];
+    output::facts(out, &[&violation[..], &facts].concat())?;
     writeln!(out)?;
     for sentence in &report.schedule {
         output::line(out, sentence)?;
@@ -340,6 +365,16 @@ mod tests {
         let refused = execute(&arguments(path.clone(), None), fake, &mut Vec::new()).unwrap_err();
         let command = format!("{} --history run.jsonl; ", replay_command(&path));
         assert!(refused.code == 5 && refused.message.contains(&command), "{refused:?}");
+    }
+
+    #[test]
+    fn shrink_accepts_an_artifact_whose_violation_another_build_worded_differently() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut found = Artifact::new(&request(), &fake(&request(), &RunOptions::default()).unwrap());
+        found.versions.eraft = "0.1.6".to_owned();
+        found.violation = found.violation.map(|violation| Violation::new(&violation.oracle, "older words"));
+        let path = found.write_into(directory.path()).unwrap();
+        assert_eq!(execute(&arguments(path, None), fake, &mut Vec::new()).unwrap(), 0);
     }
 
     #[test]

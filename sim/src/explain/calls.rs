@@ -1,35 +1,24 @@
-//! Finds the calls that the clients of a run really made, for the description of a shrunk run.
+//! Finds the calls that the clients of a run really made, and the attempts of the failing one.
 
-use std::collections::VecDeque;
 use std::io::BufReader;
 
 use tempfile::NamedTempFile;
 
-use crate::artifact::RunRequest;
-use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::fault::seconds;
+use crate::diagnosis::Diagnosis;
 use crate::scenario::places;
+use crate::scene::{Flight, Scene};
 use crate::trace::Reader;
-use crate::words::ClientEvent;
+use crate::words::Occurrence;
 
-/// The number of calls and results that are listed. The last ones are the closest to the violation.
-const LISTED_MAX: usize = 24;
-
-/// Runs `request` again with a trace. Returns `None` if that cannot be stored, because a plan can also be described without it.
-pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Option<Vec<ClientEvent>>, RunError> {
-    let Ok(trace) = NamedTempFile::new() else { return Ok(None) };
-    let options = RunOptions { trace: Some(trace.path().to_owned()), ..RunOptions::default() };
-    match runner::run(simulate, request, &options) {
-        Ok(_) => Ok(read(trace)),
-        Err(RunError::Trace { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
+/// Whether `name` is that of a client. The plan's own sentences name the operators' commands.
+fn is_client(name: &str) -> bool {
+    places::client_of(name).is_none_or(|number| number <= places::OPERATORS)
 }
 
-fn read(trace: NamedTempFile) -> Option<Vec<ClientEvent>> {
+/// The start and the result of each call in `trace`, or `None` if it cannot be read.
+pub(super) fn in_trace(trace: NamedTempFile) -> Option<Vec<Occurrence>> {
     let mut reader = Reader::new(BufReader::new(trace)).ok()?;
-    let mut events = VecDeque::new();
-    let mut omitted = 0;
+    let mut calls = Vec::new();
     while let Some(record) = reader.read().ok()? {
         let verb = match &record.kind[..] {
             "client.invoke" | "client.call" => "starts",
@@ -37,21 +26,41 @@ fn read(trace: NamedTempFile) -> Option<Vec<ClientEvent>> {
             "client.watch" => "sees",
             _ => continue,
         };
-        // The plan's own sentences name the operators' commands.
-        if places::client_of(&record.node).is_some_and(|number| number > places::OPERATORS) {
-            continue;
-        }
-        let at_ms = record.at_ns / 1_000_000;
-        let sentence = format!("At {}, {} {verb}: {}.", seconds(at_ms), record.node, record.text);
-        events.push_back(ClientEvent { at_ms, sentence });
-        if events.len() > LISTED_MAX {
-            events.pop_front();
-            omitted += 1;
+        if is_client(&record.node) {
+            let text = format!("{} {verb}: {}", record.node, record.text);
+            calls.push(Occurrence { at_us: record.at_ns / 1_000, text });
         }
     }
-    if omitted > 0 {
-        let sentence = format!("Earlier calls and results are omitted ({omitted}); see the timeline.");
-        events.push_front(ClientEvent { at_ms: events[0].at_ms, sentence });
-    }
-    Some(events.into())
+    Some(calls)
+}
+
+/// The requests and replies of the clients that `diagnosis` names. If it names only keys, any client may have used them.
+pub(super) fn attempts(scene: &Scene, diagnosis: &Diagnosis) -> Vec<Occurrence> {
+    let is_involved = |lane: usize| {
+        let name = scene.lanes.word(lane);
+        match diagnosis.clients.as_slice() {
+            [] => !diagnosis.keys.is_empty() && places::client_of(name).is_some() && is_client(name),
+            named => named.iter().any(|client| client == name),
+        }
+    };
+    let describe = |flight: &Flight| {
+        let (at_us, verb) = match scene.kinds.word(flight.kind) {
+            "request" if is_involved(flight.from) => (flight.sent, "asks"),
+            "reply" if is_involved(flight.to) => (flight.ended, "answers"),
+            _ => return None,
+        };
+        let from = scene.lanes.word(flight.from);
+        let to = scene.lanes.word(flight.to);
+        let fate = match scene.kinds.word(flight.fate) {
+            "delivered" => String::new(),
+            fate => format!(" [{fate}]"),
+        };
+        Some(Occurrence {
+            at_us,
+            text: format!("{from} {verb} {to}: {}{fate}", scene.texts.word(flight.text)),
+        })
+    };
+    let mut attempts: Vec<Occurrence> = scene.flights.iter().filter_map(describe).collect();
+    attempts.sort_by_key(|attempt| attempt.at_us);
+    attempts
 }

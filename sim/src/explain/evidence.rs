@@ -1,15 +1,18 @@
-//! Selects the events that explain a violation: those concerning the terms, entries, shards and nodes named
-//! in its message, or the key whose operations are not linearizable. The operators' actions are always included.
+//! Selects the events that explain a violation: those concerning the terms, entries, shards, keys and nodes in its
+//! diagnosis. The operators' actions are always included.
 //!
 //! Terms and indexes are scoped to one Raft group, so the same index in another group is not evidence. A
-//! message that names no group applies to all groups.
+//! violation that names no group applies to all groups.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
+use eraft::types::GroupId;
 use eraft_checker::Role;
 
 use super::operations::Asked;
 use super::stall;
+use crate::diagnosis::Diagnosis;
 use crate::outcome::Violation;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;
@@ -18,67 +21,58 @@ use crate::scene::{Happening, Scene};
 /// Events in the evidence at most: a longer list does not help a reader.
 const EVIDENCE_MAX: usize = 40;
 
-/// What the message of a violation names.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Named {
-    pub(super) lanes: Vec<String>,
+/// What a violation is about.
+#[derive(Debug)]
+pub(super) struct Subjects<'a> {
+    pub(super) diagnosis: &'a Diagnosis,
+    /// The groups that it names, and those of its nodes.
     places: BTreeSet<Place>,
-    terms: Vec<u64>,
-    indexes: Vec<u64>,
-    pub(super) shards: Vec<u64>,
-    configs: Vec<u64>,
     /// Whether only events on the named nodes are evidence, because the violation is about one disk.
     is_own: bool,
-    /// A key, and from when until when operations on it contradict each other.
-    key: Option<(String, u64, u64)>,
+    /// The time in which writes to its keys matter: that of the operations that contradict each other, or else the whole run.
+    period: RangeInclusive<u64>,
 }
 
-impl Named {
-    pub(super) fn of(message: &str) -> Self {
-        let mut named = Self::default();
-        let trimmed = |word: &str| word.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
-        let words: Vec<String> = message.split([' ', '@', '(']).map(trimmed).collect();
-        for (place, word) in words.iter().enumerate() {
-            let node = places::node_of(word);
-            let is_party = node.is_some() || places::client_of(word).is_some();
-            if is_party && !named.lanes.contains(word) {
-                named.lanes.push(word.clone());
-            }
-            named.places.extend(node.map(Place::of).or_else(|| Place::parse(word)));
-            let Ok(number) = word.parse::<u64>() else { continue };
-            match place.checked_sub(1).and_then(|before| words.get(before)).map(String::as_str) {
-                Some("term") => named.terms.push(number),
-                // Entries are counted from 1: a happening with index 0 is about none.
-                Some("index" | "entry" | "entries" | "commits") if number > 0 => named.indexes.push(number),
-                Some("shard") => named.shards.push(number),
-                Some("config" | "epoch") => named.configs.push(number),
-                _ => {}
-            }
+impl<'a> Subjects<'a> {
+    pub(super) fn of(violation: &Violation, diagnosis: &'a Diagnosis, operations: &[Asked]) -> Self {
+        let of_nodes = diagnosis.nodes.iter().filter_map(|name| places::node_of(name)).map(Place::of);
+        let groups = diagnosis.groups.iter().map(|group| Place::Group(GroupId(*group)));
+        let disputed = disputed(operations).filter(|_| violation.oracle == "kv.linearizable");
+        Self {
+            diagnosis,
+            places: of_nodes.chain(groups).collect(),
+            is_own: violation.oracle == "sim.exit",
+            period: disputed.unwrap_or(0..=u64::MAX),
         }
-        named
+    }
+
+    /// The moment after which events cannot have caused the violation.
+    pub(super) fn until(&self) -> u64 {
+        *self.period.end()
     }
 
     /// Whether `happening` is evidence.
     fn concerns(&self, scene: &Scene, happening: &Happening) -> bool {
         let kind = scene.kinds.word(happening.kind);
         let lane = scene.lanes.word(happening.lane);
-        let is_named = self.lanes.is_empty() || self.lanes.iter().any(|named| named == lane);
+        let is_named =
+            self.diagnosis.parties().next().is_none() || self.diagnosis.parties().any(|named| named == lane);
         let (low, high) = happening.indexes;
         match kind {
             "violation" | stall::KIND => true,
-            "down" | "up" | "opened" => is_named && self.is_there(lane),
+            "down" | "up" | "opened" => is_named && self.includes_group_of(lane),
             "applied" if self.is_of_shards(happening) || self.is_of_key(scene, happening) => true,
-            _ if !self.is_there(lane) || (self.is_own && !is_named) => false,
-            "role" | "votes" => self.terms.contains(&happening.term),
+            _ if !self.includes_group_of(lane) || (self.is_own && !is_named) => false,
+            "role" | "votes" => self.diagnosis.terms.contains(&happening.term),
             "log" | "commit" | "applied" | "snapshot" => {
-                self.indexes.iter().any(|index| (low..=high).contains(index))
+                self.diagnosis.entries.iter().any(|index| (low..=high).contains(index))
             }
             _ => false,
         }
     }
 
     /// Whether `lane` is in a group that is named, or no group is named.
-    pub(super) fn is_there(&self, lane: &str) -> bool {
+    pub(super) fn includes_group_of(&self, lane: &str) -> bool {
         let place = places::node_of(lane).map(Place::of);
         self.places.is_empty() || place.is_none_or(|place| self.places.contains(&place))
     }
@@ -87,31 +81,27 @@ impl Named {
     /// matter.
     fn is_of_shards(&self, happening: &Happening) -> bool {
         let about = &happening.about;
-        about.shards.iter().any(|shard| self.shards.contains(shard))
-            || about.config.is_some_and(|config| self.configs.contains(&config))
+        about.shards.iter().any(|shard| self.diagnosis.shards.contains(shard))
+            || about.config.is_some_and(|config| self.diagnosis.configs.contains(&config))
     }
 
     fn is_of_key(&self, scene: &Scene, happening: &Happening) -> bool {
-        self.key.as_ref().is_some_and(|(key, begin, end)| {
-            (begin..=end).contains(&&happening.at)
-                && scene.texts.word(happening.text).split(' ').any(|word| word == key)
-        })
+        let is_key = |word: &str| self.diagnosis.keys.iter().any(|key| key == word);
+        self.period.contains(&happening.at) && scene.texts.word(happening.text).split(' ').any(is_key)
     }
 }
 
-/// The key of the non-linearizable operations, and the time span that they cover.
-fn disputed(operations: &[Asked]) -> Option<(String, u64, u64)> {
+/// The time that the non-linearizable operations cover.
+fn disputed(operations: &[Asked]) -> Option<RangeInclusive<u64>> {
     let guilty =
         || operations.iter().filter(|it| matches!(it.role, Some(Role::Unplaceable | Role::Conflict)));
     let begin = guilty().map(|operation| operation.begin).min()?;
     let end = guilty().map(|operation| operation.end.unwrap_or(u64::MAX)).max()?;
-    Some((guilty().next()?.partition.trim_matches('"').to_owned(), begin, end))
+    Some(begin..=end)
 }
 
-/// The happenings (their numbers) that make `violation`, in the order of time.
-pub(super) fn of(scene: &Scene, violation: &Violation, operations: &[Asked]) -> Vec<usize> {
-    let key = disputed(operations).filter(|_| violation.oracle == "kv.linearizable");
-    let named = Named { key, is_own: violation.oracle == "sim.exit", ..Named::of(&violation.message) };
+/// The numbers of the happenings that concern the `named` subjects, in the order of time.
+pub(super) fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
     // All replicas of a group apply the same changes of shards and keys, and again after a restart. Each is shown once.
     let mut told: BTreeSet<(Option<Place>, u64)> = BTreeSet::new();
     let mut is_first = |happening: &Happening| {
@@ -164,18 +154,16 @@ pub(super) fn of(scene: &Scene, violation: &Violation, operations: &[Asked]) -> 
 mod tests {
     use super::*;
     use crate::scene::command::About;
-    use eraft::types::GroupId;
+    use eraft::types::{ConfigNum, Index, NodeId, ShardId, Term};
+    use eraft_sim_pure::diagnosis::{Client, Key, Statement};
 
-    #[test]
-    fn a_message_names_nodes_terms_and_entries() {
-        let named =
-            Named::of("n1 (incarnation 1) at 314: commits entry 2 of term 1; the one there has term 2");
-        let places = [Place::Alone].into();
-        let lanes = vec!["n1".to_owned()];
-        assert_eq!(named, Named { lanes, places, terms: vec![1, 2], indexes: vec![2], ..Named::default() });
-        let named = Named::of("shard 3 arrives at g101 in epoch 5, and g100 does not have all of it");
-        let places = [100, 101].map(|group| Place::Group(GroupId(group))).into();
-        assert_eq!(named, Named { places, shards: vec![3], configs: vec![5], ..Named::default() });
+    /// The evidence of a violation of `oracle`, whose message says nothing.
+    fn evidence(scene: &Scene, oracle: &str, stated: &Statement, operations: &[Asked]) -> Vec<usize> {
+        of(scene, &Subjects::of(&Violation::new(oracle, "it"), stated.diagnosis(), operations))
+    }
+
+    fn about(subject: impl eraft_sim_pure::diagnosis::Mention) -> Statement {
+        Statement::default().about(subject)
     }
 
     #[test]
@@ -186,8 +174,8 @@ mod tests {
         scene.happened(3, "n2", "log", "entries 5..5", 1, (5, 5));
         scene.happened(4, "n3", "down", "loses power", 0, (0, 0));
         scene.happened(5, "n1", "violation", "it", 0, (0, 0));
-        let violation = Violation::new("raft.x", "n1 commits entry 3 of term 1");
-        assert_eq!(of(&scene, &violation, &[]), [0, 1, 4]);
+        let stated = about(NodeId(1)).about(Index(3)).about(Term(1));
+        assert_eq!(evidence(&scene, "raft.x", &stated, &[]), [0, 1, 4]);
         let mut scene = Scene::new(["n1", "n2"].map(str::to_owned));
         for (at, lane, kind) in
             [(1, "n1", "opened"), (2, "n2", "opened"), (3, "n1", "down"), (4, "n1", "opened")]
@@ -195,7 +183,7 @@ mod tests {
             scene.happened(at, lane, kind, "it", 0, (0, 0));
         }
         assert_eq!(
-            of(&scene, &Violation::new("kv.x", "k1"), &[]),
+            evidence(&scene, "kv.x", &about(Key("k1")), &[]),
             [2, 3],
             "that every node begins is no news"
         );
@@ -208,7 +196,7 @@ mod tests {
         for at in 2..100 {
             scene.happened(at, "g100n1", "log", "entries 3..3", 1, (3, 3));
         }
-        let found = of(&scene, &Violation::new("raft.x", "g100n1 commits entry 3"), &[]);
+        let found = evidence(&scene, "raft.x", &about(GroupId(100)).about(Index(3)), &[]);
         assert_eq!((found[0], found.len()), (0, EVIDENCE_MAX + 1));
     }
 
@@ -217,8 +205,8 @@ mod tests {
         let mut scene = Scene::new(["n1", "n2"].map(str::to_owned));
         scene.happened(1, "n1", "snapshot", "sends n2 a snapshot", 0, (0, 0));
         scene.happened(2, "n2", "log", "entries 1..3", 1, (1, 3));
-        let why = "n2 acknowledges entry 2 of term 1 after entry 0 of term 0";
-        assert_eq!(of(&scene, &Violation::new("raft.x", why), &[]), [1]);
+        let stated = about(NodeId(2)).about(Index(2)).about(Index(0));
+        assert_eq!(evidence(&scene, "raft.x", &stated, &[]), [1]);
     }
 
     #[test]
@@ -234,8 +222,8 @@ mod tests {
         ] {
             scene.happened(at, lane, kind, "it", 1, indexes);
         }
-        let why = "n1 stopped although its disk had not failed: the log starts at entry 16 but the state ends at entry 1";
-        assert_eq!(of(&scene, &Violation::new("sim.exit", why), &[]), [1, 3, 4, 5]);
+        let stated = about(NodeId(1)).about(Index(16)).about(Index(1));
+        assert_eq!(evidence(&scene, "sim.exit", &stated, &[]), [1, 3, 4, 5]);
     }
 
     #[test]
@@ -249,10 +237,14 @@ mod tests {
             scene.happened(at, lane, "applied", "it", 1, (at.min(6) + 10, at.min(6) + 10));
             scene.is_about(shard(about));
         }
-        let entries = Violation::new("raft.x", "g100n1 commits entry 3 of term 1");
-        assert_eq!(of(&scene, &entries, &[]), [2]);
-        let shards = Violation::new("shard.x", "g100 begins to delete shard 7 of epoch 2");
-        assert_eq!(of(&scene, &shards, &[]), [3, 5], "the other replica of g100 says the same");
+        let entries = about(GroupId(100)).about(Index(3)).about(Term(1));
+        assert_eq!(evidence(&scene, "raft.x", &entries, &[]), [2]);
+        let shards = about(GroupId(100)).about(ShardId(7)).about(ConfigNum(2));
+        assert_eq!(
+            evidence(&scene, "shard.x", &shards, &[]),
+            [3, 5],
+            "the other replica of g100 says the same"
+        );
     }
 
     #[test]
@@ -277,7 +269,7 @@ mod tests {
         };
         let operations =
             [asked(3, 5, Role::Conflict), asked(7, 9, Role::Unplaceable), asked(0, 1, Role::Before)];
-        let violation = Violation::new("kv.linearizable", r#""k1": unplaceable: c1, get "k1" -> "1""#);
-        assert_eq!(of(&scene, &violation, &operations), [2, 5]);
+        let stated = about(Client("c1")).about(Key("k1"));
+        assert_eq!(evidence(&scene, "kv.linearizable", &stated, &operations), [2, 5]);
     }
 }

@@ -56,9 +56,11 @@ pub(crate) fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (Stri
         sentences(replay, |number| number.map(|number| format!("Step {number}: ")).unwrap_or_default());
     story.insert(1, "This run has no clock, so step N is drawn at N milliseconds.".to_owned());
     let shrink = finding.shrunk_from.is_none().then(|| shrink_command(file));
+    let diagnosis = crate::diagnosis::of_replay(replay).unwrap_or_default();
     let content = Content {
         title: finding.title(),
         violation: replay.violation.as_ref(),
+        diagnosis: &diagnosis,
         story,
         again: [replay_command(file)].into_iter().chain(shrink).collect(),
         nodes: replay.story.nodes.clone(),
@@ -84,7 +86,17 @@ fn scene(replay: &Replay) -> Scene {
     }
     scene.flights.sort_by_key(|flight| flight.ended);
     if let Some(violation) = &replay.violation {
-        scene.happened(story.now, &story.lane, "violation", &violation.message, 0, (0, 0));
+        let groups = replay.diagnosis.groups.iter().map(|group| format!("g{group}"));
+        let mut named = replay.diagnosis.parties().map(str::to_owned).chain(groups);
+        let lane = named.find(|name| story.nodes.contains(name) || story.parties.contains(name));
+        scene.happened(
+            story.now,
+            lane.as_ref().unwrap_or(&story.lane),
+            "violation",
+            &violation.message,
+            0,
+            (0, 0),
+        );
     }
     scene.close(story.now + LOST_AFTER);
     scene.trim(None);

@@ -3,7 +3,8 @@
 //! The artifact is replayed with a [`Scene`], which records the events that are normally only hashed into the
 //! digest. Recording adds no events, so the digest is unchanged.
 
-pub(crate) mod calls;
+pub(crate) mod account;
+mod calls;
 mod evidence;
 #[cfg(madsim)]
 pub(crate) mod finding;
@@ -17,7 +18,8 @@ pub use page::page;
 use eraft_checker::Role;
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::diagnosis;
+use crate::runner::{RunError, RunOptions, Simulate};
 
 /// A rendered timeline.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,15 +51,15 @@ pub(crate) fn draw_run(
     recorded: Option<(&Artifact, &str)>,
 ) -> Result<Drawing, RunError> {
     let (artifact, label) = recorded.unzip();
-    let (nodes, clients) = request.plan.configuration.names();
-    let stage = Stage::new(Scene::new(nodes.into_iter().chain(clients)));
+    let stage = stage_for(request);
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
-    let outcome = runner::run(simulate, request, &options)?;
+    let (outcome, diagnosis) = diagnosis::run(simulate, request, &options)?;
+    let diagnosis = diagnosis.unwrap_or_default();
     let (shrunk_from, original_seed) =
         artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
-    // A run that has not been shrunk has too many calls to list.
-    let calls = if shrunk_from.is_some() { calls::of(simulate, request)? } else { None };
+    // A run that has not been shrunk has too many events to list.
+    let events = if shrunk_from.is_some() { account::of(simulate, request)?.events } else { None };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
     // A violation during the run is its last event, so the timeline keeps the end. The history is checked
@@ -65,8 +67,10 @@ pub(crate) fn draw_run(
     // non-linearizable operation.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
     let phases = &request.plan.configuration.phases;
-    let stall =
-        outcome.violation.as_ref().and_then(|it| stall::Stall::find(&scene, it, phases, &outcome.history));
+    let stall = outcome.violation.as_ref().and_then(|violation| {
+        let subjects = evidence::Subjects::of(violation, &diagnosis, &operations);
+        stall::Stall::find(&scene, violation, &subjects, phases, &outcome.history)
+    });
     let actions = take_operator_actions(&mut scene);
     match stall {
         Some(stall) => stall.focus(&mut scene),
@@ -75,13 +79,27 @@ pub(crate) fn draw_run(
     for (at, lane, text) in actions {
         scene.happened(at, &lane, self::label::OPERATOR_ACTION, &text, 0, (0, 0));
     }
+    let is_drawn = scene.happenings.iter().any(|event| scene.kinds.word(event.kind) == "violation");
+    // A violation in the history is found after the run, so it is not an event of the run.
+    if let (Some(violation), Some(client), false) = (&outcome.violation, diagnosis.clients.first(), is_drawn)
+    {
+        let at = unplaceable.and_then(|operation| operation.end).unwrap_or(scene.end);
+        let text = format!("{}: {}", violation.oracle, violation.message);
+        scene.happened(at, client, "violation", &text, 0, (0, 0));
+    }
     scene.happenings.sort_by_key(|event| event.at);
     Ok(Drawing {
-        page: page::content(&shown, label, calls).page(&scene, &operations),
+        page: page::content(&shown, &diagnosis, label, events).page(&scene, &operations),
         messages: scene.flights.len(),
         operations: operations.len(),
         is_same: artifact.is_none_or(|artifact| outcome.digest == artifact.digest),
     })
+}
+
+/// An empty stage with a lane for each node and client of `request`.
+pub(crate) fn stage_for(request: &RunRequest) -> Stage {
+    let (nodes, clients) = request.plan.configuration.names();
+    Stage::new(Scene::new(nodes.into_iter().chain(clients)))
 }
 
 /// Removes the operators' actions from `scene`, so that they can be added again after a long run has been trimmed.

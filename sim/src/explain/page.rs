@@ -5,14 +5,15 @@ use std::path::Path;
 
 use eraft_testbed_core::timeline::{Colour, Column, Family, Page};
 
-use super::evidence;
+use super::evidence::{self, Subjects};
 use super::operations::Asked;
 use crate::artifact::Artifact;
+use crate::diagnosis::Diagnosis;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::Violation;
 use crate::scenario::places;
 use crate::scene::{STATE_NUMBERS, Scene};
-use crate::words::{self, ClientEvent};
+use crate::words::{self, Occurrence};
 
 /// The fields of a node's state in a scene.
 const STATE: [&str; STATE_NUMBERS] =
@@ -32,21 +33,23 @@ const ROLES: [(&str, Colour); 4] = [
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
 /// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
-    content(artifact, Some(file), None).page(scene, operations)
+    content(artifact, &Diagnosis::default(), Some(file), None).page(scene, operations)
 }
 
-/// Describes the run of `artifact`, with the clients' `calls` if they are known, and its `file` if it has one.
+/// Describes the run of `artifact`, with its `events` if they are known, and its `file` if it has one.
 pub(super) fn content<'a>(
     artifact: &'a Artifact,
+    diagnosis: &'a Diagnosis,
     file: Option<&str>,
-    calls: Option<Vec<ClientEvent>>,
+    events: Option<Vec<Occurrence>>,
 ) -> Content<'a> {
     let violation = artifact.violation.as_ref();
     let found = violation.map(|violation| (violation, artifact.sim_seconds));
     Content {
         title: format!("{}, seed {}", artifact.scenario, artifact.seed_in_words()),
         violation,
-        story: words::of_run(&artifact.plan, &artifact.hits, calls, found),
+        diagnosis,
+        story: words::of_run(&artifact.plan, &artifact.hits, events, found),
         again: again(artifact, file),
         nodes: artifact.plan.configuration.names().0,
     }
@@ -56,6 +59,8 @@ pub(super) fn content<'a>(
 pub(super) struct Content<'a> {
     pub title: String,
     pub violation: Option<&'a Violation>,
+    /// The data of the violation. [`crate::diagnosis::lines`] lists it.
+    pub diagnosis: &'a Diagnosis,
     /// The sentences that describe the run.
     pub story: Vec<String>,
     /// The commands that reproduce the run.
@@ -66,10 +71,10 @@ pub(super) struct Content<'a> {
 
 impl Content<'_> {
     pub fn page(self, scene: &Scene, operations: &[Asked]) -> String {
-        let Self { title, violation, story, again, nodes } = self;
+        let Self { title, violation, diagnosis, story, again, nodes } = self;
         let mut page = Page::default();
-        page.evidence =
-            violation.map(|violation| evidence::of(scene, violation, operations)).unwrap_or_default();
+        let subjects = violation.map(|violation| Subjects::of(violation, diagnosis, operations));
+        page.evidence = subjects.map(|subjects| evidence::of(scene, &subjects)).unwrap_or_default();
         (page.title, page.violation, page.story, page.again) = (title, violation.cloned(), story, again);
         page.columns = STATE.map(Column::new).to_vec();
         for column in [VOTE, LEADER] {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::evidence::Named;
+use super::evidence::Subjects;
 use crate::outcome::Violation;
 use crate::recorded::Line;
 use crate::scenario::oracles::GATEWAY_WATCH_LIVENESS;
@@ -15,8 +15,8 @@ use crate::scene::{Sample, Scene};
 /// The kind of the event that marks the stall.
 pub(super) const KIND: &str = "stall";
 /// The position of the role in a node's state, and its value for a leader.
-const ROLE: usize = 2;
-const LEADER: u64 = 3;
+pub(super) const ROLE: usize = 2;
+pub(super) const LEADER: u64 = 3;
 
 /// The moment at which progress stopped.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,19 +31,19 @@ impl Stall {
     pub(super) fn find(
         scene: &Scene,
         violation: &Violation,
+        named: &Subjects<'_>,
         phases: &Phases,
         history: &[u8],
     ) -> Option<Self> {
         let report = scene.happenings.iter().rfind(|event| scene.kinds.word(event.kind) == "violation")?;
-        let named = Named::of(&violation.message);
-        let client = named.lanes.first().and_then(|lane| places::client_of(lane));
+        let client = named.diagnosis.clients.first().and_then(|lane| places::client_of(lane));
         let unanswered = || client.and_then(|client| first_unanswered(scene, history, client));
         let (latest, found) = match (violation.oracle.as_str(), violation.fingerprint.as_str()) {
-            (_, "sim.liveness: no leader") => (fault_phase_end(scene)?, last_leader(scene, &named)),
+            (_, "sim.liveness: no leader") => (fault_phase_end(scene)?, last_leader(scene, named)),
             (_, "sim.liveness: not every shard is served") => {
-                (report.at.saturating_sub(phases.settle_ms * 1_000), last_migration_step(scene, &named))
+                (report.at.saturating_sub(phases.settle_ms * 1_000), last_migration_step(scene, named))
             }
-            ("shard.no_leak", _) => (fault_phase_end(scene)?, last_migration_step(scene, &named)),
+            ("shard.no_leak", _) => (fault_phase_end(scene)?, last_migration_step(scene, named)),
             ("sim.no_lost_wakeup", _) => (report.at, unanswered().or_else(|| last_node_event(scene))),
             ("sim.liveness" | GATEWAY_WATCH_LIVENESS, _) => {
                 (report.at.saturating_sub(phases.acknowledge_ms * 1_000), unanswered())
@@ -52,7 +52,7 @@ impl Stall {
         };
         // Timers are rounded to milliseconds, so an operation can appear to start just after its own wait.
         found.filter(|stall| stall.at <= latest + 5_000).or_else(|| {
-            let lane = named.lanes.first().map_or(scene.lanes.word(report.lane), String::as_str).to_owned();
+            let lane = scene.lanes.word(report.lane).to_owned();
             Some(Self { at: latest, lane, why: "the wait that timed out starts here".to_owned() })
         })
     }
@@ -112,8 +112,8 @@ fn has_crashed(scene: &Scene, client: u64, after: u64) -> bool {
 }
 
 /// The end of the last leadership in the named group, or the start of the run if the group never had a leader.
-fn last_leader(scene: &Scene, named: &Named) -> Option<Stall> {
-    let group = || scene.states.iter().filter(|(lane, _)| named.is_there(scene.lanes.word(**lane)));
+fn last_leader(scene: &Scene, named: &Subjects<'_>) -> Option<Stall> {
+    let group = || scene.states.iter().filter(|(lane, _)| named.includes_group_of(scene.lanes.word(**lane)));
     let end_of_leadership = |lane: usize, samples: &[Sample]| {
         let last = samples.iter().rposition(|(_, state)| state[ROLE] == LEADER)?;
         let stepped_down = samples.get(last + 1).map(|(at, _)| *at);
@@ -129,8 +129,8 @@ fn last_leader(scene: &Scene, named: &Named) -> Option<Stall> {
 }
 
 /// The last step in the migration of the named shards, or of any shard if none is named.
-fn last_migration_step(scene: &Scene, named: &Named) -> Option<Stall> {
-    let mut steps = scene.happenings.iter().filter(|event| match named.shards.as_slice() {
+fn last_migration_step(scene: &Scene, named: &Subjects<'_>) -> Option<Stall> {
+    let mut steps = scene.happenings.iter().filter(|event| match named.diagnosis.shards.as_slice() {
         [] => !event.about.shards.is_empty() || event.about.config.is_some(),
         shards => event.about.shards.iter().any(|shard| shards.contains(shard)),
     });
@@ -150,6 +150,9 @@ fn last_node_event(scene: &Scene) -> Option<Stall> {
 
 #[cfg(test)]
 mod tests {
+    use eraft::types::ShardId;
+    use eraft_sim_pure::diagnosis::{Client, Statement};
+
     use super::*;
     use crate::scene::STATE_NUMBERS;
     use crate::scene::command::About;
@@ -164,11 +167,19 @@ mod tests {
         scene
     }
 
-    fn find(mut scene: Scene, fingerprint: &str, message: &str, history: &[&str]) -> Option<(u64, String)> {
-        scene.happened(35 * SECOND, "n1", "violation", message, 0, (0, 0));
+    fn find(
+        mut scene: Scene,
+        fingerprint: &str,
+        stated: Statement,
+        history: &[&str],
+    ) -> Option<(u64, String)> {
+        let lane = stated.diagnosis().parties().next().unwrap_or("n1");
+        scene.happened(35 * SECOND, lane, "violation", "it", 0, (0, 0));
         let oracle = fingerprint.split(':').next().unwrap();
-        let violation = Violation { fingerprint: fingerprint.to_owned(), ..Violation::new(oracle, message) };
-        let stall = Stall::find(&scene, &violation, &Phases::default(), history.join("\n").as_bytes())?;
+        let violation = Violation { fingerprint: fingerprint.to_owned(), ..Violation::new(oracle, "it") };
+        let named = Subjects::of(&violation, stated.diagnosis(), &[]);
+        let stall =
+            Stall::find(&scene, &violation, &named, &Phases::default(), history.join("\n").as_bytes())?;
         Some((stall.at / SECOND, stall.lane))
     }
 
@@ -185,7 +196,9 @@ mod tests {
             r#"{"process":1,"type":"ok","f":"get","time":4500000000}"#,
             r#"{"process":0,"type":"invoke","f":"get","key":"a","time":5000000000}"#,
         ];
-        let stall = |fingerprint, history: &[&str]| find(scene(), fingerprint, "c1: no reply", history);
+        let stall = |fingerprint, history: &[&str]| {
+            find(scene(), fingerprint, Statement::default().about(Client("c1")), history)
+        };
         assert_eq!(stall("sim.liveness: not acknowledged", &history), Some((3, "c1".to_owned())));
         assert_eq!(stall("sim.liveness: not acknowledged", &[]), Some((5, "c1".to_owned())));
         assert_eq!(stall("raft.vote_once", &history), None);
@@ -198,7 +211,7 @@ mod tests {
         scene.state(0, "n1", leads);
         scene.state(SECOND, "n1", [0; STATE_NUMBERS]);
         scene.state(2 * SECOND, "n2", leads);
-        let stall = |scene: &Scene| find(scene.clone(), "sim.liveness: no leader", "no leader", &[]);
+        let stall = |scene: &Scene| find(scene.clone(), "sim.liveness: no leader", Statement::default(), &[]);
         assert_eq!(stall(&scene), Some((5, "n1".to_owned())), "n2 leads, but others do not follow it");
         scene.begin(3 * SECOND, &["n2"], "down", "n2 down", "loses power");
         assert_eq!(stall(&scene), Some((3, "n2".to_owned())));
@@ -213,7 +226,12 @@ mod tests {
             scene.happened(at * SECOND, lane, "applied", text, 1, (1, 1));
             scene.is_about(About { shards: vec![shard], config: None });
         }
-        let stall = find(scene, "sim.liveness: not every shard is served", "g100 still has shard 7", &[]);
+        let stall = find(
+            scene,
+            "sim.liveness: not every shard is served",
+            Statement::default().about(ShardId(7)),
+            &[],
+        );
         assert_eq!(stall, Some((2, "n2".to_owned())));
     }
 

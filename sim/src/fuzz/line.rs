@@ -7,6 +7,7 @@ use eraft_sim_plan::invocation::program;
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::{Artifact, RunRequest, shell_word};
+use crate::diagnosis::Diagnosis;
 use crate::digest::hex;
 use crate::outcome::{Outcome, Verdict, Violation};
 use crate::schedule::is_zero;
@@ -78,14 +79,25 @@ impl Line {
     /// Builds the result of a scenario's run and, unless it passed, writes its artifact to `out`. The result
     /// is returned even if the write fails.
     pub fn with_artifact(request: &RunRequest, outcome: &Outcome, out: &Path) -> Self {
+        Self::with_diagnosed_artifact(request, outcome, None, out)
+    }
+
+    /// Like [`Self::with_artifact`], and stores the data of the violation in the artifact.
+    pub(crate) fn with_diagnosed_artifact(
+        request: &RunRequest,
+        outcome: &Outcome,
+        diagnosis: Option<&Diagnosis>,
+        out: &Path,
+    ) -> Self {
         let line = Self::new(request, outcome);
         if outcome.verdict == Verdict::Pass {
             return line;
         }
-        let (artifact, artifact_error) = match Artifact::new(request, outcome).write_into(out) {
-            Ok(path) => (Some(path), None),
-            Err(error) => (None, Some(error.to_string())),
-        };
+        let (artifact, artifact_error) =
+            match Artifact::new(request, outcome).write_diagnosed_into(out, diagnosis) {
+                Ok(path) => (Some(path), None),
+                Err(error) => (None, Some(error.to_string())),
+            };
         Self { artifact, artifact_error, again: Some(request.command()), ..line }
     }
 

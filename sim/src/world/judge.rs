@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eraft_checker::report::{Evidence, Verdict as Linearizable};
+use eraft_checker::report::{Evidence, Report, Role, Verdict as Linearizable};
+use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
+use eraft_sim_pure::statement;
 
 use super::Remains;
 use super::hints::resolve;
 use crate::artifact::RunRequest;
+use crate::diagnosis;
 use crate::digest::Digest;
 use crate::failed_write::FailedWrite;
-use crate::outcome::{Outcome, Verdict, Violation};
+use crate::outcome::{Outcome, Verdict};
 use crate::recorded::Line;
 use crate::runner::{RunError, RunOptions, thread_core_seconds};
 use crate::scenario::{oracles, places};
@@ -20,7 +23,7 @@ use crate::scenario::{oracles, places};
 const CHECK_STEPS_MAX: u64 = 50_000_000;
 /// Memory of that search.
 const CHECK_MEMORY_BYTES_MAX: usize = 512 << 20;
-/// Lines of evidence in a violation's message.
+/// The operations that a violation lists as evidence.
 const EVIDENCE_MAX: usize = 6;
 
 /// The outcome of a run.
@@ -60,7 +63,7 @@ pub(crate) fn judge(
         delivered.iter().map(|(kind, count)| (kind.id().to_owned(), *count)).collect();
     let mut judged = seen.judged;
     let mut verdict = Verdict::Pass;
-    let mut violation = seen.violation;
+    let mut violation = watcher.breach();
     let checks = &request.plan.configuration.checks;
     let checks = |oracle: &str| checks.iter().any(|check| check == oracle);
     for (oracle, count) in
@@ -77,7 +80,7 @@ pub(crate) fn judge(
         }
         let mut lost = None;
         if checks("kv.durability") {
-            let (count, found) = durable(&history)?;
+            let (count, found) = durable(&history, &clients)?;
             judged.insert("kv.durability".to_owned(), count);
             lost = found;
         }
@@ -97,13 +100,16 @@ pub(crate) fn judge(
             if !silent.is_empty() {
                 message.push_str(&format!("; to skip these oracles, set [checks] skip = {silent:?}"));
             }
-            violation = Some(Violation { fingerprint, message, oracle: "vacuous".to_owned() });
+            violation = Some(Breach::new("vacuous", message).with_fingerprint(fingerprint));
         }
+    }
+    if let Some(breach) = &violation {
+        diagnosis::deliver(options, &breach.diagnosis);
     }
     let digest: &Digest = &seen.digest;
     Ok(Outcome {
         verdict,
-        violation,
+        violation: violation.map(|breach| breach.violation),
         digest: digest.value(),
         records: digest.records(),
         checkpoints: digest.checkpoints().to_vec(),
@@ -129,10 +135,7 @@ pub(crate) fn judge(
 }
 
 /// Combines the results of the two oracles of the clients' history. A lost write is certain, so it outweighs an undecided search.
-fn of_clients(
-    searched: Option<(Verdict, Violation)>,
-    lost: Option<Violation>,
-) -> (Verdict, Option<Violation>) {
+fn of_clients(searched: Option<(Verdict, Breach)>, lost: Option<Breach>) -> (Verdict, Option<Breach>) {
     match (searched, lost) {
         (None, None) => (Verdict::Pass, None),
         (None | Some((Verdict::Undecided, _)), Some(lost)) => (Verdict::Fail, Some(lost)),
@@ -168,7 +171,7 @@ fn linearizable(
     history: &[u8],
     clients: &[u64],
     steps_max: Option<u64>,
-) -> Result<(u64, Option<(Verdict, Violation)>), RunError> {
+) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
     let options = eraft_checker::Options {
         steps_max: steps_max.unwrap_or(CHECK_STEPS_MAX),
         memory_bytes_max: CHECK_MEMORY_BYTES_MAX,
@@ -180,41 +183,72 @@ fn linearizable(
     };
     let report = eraft_checker::check_jsonl(history, None, &options)
         .map_err(|error| RunError::Internal(format!("the recorded history is malformed: {error}")))?;
-    let partition = report.partition.clone().unwrap_or_default();
     let found = match report.verdict {
         Linearizable::Linearizable => None,
         Linearizable::Undecided => {
-            let message = report.reason.clone().unwrap_or(partition);
-            let fingerprint = "kv.linearizable: undecided".to_owned();
-            Some((
-                Verdict::Undecided,
-                Violation { oracle: "kv.linearizable".to_owned(), fingerprint, message },
-            ))
+            let message = report.reason.clone().or(report.partition.clone()).unwrap_or_default();
+            Some((Verdict::Undecided, Breach::of_kind("kv.linearizable", "undecided", message)))
         }
         Linearizable::Violation => {
-            let evidence: Vec<String> =
-                report.core.iter().take(EVIDENCE_MAX).map(|evidence| named(evidence, clients)).collect();
-            let mut message = format!("{partition}: {}", evidence.join("; "));
-            message.extend(FailedWrite::find(history, &report).map(|write| write.clause(clients)));
-            let fingerprint = "kv.linearizable: violation".to_owned();
-            Some((Verdict::Fail, Violation { oracle: "kv.linearizable".to_owned(), fingerprint, message }))
+            let message = not_linearizable(history, &report, clients);
+            Some((Verdict::Fail, Breach::of_kind("kv.linearizable", "violation", message)))
         }
     };
     Ok((report.operations as u64, found))
 }
 
-/// The evidence in words, with the name of the client in place of the process, which is only a number in the history.
-fn named(evidence: &Evidence, clients: &[u64]) -> String {
-    let text = evidence.to_string();
-    let client = usize::try_from(evidence.process).ok().and_then(|process| clients.get(process));
-    client.map_or(text.clone(), |client| {
-        text.replacen(&format!("process {}", evidence.process), &places::client_name(*client), 1)
-    })
+/// The name of the client behind a process, which is only a number in the history.
+fn client_of(process: u64, clients: &[u64]) -> String {
+    let client = usize::try_from(process).ok().and_then(|process| clients.get(process));
+    client.map_or_else(|| format!("process {process}"), |client| places::client_name(*client))
+}
+
+/// Describes the violation in `report`, with the operations that contradict its result as evidence.
+fn not_linearizable(history: &[u8], report: &Report, clients: &[u64]) -> Statement {
+    let key = Key(report.partition.as_deref().unwrap_or_default().trim_matches('"'));
+    let client = |operation: &Evidence| Client(client_of(operation.process, clients));
+    let mut message = match report.core.iter().find(|operation| operation.role == Role::Unplaceable) {
+        Some(operation) => statement!(
+            "the result of {client}'s {actual} is impossible in every order of the operations on {key} that respects real time",
+            client = client(operation),
+            actual = operation.operation,
+            key
+        ),
+        None => statement!(
+            "no order of the operations on {key} respects real time and explains their results",
+            key
+        ),
+    };
+    if let Some(write) = FailedWrite::find(history, report) {
+        message = statement!(
+            "{message}. Only a write that was reported as failed had this value: {writer}'s {write}",
+            message,
+            writer = Client(client_of(write.process, clients)),
+            write = write.text
+        );
+    }
+    for operation in report.core.iter().take(EVIDENCE_MAX) {
+        let relation = match operation.role {
+            Role::Before => "earlier",
+            Role::Concurrent => "concurrent",
+            Role::Conflict => "in conflict",
+            Role::Unplaceable => "impossible",
+        };
+        let invoked = operation.invoked_line;
+        let lines = match operation.returned_line {
+            Some(returned) => format!("lines {invoked}-{returned}"),
+            None => format!("line {invoked}, never returned"),
+        };
+        let sentence =
+            format!("{relation}: {}'s {} (history {lines})", client(operation).0, operation.operation);
+        message = message.about(client(operation)).evidence([sentence]);
+    }
+    message
 }
 
 /// Checks that an acknowledged append is in every value read later, if nothing could have overwritten the key since.
 /// This is weaker than linearizability, but does not depend on the checker: two oracles, two pieces of code.
-fn durable(history: &[u8]) -> Result<(u64, Option<Violation>), RunError> {
+fn durable(history: &[u8], clients: &[u64]) -> Result<(u64, Option<Breach>), RunError> {
     let mut open: BTreeMap<u64, Line<String>> = BTreeMap::new();
     // By key: appended pieces that must be there, and how many overwriting operations are open or unknown.
     let mut pieces: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -268,11 +302,14 @@ fn durable(history: &[u8]) -> Result<(u64, Option<Violation>), RunError> {
             }
             judged += 1;
             if let Some(lost) = known[..due].iter().find(|piece| !read.contains(piece.as_str())) {
-                let message =
-                    format!("{}: the acknowledged append of `{lost}` is not in `{read}`", asked.key);
-                let fingerprint = "kv.durability: lost append".to_owned();
-                let oracle = "kv.durability".to_owned();
-                return Ok((judged, Some(Violation { oracle, fingerprint, message })));
+                let message = statement!(
+                    "{client} reads {actual} from {key}, which lacks the acknowledged append of {expected}",
+                    client = Client(client_of(process, clients)),
+                    actual = Value(line.value.as_str()),
+                    key = Key(&asked.key),
+                    expected = Value(Some(lost))
+                );
+                return Ok((judged, Some(Breach::of_kind("kv.durability", "lost append", message))));
             }
         }
     }
@@ -300,21 +337,23 @@ mod tests {
     #[test]
     fn a_lost_append_is_seen_by_both_oracles() {
         let lost = history(&[APPEND, READS_NOTHING].concat());
-        assert_eq!(durable(&lost).unwrap().1.unwrap().oracle, "kv.durability");
+        assert_eq!(durable(&lost, &[4, 2]).unwrap().1.unwrap().violation.oracle, "kv.durability");
         let (verdict, found) = linearizable(&lost, &[4, 2], None).unwrap().1.unwrap();
         assert_eq!(verdict, Verdict::Fail);
-        assert!(found.message.contains("unplaceable: c2, get \"k1\" -> "), "{}", found.message);
+        assert!(found.violation.message.starts_with("the result of c2's get \"k1\" -> "), "{found:?}");
+        assert_eq!(found.diagnosis.clients, ["c2", "c4"]);
+        assert_eq!(found.diagnosis.keys, ["k1"]);
     }
 
     /// Regression: a provably lost append was reported as *undecided* if the linearizability search did not
     /// finish.
     #[test]
     fn a_lost_write_counts_more_than_a_search_without_an_end() {
-        let found = |oracle| Violation::new(oracle, "it");
+        let found = |oracle| Breach::new(oracle, "it");
         let searched = |verdict| Some((verdict, found("kv.linearizable")));
         let lost = || Some(found("kv.durability"));
         let oracle =
-            |(verdict, violation): (Verdict, Option<Violation>)| (verdict, violation.unwrap().oracle);
+            |(verdict, violation): (Verdict, Option<Breach>)| (verdict, violation.unwrap().violation.oracle);
         let both = oracle(of_clients(searched(Verdict::Undecided), lost()));
         assert_eq!(both, (Verdict::Fail, "kv.durability".to_owned()));
         let alone = oracle(of_clients(searched(Verdict::Undecided), None));
@@ -339,7 +378,7 @@ mod tests {
             // The read was invoked before the append was acknowledged.
             vec![READS_NOTHING[0], APPEND[0], APPEND[1], READS_NOTHING[1]],
         ] {
-            assert_eq!(durable(&history(&lines)).unwrap(), (0, None));
+            assert_eq!(durable(&history(&lines), &[]).unwrap(), (0, None));
             assert_eq!(linearizable(&history(&lines), &[], None).unwrap().1, None);
         }
     }

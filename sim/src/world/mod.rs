@@ -90,7 +90,8 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
     let ran = runner::catch(|| {
         runtime.block_on(async move {
             let (exits, exited) = mpsc::unbounded_channel();
-            let (stage, leak) = (options.stage.clone(), options.leak.clone());
+            let stage = crate::diagnosis::drawn_stage(options);
+            let leak = options.leak.clone();
             let setup = Setup { seed: request.seed, plan: &request.plan, mutants, stage, leak };
             let run = Arc::new(Run::new(World::new(setup, Recorder::new(sink), exits), backups));
             *lock(&inner) = Some(run.clone());

@@ -61,10 +61,10 @@ fn unplaceable(directory: &Path, artifact: &Path) -> (String, u64) {
     let artifact_file = artifact.to_str().unwrap();
     eraft_sim(&["replay", artifact_file, "--history", history_file, "--trace", trace_file]);
     let artifact: Value = serde_json::from_reader(File::open(artifact).unwrap()).unwrap();
-    let message = artifact["violation"]["message"].as_str().unwrap();
-    let evidence = message.split("; ").find(|part| part.contains("unplaceable: ")).unwrap();
+    let mut evidence = artifact["diagnosis"]["evidence"].as_array().unwrap().iter().filter_map(Value::as_str);
+    let evidence = evidence.find(|sentence| sentence.starts_with("impossible: ")).unwrap();
     let digits = |text: &str| text.chars().take_while(char::is_ascii_digit).collect::<String>();
-    let line: usize = digits(evidence.rsplit("(lines ").next().unwrap()).parse().unwrap();
+    let line: usize = digits(evidence.rsplit("(history lines ").next().unwrap()).parse().unwrap();
     let history = std::fs::read_to_string(history).unwrap();
     // The first line is the header.
     let events = history.lines().skip(1).map(|event| serde_json::from_str::<Value>(event).unwrap());

@@ -6,9 +6,11 @@ use eraft_base::types::{Index, NodeId};
 use eraft_machine::view::Batch;
 use eraft_proto::kv::{Command, Mutation, command};
 use eraft_raft::{Entry, Payload, Position};
+use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
-use crate::outcome::Violation;
+use super::calls::describe;
 
 /// State hashes that are kept for comparison. A replica that is further behind is compared at its next entries.
 const HASHES_MAX: usize = 100_000;
@@ -28,8 +30,14 @@ impl Replicas {
         self.hashes.split_off(&kept.next());
     }
 
-    /// Compares the hash of `node`, which has applied up to `at`, with that of the first replica there.
-    pub(super) fn compare(&mut self, node: NodeId, at: Position, hash: u64) -> Result<(), Violation> {
+    /// Compares the hash of `node`, whose `action` has brought it to `at`, with that of the first replica there.
+    pub(super) fn compare(
+        &mut self,
+        node: NodeId,
+        action: &str,
+        at: Position,
+        hash: u64,
+    ) -> Result<(), Breach> {
         if at.index == Index(0) {
             return Ok(());
         }
@@ -37,12 +45,15 @@ impl Replicas {
             Some((other_hash, other)) => {
                 self.judged += u64::from(*other != node);
                 if *other_hash != hash {
-                    let message = format!(
-                        "{node} and {other} have applied index {} and hold different states ({hash:016x}, \
-                         {other_hash:016x})",
-                        at.index
+                    let message = statement!(
+                        "after {action} {at}, the state of {node} differs from the state that {other} had at that entry: its hash is {actual} instead of {expected}",
+                        node,
+                        other,
+                        at,
+                        actual = format!("{hash:016x}"),
+                        expected = format!("{other_hash:016x}")
                     );
-                    return Err(Violation::new("kv.replicas_equal", message));
+                    return Err(Breach::new("kv.replicas_equal", message));
                 }
             }
             None => {
@@ -80,7 +91,7 @@ impl ExactlyOnce {
     }
 
     /// Checks an entry that was applied and wrote `batch`.
-    pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+    pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Breach> {
         if entry.index <= self.seen {
             return Ok(());
         }
@@ -99,11 +110,18 @@ impl ExactlyOnce {
         let number = (client.high, client.low, execute.sequence);
         match self.executed.insert(number, entry.index) {
             Some(first) if first != entry.index => {
-                let message = format!(
-                    "number {} of session {:016x}{:016x} took effect at index {first} and again at index {}",
-                    execute.sequence, client.high, client.low, entry.index
+                let operation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
+                let request = operation.map(describe).unwrap_or_default();
+                let mut message = statement!(
+                    "request {sequence} of a client's session ({request}) is applied twice, at log indexes {first} and {second}",
+                    sequence = execute.sequence,
+                    first,
+                    second = entry.index
                 );
-                Err(Violation::new("kv.exactly_once", message))
+                for key in batch.writes.iter().filter_map(|(key, _)| key.strip_prefix(EFFECT_PREFIXES[0])) {
+                    message = message.about(Key(key));
+                }
+                Err(Breach::of_kind("kv.exactly_once", "a request was applied twice", message))
             }
             Some(_) => Ok(()),
             None => {
@@ -147,17 +165,20 @@ mod tests {
         once.applied(&entry(3, 8), &writes("k/a")).unwrap();
         let violation = once.applied(&entry(4, 7), &writes("k/a")).unwrap_err();
         assert_eq!(violation.oracle, "kv.exactly_once");
-        assert!(violation.message.contains("index 1 and again at index 4"), "{}", violation.message);
+        assert!(violation.violation.message.contains("indexes 1 and 4"), "{violation:?}");
     }
 
     #[test]
     fn replicas_differ_only_at_the_same_index() {
         let mut replicas = Replicas::default();
         let at = |index| Position { index: Index(index), term: Term(1) };
-        replicas.compare(NodeId(1), at(1), 10).unwrap();
-        replicas.compare(NodeId(2), at(1), 10).unwrap();
-        replicas.compare(NodeId(1), at(2), 20).unwrap();
+        replicas.compare(NodeId(1), "applying", at(1), 10).unwrap();
+        replicas.compare(NodeId(2), "applying", at(1), 10).unwrap();
+        replicas.compare(NodeId(1), "applying", at(2), 20).unwrap();
         assert_eq!(replicas.judged, 1);
-        assert_eq!(replicas.compare(NodeId(2), at(2), 21).unwrap_err().oracle, "kv.replicas_equal");
+        assert_eq!(
+            replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().oracle,
+            "kv.replicas_equal"
+        );
     }
 }

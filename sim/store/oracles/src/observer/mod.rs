@@ -6,6 +6,7 @@
 pub mod calls;
 #[doc(hidden)]
 pub mod canonical;
+mod divergence;
 mod gateway;
 mod group;
 mod health;
@@ -94,6 +95,8 @@ struct State {
     opened: u64,
     /// The timeline data, if a timeline was requested.
     stage: Option<Stage>,
+    /// The writes of entries; only in a run with a timeline.
+    first_writes: Option<divergence::FirstWrites>,
     /// The commands and counts that the steps ask about; only in a run with a script.
     ledger: Option<Ledger>,
     /// The versions of all keys; only in a run with gateway clients.
@@ -147,6 +150,7 @@ impl Watcher {
             payload: Vec::new(),
             events: 0,
             opened: 0,
+            first_writes: stage.is_some().then(Default::default),
             stage,
             ledger: None,
             writes: None,
@@ -408,7 +412,10 @@ impl Observer for Watcher {
         if let Some(ledger) = &mut state.ledger {
             ledger.observe(event);
         }
-        if let Err(breach) = state.judge(at_ns, node, event) {
+        if let Err(mut breach) = state.judge(at_ns, node, event) {
+            if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &state.first_writes) {
+                breach.diagnosis.evidence.extend(writes.differences(node, entry.index, batch));
+            }
             state.violate(naming::detected_on(breach, node), at_ns);
             drop(state);
             self.violated.notify_one();
@@ -439,6 +446,9 @@ impl State {
         });
         if let Some(stage) = &self.stage {
             scene::event(&mut stage.lock(), at_ns / 1_000, name, event);
+        }
+        if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &mut self.first_writes) {
+            writes.record(node, entry.index, batch);
         }
     }
 
@@ -527,11 +537,18 @@ impl State {
             match event {
                 Event::Applied { entry, replica_hash, .. } => {
                     let at = eraft_raft::Position { index: entry.index, term: entry.term };
-                    group.replicas.compare(node, at, *replica_hash)?;
+                    group.replicas.compare(node, "applying", at, *replica_hash)?;
                 }
-                Event::Opened { applied, replica_hash, .. }
-                | Event::SnapshotInstalled { applied, replica_hash } => {
-                    group.replicas.compare(node, *applied, *replica_hash)?;
+                Event::Opened { applied, replica_hash, .. } => {
+                    group.replicas.compare(
+                        node,
+                        "restarting with the state up to",
+                        *applied,
+                        *replica_hash,
+                    )?;
+                }
+                Event::SnapshotInstalled { applied, replica_hash } => {
+                    group.replicas.compare(node, "installing a snapshot up to", *applied, *replica_hash)?;
                 }
                 _ => {}
             }

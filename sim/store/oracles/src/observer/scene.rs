@@ -136,6 +136,8 @@ fn effect(scene: &mut Scene, at: u64, lane: &str, effect: &Effect) {
             // A write that resets the log concerns the entries on both sides of the new base.
             let mut indexes = write.base.as_ref().map_or((u64::MAX, 0), |base| around(base.position));
             if let Some(from) = write.truncate {
+                let text = format!("truncates its log from index {}", from.0);
+                scene.happened(at, lane, "truncated", &text, write.hard.term.0, (from.0, u64::MAX));
                 parts.push(format!("truncated from {}", from.0));
                 indexes = (from.0, u64::MAX);
             }

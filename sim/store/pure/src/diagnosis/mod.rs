@@ -14,6 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Violation;
 pub use mention::{Client, Key, Mention, Value};
 
+/// The end of the message of a broken premise.
+const PREMISE_ADVICE: &str =
+    " (if this change is intended, pass --no-premises to check only the safety properties)";
+
 /// Formats a [`Statement`]. The arguments are `name` or `name = value`, and implement [`Mention`].
 ///
 /// The arguments called `expected` and `actual` also fill those fields of the diagnosis. A variable that the text captures
@@ -204,7 +208,11 @@ impl Breach {
     /// A violation of `oracle`, with the fingerprint that [`Violation::new`] gives it.
     pub fn new(oracle: &str, statement: impl Into<Statement>) -> Self {
         let Statement { text, diagnosis } = statement.into();
-        Self { violation: Violation::new(oracle, text), diagnosis }
+        let mut violation = Violation::new(oracle, text);
+        if diagnosis.is_premise {
+            violation.message.push_str(PREMISE_ADVICE);
+        }
+        Self { violation, diagnosis }
     }
 
     /// Like [`Self::new`], but all violations of `oracle` with the same `kind` have one fingerprint, whatever their wording.

@@ -54,3 +54,10 @@ fn index_zero_is_not_an_entry() {
     assert_eq!(stated.text(), "after 0");
     assert!(stated.diagnosis().entries.is_empty());
 }
+
+#[test]
+fn breach_of_a_premise_says_how_to_turn_premises_off() {
+    let stated = || statement!("{node} skips the pre-vote", node = NodeId(1));
+    assert_eq!(Breach::new("raft.pre_vote", stated()).violation.message, "n1 skips the pre-vote");
+    assert!(Breach::new("raft.pre_vote", stated().premise()).violation.message.contains("--no-premises"));
+}

@@ -11,6 +11,8 @@ use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command::Operation;
 
 use super::shards::{DataKey, LostEpochs, Step, is_deleting, is_here, is_leaving};
+use crate::diagnosis::Statement;
+use crate::statement;
 
 /// A shard's content in words.
 fn words(content: Option<pb::Content>) -> String {
@@ -19,8 +21,11 @@ fn words(content: Option<pb::Content>) -> String {
 }
 
 /// The previous owner of a shard in words.
-fn origin(source: Option<Source>) -> String {
-    source.map_or_else(|| "nobody".to_owned(), |from| format!("g{} in epoch {}", from.group, from.epoch))
+fn origin(source: Option<Source>) -> Statement {
+    source.map_or_else(
+        || "no previous owner".into(),
+        |Source { group, epoch }| statement!("{group}, its owner in config {epoch}", group, epoch),
+    )
 }
 
 /// The invariant.
@@ -31,7 +36,7 @@ pub struct NoLoss {
 }
 
 impl NoLoss {
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), String> {
+    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         for (shard, before, after) in step.changed() {
             for now in after {
                 let then = before.iter().find(|then| then.born == now.born);
@@ -52,7 +57,7 @@ impl NoLoss {
     }
 
     /// Checks a tenure that begins empty: the shard must have no earlier owner.
-    fn begins(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
+    fn begins(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), Statement> {
         let given = step.kept.get(&ConfigNum(now.epoch)).and_then(|config| config.placement(shard));
         let source = given.and_then(|given| given.source);
         let found = now
@@ -69,61 +74,88 @@ impl NoLoss {
         {
             return Ok(());
         }
-        Err(format!(
-            "g{} begins to have shard {shard} in epoch {} from {}, and its config says from {}",
-            step.group,
-            now.epoch,
-            origin(found),
-            origin(source)
+        Err(statement!(
+            "{group} takes over shard {shard} in config {config} from {actual}, but the config names {expected}",
+            group = step.group,
+            shard,
+            config = ConfigNum(now.epoch),
+            actual = origin(found),
+            expected = origin(source)
         ))
     }
 
     /// Checks an arrival: the data must be the same as at the source, and the source must still have it.
-    fn arrives(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
+    fn arrives(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), Statement> {
         let is_intact = |source: &&pb::TenureId| !self.lost.contains(&[step.group.0, source.group], now.born);
         let Some(source) = now.source.as_ref().filter(is_intact) else { return Ok(()) };
         self.judged += 1;
-        let what = format!("shard {shard} arrives at g{} in epoch {}", step.group, now.epoch);
+        let what = statement!(
+            "{group} completes its copy of shard {shard} in config {config}",
+            group = step.group,
+            shard,
+            config = ConfigNum(now.epoch)
+        );
+        let from = GroupId(source.group);
         let Some(old) = step.tenure(shard, source) else {
-            return Err(format!(
-                "{what}, and g{} has nothing of epoch {} any more",
-                source.group, source.epoch
+            return Err(statement!(
+                "{what}, but the previous owner {from} has already deleted its data of config {owned}",
+                what,
+                from,
+                owned = ConfigNum(source.epoch)
             ));
         };
         if is_deleting(old) || !is_here(old) {
-            return Err(format!("{what}, and g{} does not have all of it", source.group));
+            return Err(statement!(
+                "{what}, but the previous owner {from} does not have the whole shard",
+                what,
+                from
+            ));
         }
         if is_leaving(old) {
-            return Err(format!("{what}, and g{} still takes writes to it", source.group));
+            return Err(statement!(
+                "{what}, but the previous owner {from} still accepts writes to it",
+                what,
+                from
+            ));
         }
         if old.content != now.content {
-            return Err(format!(
-                "{what} with {}, and g{} has {}",
-                words(now.content),
-                source.group,
-                words(old.content)
+            return Err(statement!(
+                "{what} with {actual}, but the previous owner {from} has {expected}",
+                what,
+                from,
+                actual = words(now.content),
+                expected = words(old.content)
             ));
         }
         Ok(())
     }
 
     /// Checks the start of a deletion: the new owner must have committed that it has all data.
-    fn is_let_go(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
+    fn is_let_go(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), Statement> {
         self.judged += 1;
-        let what = format!("g{} begins to delete shard {shard} of epoch {}", step.group, now.epoch);
+        let what = statement!(
+            "{group} starts to delete shard {shard}, which it owned in config {config}",
+            group = step.group,
+            shard,
+            config = ConfigNum(now.epoch)
+        );
         let Some(pb::tenure::Next::Group(next)) = &now.next else {
-            return Err(format!("{what}, which no group has taken over"));
+            return Err(statement!("{what}, although no group has taken the shard over", what));
         };
         match step.tenure(shard, next) {
             _ if self.lost.contains(&[step.group.0, next.group], next.epoch) => Ok(()),
             Some(taken) if is_here(taken) || is_deleting(taken) => Ok(()),
-            _ => Err(format!("{what}, which g{} does not have yet", next.group)),
+            _ => Err(statement!(
+                "{what}, before the new owner {owner} has received it",
+                what,
+                owner = GroupId(next.group)
+            )),
         }
     }
 
     /// Checks a deletion: it may remove only the data that it names, and only after the new owner has it. An incomplete
     /// copy may be deleted too, while its source has all of the data.
-    fn deletes(&mut self, step: &Step<'_>, delete: &pb::Delete) -> Result<(), String> {
+    fn deletes(&mut self, step: &Step<'_>, delete: &pb::Delete) -> Result<(), Statement> {
         let shard = ShardId(delete.shard);
         let removed = step.batch.writes.iter().filter(|(_, value)| value.is_none());
         for key in removed.filter_map(|(key, _)| DataKey::of(key)) {
@@ -136,9 +168,13 @@ impl NoLoss {
                 is_deleting(tenure) || (!is_here(tenure) && (is_lost || source.is_some_and(is_here)))
             };
             if key.shard != shard || key.born != delete.born || !tenure.is_some_and(is_spare) {
-                return Err(format!(
-                    "g{} deletes a key of shard {} born in config {}, told to delete shard {shard} born in config {}",
-                    step.group, key.shard, key.born, delete.born
+                return Err(statement!(
+                    "{group} deletes data that is still needed: a record of shard {deleted}, which it received in config {received}. The command was to delete its copy of shard {shard} from config {requested}",
+                    group = step.group,
+                    deleted = key.shard,
+                    received = ConfigNum(key.born),
+                    shard,
+                    requested = ConfigNum(delete.born)
                 ));
             }
         }

@@ -18,7 +18,8 @@ use super::shard_config_order::ConfigOrder;
 use super::shard_no_loss::NoLoss;
 use super::shard_single_owner::SingleOwner;
 use crate::coverage::Placement;
-use crate::diagnosis::Breach;
+use crate::diagnosis::{Breach, Key, Statement};
+use crate::statement;
 
 const ADOPTED_KEY: &[u8] = b"n";
 const TENURES_PREFIX: &[u8] = b"h/";
@@ -286,21 +287,25 @@ impl Shards {
         client: &pb::Client,
         batch: &Batch,
         before: &Known,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let command = kv::Command::decode(client.command.as_ref()).ok().and_then(|command| command.operation);
         let Some(kv_command::Operation::Execute(execute)) = command else { return Ok(()) };
         self.executions += 1;
-        let is_user = |key: &[u8]| DataKey::of(key).is_some_and(|key| key.is_user());
-        if !batch.writes.iter().any(|(key, _)| is_user(key)) {
-            return Ok(());
-        }
+        let mut written =
+            batch.writes.iter().filter_map(|(key, _)| DataKey::of(key)?.key.strip_prefix(USER_PREFIX));
+        let Some(key) = written.next() else { return Ok(()) };
         let (shard, session) = (ShardId(client.shard), execute.client.unwrap_or_default());
         let number = (shard, session.high, session.low, execute.sequence);
         if let Some((first, at)) = self.executed.insert(number, (group, index)) {
-            return Err(format!(
-                "number {} of session {:016x}{:016x} of shard {shard} took effect at index {at} of g{first} and again at \
-                 index {index} of g{group}",
-                execute.sequence, session.high, session.low
+            return Err(statement!(
+                "{group} applies request {sequence} of a client's session, a write to {key} in shard {shard}, at log index {index}, although {first} has already applied it at index {at}",
+                group,
+                sequence = execute.sequence,
+                key = Key(key),
+                shard,
+                index,
+                first,
+                at
             ));
         }
         let offset = serving(before.of(shard)).map_or(0, |tenure| tenure.offset);

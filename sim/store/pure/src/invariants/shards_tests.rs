@@ -258,7 +258,7 @@ fn a_number_takes_effect_once_wherever_its_shard_is() {
     world.writes(TO, 2, 8).unwrap();
     let again = world.writes(TO, 2, 7).unwrap_err();
     assert_eq!(again.oracle, "kv.exactly_once");
-    assert!(again.message.contains("of g100 and again"), "{}", again.message);
+    assert!(again.message.contains("although g100 has already applied it"), "{}", again.message);
 }
 
 /// The command to adopt config `num`.

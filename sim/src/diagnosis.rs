@@ -1,0 +1,118 @@
+//! Brings the data of a violation from a run to its readers.
+//!
+//! [`Outcome`] and [`RunOptions`] are released structs that cannot grow, so the diagnosis leaves a run through its [`Stage`].
+
+use std::sync::{Arc, OnceLock};
+
+pub(crate) use eraft_sim_pure::diagnosis::Diagnosis;
+use serde::Serialize;
+
+use crate::artifact::RunRequest;
+use crate::outcome::{Outcome, Violation};
+use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::scenario::oracles::ORACLES;
+use crate::scene::Stage;
+
+/// The attachment of a stage in which a run leaves its diagnosis.
+struct Slot {
+    diagnosis: OnceLock<Diagnosis>,
+    /// Whether the caller also wants the scene, which slows a run down.
+    is_drawn: bool,
+}
+
+/// Like [`runner::run`], with the diagnosis if the run has a violation.
+pub(crate) fn run(
+    simulate: Simulate,
+    request: &RunRequest,
+    options: &RunOptions,
+) -> Result<(Outcome, Option<Diagnosis>), RunError> {
+    let slot = Arc::new(Slot { diagnosis: OnceLock::new(), is_drawn: options.stage.is_some() });
+    let stage = options.stage.clone().unwrap_or_default().with_attachment(slot.clone());
+    let outcome = runner::run(simulate, request, &RunOptions { stage: Some(stage), ..options.clone() })?;
+    let found = slot.diagnosis.get().cloned().unwrap_or_default();
+    let diagnosis = outcome.violation.as_ref().map(|violation| with_rule(found, violation));
+    Ok((outcome, diagnosis))
+}
+
+/// The stage whose scene a run has to fill.
+#[cfg(madsim)]
+pub(crate) fn drawn_stage(options: &RunOptions) -> Option<Stage> {
+    options.stage.clone().filter(|stage| stage.attachment::<Slot>().is_none_or(|slot| slot.is_drawn))
+}
+
+/// Hands `diagnosis` to the caller of [`run`].
+#[cfg(madsim)]
+pub(crate) fn deliver(options: &RunOptions, diagnosis: &Diagnosis) {
+    if let Some(slot) = options.stage.as_ref().and_then(Stage::attachment::<Slot>) {
+        slot.diagnosis.get_or_init(|| diagnosis.clone());
+    }
+}
+
+/// The diagnosis of a scheduler's or model's replay, if it has a violation.
+#[cfg(madsim)]
+pub(crate) fn of_replay(replay: &eraft_sim_pure::counterexample::Replay) -> Option<Diagnosis> {
+    replay.violation.as_ref().map(|violation| with_rule(replay.diagnosis.clone(), violation))
+}
+
+/// The diagnosis in the artifact of either kind at `path`. Artifacts of earlier releases have none.
+#[cfg(madsim)]
+pub(crate) fn in_artifact(path: &std::path::Path) -> Option<Diagnosis> {
+    #[derive(serde::Deserialize)]
+    struct Stored {
+        diagnosis: Diagnosis,
+    }
+    let text = eraft_testbed_core::files::read_text(path).ok()?;
+    serde_json::from_str::<Stored>(&text).ok().map(|stored| stored.diagnosis)
+}
+
+/// Gives `diagnosis` the description of its oracle as the rule, unless it has a more specific one.
+fn with_rule(mut diagnosis: Diagnosis, violation: &Violation) -> Diagnosis {
+    let oracle = ORACLES.iter().find(|oracle| oracle.id == violation.oracle);
+    if let Some(oracle) = oracle.filter(|_| diagnosis.rule.is_empty()) {
+        oracle.about.clone_into(&mut diagnosis.rule);
+    }
+    diagnosis
+}
+
+/// The parts of `diagnosis` that are shown below the message, each with its label.
+pub(crate) fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
+    let Diagnosis { rule, expected, actual, generated_inputs, evidence, .. } = diagnosis;
+    let rule = Some(rule).filter(|rule| !rule.is_empty());
+    let single = [("rule", rule), ("expected", expected.as_ref()), ("actual", actual.as_ref())];
+    let single = single.into_iter().filter_map(|(label, text)| Some((label, text?.clone())));
+    let evidence = evidence.iter().map(|sentence| ("evidence", sentence.clone()));
+    let inputs =
+        (1..).zip(generated_inputs).map(|(number, input)| ("generated", format!("{number}. {input}")));
+    single.chain(evidence).chain(inputs).collect()
+}
+
+/// The JSON object of `report`, with the additional key `diagnosis`.
+#[derive(Serialize)]
+pub(crate) struct Diagnosed<'a, R> {
+    #[serde(flatten)]
+    pub report: &'a R,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<&'a Diagnosis>,
+}
+
+#[cfg(test)]
+mod tests {
+    use eraft::types::{NodeId, Term};
+    use eraft_sim_pure::statement;
+
+    use super::*;
+
+    #[test]
+    fn lines_start_with_the_rule_of_the_oracle_and_number_the_generated_inputs() {
+        let stated = statement!("{actual} leads term {term}", actual = NodeId(2), term = Term(3));
+        let stated = stated.generated_inputs(["a timeout".to_owned(), "a vote".to_owned()]);
+        let violation = Violation::new("raft.election_safety", stated.text());
+        let found = lines(&with_rule(stated.diagnosis().clone(), &violation));
+        let labels: Vec<&str> = found.iter().map(|(label, _)| *label).collect();
+        assert_eq!(labels, ["rule", "actual", "generated", "generated"]);
+        assert!(found[0].1.contains("leader"), "{found:?}");
+        assert_eq!(found[3].1, "2. a vote");
+        let specific = stated.rule("a candidate needs a majority").diagnosis().clone();
+        assert_eq!(with_rule(specific, &violation).rule, "a candidate needs a majority");
+    }
+}
