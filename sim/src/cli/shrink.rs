@@ -336,10 +336,9 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::artifact::RunRequest;
     use crate::explain::{Scene, page};
     use crate::outcome::Outcome;
-    use crate::runner::{RunError, RunOptions};
+    use crate::runner::RunError;
     use crate::shrink::tests::{fake, request};
 
     /// A fake simulation that needs fewer faults to fail with any seed other than the original one.

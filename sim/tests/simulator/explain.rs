@@ -78,7 +78,7 @@ fn unplaceable(directory: &Path, artifact: &Path) -> (String, u64) {
         shifts.find(|shift| asked.iter().take(9).all(|record| times.contains(&(record.at_ns + shift))));
     let at_ns = times[line - 2] - shift.expect("both are of the same run");
     let record = asked.iter().find(|record| record.at_ns == at_ns).expect("somebody asks at that moment");
-    assert!(evidence.contains(&format!("unplaceable: {}, ", record.node)), "{message}");
+    assert!(evidence.starts_with(&format!("impossible: {}'s ", record.node)), "{evidence}");
     (record.node.clone(), at_ns / 1_000)
 }
 
