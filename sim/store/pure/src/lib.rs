@@ -1,12 +1,12 @@
 //! The part of eraft's simulator that needs no node: invariants, random schedulers for the pure Raft core and the shard
 //! state machines, and models for the model checker. The `eraft-sim` crate re-exports these modules.
 
-/// Returns a violation of `$oracle` unless the condition holds.
+/// Returns a violation of `$oracle` unless the condition holds. The other arguments are those of [`statement!`].
 macro_rules! require {
     ($holds:expr, $oracle:expr, $($message:tt)+) => {
         let holds: bool = $holds;
         if !holds {
-            return Err(($oracle, format!($($message)+)));
+            return Err(($oracle, $crate::statement!($($message)+)));
         }
     };
 }

@@ -216,7 +216,7 @@ impl GroupState {
             let old = || self.pairs.get(&[&prefix[..], key].concat());
             let [actual, expected] =
                 [&actual, &expected].map(|new| new.get(key).map_or_else(old, Option::as_ref));
-            compare(key, actual, expected)?;
+            compare(key, actual, expected).map_err(|difference| difference.to_string())?;
         }
         let written = expected
             .into_iter()

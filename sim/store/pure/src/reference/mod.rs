@@ -2,24 +2,29 @@
 //! with it, so a new key operation is specified once, in `step.rs`.
 
 pub mod application;
+pub mod records;
 mod step;
 pub mod transaction;
+pub mod words;
 
 use eraft_base::errors::ErrorCode;
 use eraft_machine::kv::{KvAnswer, KvQuery, KvReply, KvStatus};
 use eraft_machine::view::{PageLimit, Pair};
 use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self as pb, Command, Limits, RefusedReason};
+use eraft_proto::kv::{ClientId, Command, Limits, RefusedReason};
 
+use crate::diagnosis::Statement;
+use crate::statement;
 pub use step::{Changes, Pairs, Reply, Step, client_key, hash, table_in};
 pub use step::{KEY_RECORDS, LEASES, PENDING, STATE, is_versioning};
-use step::{QUEUE, RECORDS, SESSIONS, TABLE, USERS};
+use step::{TABLE, USERS};
+use words::Names;
 
 /// The largest session window that a command may carry.
 const WINDOW_MAX: u64 = 1024;
 
 /// The violated oracle, and a description of the difference.
-pub type Mismatch = (&'static str, String);
+pub type Mismatch = (&'static str, Statement);
 
 /// A store that applies each command with the model.
 pub struct Model {
@@ -27,11 +32,17 @@ pub struct Model {
     pub pairs: Pairs,
     /// The limits for commands that carry none.
     limits: Limits,
+    names: fn(ClientId) -> Option<String>,
 }
 
 impl Model {
     pub fn new(limits: Limits) -> Self {
-        Self { pairs: Pairs::new(), limits }
+        Self { pairs: Pairs::new(), limits, names: words::unnamed }
+    }
+
+    /// Calls the clients by these `names` in mismatches, instead of by their session IDs.
+    pub fn with_names(self, names: fn(ClientId) -> Option<String>) -> Self {
+        Self { names, ..self }
     }
 
     /// Applies `command` at `position`, and compares the machine's `reply` with the model's.
@@ -71,7 +82,19 @@ impl Model {
             (KvReply::Mutation(_), Reply::Executed(_)) => "kv.linearizable",
             _ => "kv.sessions_bounded",
         };
-        Err((oracle, format!("the reply at position {position} is {reply:?}, expected {expected:?}")))
+        let actual = match (reply, &expected) {
+            (KvReply::Refused { reason, detail }, Reply::Refused(expected)) if reason == expected => {
+                format!("the text {detail:?}, which has the wrong error code,").into()
+            }
+            _ => words::reply(reply),
+        };
+        let difference = statement!(
+            "the store answers {command} at position {position} with {actual} instead of {expected}",
+            command = words::command(command, &self.names),
+            actual,
+            expected = words::expected_reply(&expected)
+        );
+        Err((oracle, difference))
     }
 
     pub fn status(&self) -> KvStatus {
@@ -100,19 +123,23 @@ impl Model {
             }
             KvQuery::Status => ("kv.sessions_bounded", KvAnswer::Status(self.status())),
         };
-        if *answer == expected {
-            Ok(())
-        } else {
-            Err((oracle, format!("{query:?} returns {answer:?}, expected {expected:?}")))
-        }
+        require!(
+            *answer == expected,
+            oracle,
+            "the store answers {query} with {actual} instead of {expected}",
+            query = words::query(query),
+            actual = words::answer(answer),
+            expected = words::answer(&expected)
+        );
+        Ok(())
     }
 
     /// Checks that the machine has `stored` exactly the model's records.
     pub fn check_stored(&self, stored: &Pairs) -> Result<(), Mismatch> {
         let oracle = |key| if client_key(key).is_some() { "kv.linearizable" } else { "kv.sessions_bounded" };
         for key in self.pairs.keys().chain(stored.keys()) {
-            compare(key, stored.get(key), self.pairs.get(key))
-                .map_err(|what| (oracle(key), format!("the store {what}")))?;
+            compare_named(key, stored.get(key), self.pairs.get(key), &self.names)
+                .map_err(|difference| (oracle(key), statement!("the store {difference}", difference)))?;
         }
         Ok(())
     }
@@ -128,30 +155,30 @@ fn code_of(reason: RefusedReason) -> Option<ErrorCode> {
 }
 
 /// Compares the value that the product has left under `key` with the model's. The error is the predicate of a sentence.
-pub fn compare(key: &[u8], actual: Option<&Vec<u8>>, expected: Option<&Vec<u8>>) -> Result<(), String> {
+pub fn compare(key: &[u8], actual: Option<&Vec<u8>>, expected: Option<&Vec<u8>>) -> Result<(), Statement> {
+    compare_named(key, actual, expected, &words::unnamed)
+}
+
+/// [`compare`] for a caller that knows the `names` of the clients.
+pub fn compare_named(
+    key: &[u8],
+    actual: Option<&Vec<u8>>,
+    expected: Option<&Vec<u8>>,
+    names: Names<'_>,
+) -> Result<(), Statement> {
     // An empty session table need not be stored.
     let is_empty = |value: Option<&Vec<u8>>| key == TABLE && value.is_none_or(Vec::is_empty);
     if actual == expected || (is_empty(actual) && is_empty(expected)) {
         return Ok(());
     }
-    let [actual, expected] = [actual, expected].map(|value| describe(key, value));
-    Err(format!("left `{}` as {actual}, but it must be {expected}", key.escape_ascii()))
-}
-
-/// Describes the `value` that is stored under `key`.
-fn describe(key: &[u8], value: Option<&Vec<u8>>) -> String {
-    fn decoded<M: prost::Message + Default + std::fmt::Debug>(value: &[u8]) -> Option<String> {
-        M::decode(value).ok().map(|record| format!("{record:?}"))
-    }
-    let Some(value) = value else { return "missing".to_owned() };
-    let record = match key {
-        TABLE => decoded::<pb::SessionTable>(value),
-        _ if key.starts_with(SESSIONS) => decoded::<pb::Session>(value),
-        _ if key.starts_with(RECORDS) => decoded::<pb::IdempotencyRecord>(value),
-        _ if key.starts_with(QUEUE) => decoded::<pb::IdempotencyExpiry>(value),
-        _ => None,
-    };
-    record.unwrap_or_else(|| format!("\"{}\"", value.escape_ascii()))
+    let [actual, expected] =
+        records::differences(key, [actual, expected].map(|value| value.map(Vec::as_slice)));
+    Err(statement!(
+        "leaves {record} with {actual} instead of {expected}",
+        record = records::name(key, names),
+        actual,
+        expected
+    ))
 }
 
 /// Returns the first of `pairs` that fit into `limit`, and whether the page has space for another one.

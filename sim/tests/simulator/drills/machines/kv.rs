@@ -129,7 +129,9 @@ fn check_step<M: StateMachine<Reply = Reply>>(
 ) -> Checked {
     let reply = replica.apply(&command.encode_to_vec())?;
     let checked = model.check_reply(replica.index, command, &reply);
-    checked.and_then(|()| model.check_stored(&replica.view.pairs)).map_err(|(_, difference)| difference)
+    checked
+        .and_then(|()| model.check_stored(&replica.view.pairs))
+        .map_err(|(_, difference)| difference.to_string())
 }
 
 /// Checks that the machine counts exactly the keys below `prefix` as the users' keys.
@@ -168,7 +170,9 @@ fn check_reads(replica: &Replica<KvMachine>, model: &Model, draw: &mut Draw) -> 
         (Bytes::from(short_bytes(draw, 1)), draw.chance(0.4).then(|| short_bytes(draw, 1).into()));
     let scan = KvQuery::Scan { prefix: key.clone(), after, limit: page_limit(draw) };
     for query in [KvQuery::Get { key }, scan, KvQuery::Status] {
-        model.check_answer(&query, &replica.read(&query)?).map_err(|(_, difference)| difference)?;
+        model
+            .check_answer(&query, &replica.read(&query)?)
+            .map_err(|(_, difference)| difference.to_string())?;
     }
     let status = model.status();
     same("the open sessions", count_open(&replica.view), Ok(status.sessions))?;
