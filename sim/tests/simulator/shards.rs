@@ -2,8 +2,9 @@
 //! controllers and of migration is found, by the oracle that is named here.
 
 use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::core::{Options, Verdict};
+use eraft_sim::core::{CoreViolation, Options, Verdict};
 use eraft_sim::shards::{ShardsReport, run};
+use eraft_sim_pure::counterexample::Counterexample;
 
 /// What finds each bug first, from seed 0 on, and within how many seeds; the catalogue names what finds it most often.
 const EXAM: [(MutantId, &str, u64); 19] = [
@@ -64,7 +65,23 @@ fn every_planted_bug_of_controllers_and_migration_is_found() {
         let report = examine(0, seeds_max, Mutants::with(mutant));
         let found = report.violation.as_ref().map(|violation| violation.violation.oracle.as_str());
         assert_eq!(found, Some(oracle), "{mutant:?} after {} seeds: {:?}", report.seeds, report.violation);
+        report.violation.iter().for_each(|found| assert_readable(found, Mutants::with(mutant)));
     }
+}
+
+/// Asserts that no text of a violation has `Debug` output, and that its diagnosis names a party.
+fn assert_readable(found: &CoreViolation, mutants: Mutants) {
+    let assert_plain = |text: &String| {
+        assert!(!["{", "[", "Some(", "None", "Id(", "Num("].iter().any(|mark| text.contains(mark)), "{text}");
+    };
+    assert_plain(&found.violation.message);
+    let counterexample = Counterexample::of_shard_seed(found.seed, mutants);
+    if counterexample.steps() == 0 {
+        return; // The store workload has failed. Its unit tests check its diagnoses.
+    }
+    let diagnosis = counterexample.replay(mutants).diagnosis;
+    diagnosis.generated_inputs.iter().chain(&diagnosis.evidence).for_each(assert_plain);
+    assert!(!diagnosis.nodes.is_empty() || !diagnosis.groups.is_empty(), "{found:?} names no party");
 }
 
 #[test]

@@ -39,7 +39,7 @@ macro_rules! statement {
 }
 
 /// The data of a violation. Each list is in the order of first mention.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Diagnosis {
@@ -122,7 +122,7 @@ impl Diagnosis {
 }
 
 /// A description of a violation, or a part of one, with the values that it mentions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Statement {
     text: String,
     diagnosis: Box<Diagnosis>,

@@ -19,6 +19,8 @@ use super::ctrler_linearizable::Linearizable;
 use super::ctrler_minimal::Minimal;
 use super::ctrler_refused::Refused;
 use crate::diagnosis::{Breach, Statement};
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The keys of configs begin with this.
 const CONFIG_PREFIX: &[u8] = b"c/";
@@ -129,7 +131,7 @@ impl Configs {
                     return judge(
                         "ctrler.balanced",
                         checks,
-                        Err(format!("{node} made a config that is none: {why}")),
+                        Err(statement!("{node} creates an invalid config: {why}", node)),
                     );
                 }
                 None => continue,
@@ -142,23 +144,36 @@ impl Configs {
         // Otherwise an earlier controller has made this config, or the command was refused.
         let Some(num) = made.filter(|_| made > latest) else { return Ok(()) };
         if let (Some(group), Some(latest)) = (relocated, latest) {
-            return judge(
-                "ctrler.minimal",
-                checks,
-                check_relocation(&group, &self.kept[&latest], &self.kept[&num]),
-            );
+            let held = check_relocation(&group, &self.kept[&latest], &self.kept[&num]).map_err(|flaw| {
+                let group = GroupId(group.group);
+                statement!(
+                    "{node} creates config {num} for the new addresses of {group}, but that config {flaw}",
+                    node,
+                    num,
+                    group,
+                    flaw
+                )
+            });
+            return judge("ctrler.minimal", checks, held);
         }
-        change.map_or(Ok(()), |change| self.made(num, &change, checks))
+        change.map_or(Ok(()), |change| self.made(node, num, &change, checks))
     }
 
-    fn made(&mut self, num: ConfigNum, change: &Change, checks: &dyn Fn(&str) -> bool) -> Result<(), Breach> {
+    fn made(
+        &mut self,
+        node: NodeId,
+        num: ConfigNum,
+        change: &Change,
+        checks: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Breach> {
         let config = &self.kept[&num];
         let empty = Config::empty(config.shards.len());
         let before = num.0.checked_sub(1).and_then(|before| self.kept.get(&ConfigNum(before)));
         let made = Made { change, before: before.unwrap_or(&empty), config };
-        judge("ctrler.refused", checks, self.refused.made(&made, &self.kept))?;
-        judge("ctrler.balanced", checks, self.balanced.made(&made))?;
-        judge("ctrler.minimal", checks, self.minimal.made(&made))
+        let by_node = |predicate: Statement| statement!("{node} {predicate}", node, predicate);
+        judge("ctrler.refused", checks, self.refused.made(&made, &self.kept).map_err(by_node))?;
+        judge("ctrler.balanced", checks, self.balanced.made(&made).map_err(by_node))?;
+        judge("ctrler.minimal", checks, self.minimal.made(&made).map_err(by_node))
     }
 
     /// Notes that an operator makes a request; returns what is needed to check the response.
@@ -249,13 +264,21 @@ fn relocation_of(entry: &Entry) -> Option<Group> {
 }
 
 /// Checks that only the addresses of `group`, which may have left, and those of the groups that it displaces have changed.
-fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<(), String> {
+/// The error is a predicate of `after`.
+fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<(), Statement> {
     let id = GroupId(group.group);
     if after.addresses(id).is_none_or(|listed| listed.as_slice() != group.addresses) {
-        return Err(format!("config {} lacks the new addresses of group {id}", after.num));
+        return Err(statement!(
+            "lists it at {actual} instead of {expected}",
+            actual = after.addresses(id).map_or_else(|| "no address".to_owned(), ToString::to_string),
+            expected = group.addresses.join(",")
+        ));
     }
     if after.shards != before.shards || !after.groups.keys().eq(before.groups.keys()) {
-        return Err(format!("the relocation in config {} changes shards or groups", after.num));
+        return Err(statement!(
+            "also changes shards or groups: it {change}",
+            change = words::difference(after, before)
+        ));
     }
     for (other, old) in
         before.groups.iter().filter(|(other, old)| **other != id && after.groups[*other] != **old)
@@ -263,7 +286,10 @@ fn check_relocation(group: &Group, before: &Config, after: &Config) -> Result<()
         let mut taken =
             after.groups.iter().filter(|(taker, _)| *taker != other).flat_map(|(_, new)| new.as_slice());
         if !taken.any(|address| old.as_slice().contains(address)) {
-            return Err(format!("the relocation in config {} moves group {other} needlessly", after.num));
+            return Err(statement!(
+                "also changes the addresses of {other}, which no other group has taken",
+                other
+            ));
         }
     }
     Ok(())

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use eraft_base::types::GroupId;
 
 use super::configs::{Made, level_shares};
+use crate::diagnosis::Statement;
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -16,9 +19,12 @@ pub struct Balanced {
 }
 
 impl Balanced {
-    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), String> {
+    /// The error is a predicate of the controller.
+    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
         let config = made.config;
-        config.check().map_err(|why| format!("config {}: {why}", config.num))?;
+        config
+            .check()
+            .map_err(|why| statement!("creates an invalid config {num}: {why}", num = config.num))?;
         if config.groups.is_empty() {
             return Ok(());
         }
@@ -33,9 +39,6 @@ impl Balanced {
         if found == wanted {
             return Ok(());
         }
-        Err(format!(
-            "config {} deals shards out as {shares:?}, which is not as level as {wanted:?}",
-            config.num
-        ))
+        Err(statement!("creates {config}", config = words::unbalanced(config, &wanted)))
     }
 }

@@ -7,6 +7,9 @@ use eraft_base::types::NodeId;
 use eraft_machine::ctrler::{Config, SHARDS_DEFAULT};
 
 use super::configs::{Asked, Kept, Told};
+use crate::diagnosis::Statement;
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -16,27 +19,32 @@ pub struct Deterministic {
 
 impl Deterministic {
     /// Checks a config that `node` made: it has to be the same as the other controllers'.
-    pub(super) fn made(&mut self, node: NodeId, config: &Config, kept: &Kept) -> Result<(), String> {
+    pub(super) fn made(&mut self, node: NodeId, config: &Config, kept: &Kept) -> Result<(), Statement> {
         let Some(known) = kept.get(&config.num) else { return Ok(()) };
         self.judged += 1;
         if known == config {
             return Ok(());
         }
-        Err(format!(
-            "{node} made another config {} than a controller before it: {}",
-            config.num,
-            difference(known, config)
+        Err(statement!(
+            "{node} computes a config {num} that differs from another controller's for the same command: it {difference}",
+            node,
+            num = config.num,
+            difference = words::difference(config, known)
         ))
     }
 
     /// Checks the config in an answer to an operator.
-    pub(super) fn told(&mut self, asked: &Asked, told: &Told, kept: &Kept) -> Result<(), String> {
+    pub(super) fn told(&mut self, asked: &Asked, told: &Told, kept: &Kept) -> Result<(), Statement> {
         let (Asked::Query(number), Told::Config(Some(config), ..)) = (asked, told) else { return Ok(()) };
         self.judged += 1;
         if let Some(number) = number
             && *number != config.num
         {
-            return Err(format!("a question for config {number} was answered with config {}", config.num));
+            return Err(statement!(
+                "the controllers answer a query for config {expected} with config {actual}",
+                expected = number,
+                actual = config.num
+            ));
         }
         // The answer may come from a controller that has applied no command yet. The number of shards is chosen by the
         // first command.
@@ -44,24 +52,17 @@ impl Deterministic {
             return Ok(());
         }
         match kept.get(&config.num) {
-            Some(known) if known != config => Err(format!(
-                "an answer has another config {} than was made: {}",
-                config.num,
-                difference(known, config)
+            Some(known) if known != config => Err(statement!(
+                "the controllers return a config {num} that differs from the one that they created: it {difference}",
+                num = config.num,
+                difference = words::difference(config, known)
             )),
             // Config 0 is empty, and exists before the first command.
-            None if config.num.0 > 0 => {
-                Err(format!("an answer has config {}, which nobody made", config.num))
-            }
+            None if config.num.0 > 0 => Err(statement!(
+                "the controllers return config {num}, which none of them has created",
+                num = config.num
+            )),
             _ => Ok(()),
         }
-    }
-}
-
-fn difference(one: &Config, other: &Config) -> String {
-    let shards = one.placements().zip(&other.shards).find(|((_, one), other)| one != other);
-    match shards {
-        Some(((shard, one), other)) => format!("shard {shard} is {one:?} there and {other:?} here"),
-        None => "other groups or addresses".to_owned(),
     }
 }

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use eraft_base::types::ConfigNum;
 
 use super::configs::{Asked, Told};
+use crate::diagnosis::Statement;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -28,34 +30,49 @@ impl Linearizable {
     }
 
     /// Checks an answer. `floor` is the value of [`Linearizable::told`] when the request was made.
-    pub(super) fn fits(&mut self, asked: &Asked, floor: ConfigNum, told: &Told) -> Result<(), String> {
+    pub(super) fn fits(&mut self, asked: &Asked, floor: ConfigNum, told: &Told) -> Result<(), Statement> {
         self.judged += 1;
         match (asked, told) {
             (Asked::Change(_), Told::Made(num)) => {
                 self.told = self.told.max(*num);
                 // The command that sets the number of shards makes config 0.
                 if !self.made.insert(*num) {
-                    return Err(format!("two commands were told to have made config {num}"));
+                    return Err(statement!(
+                        "the controllers report config {num} as the result of two different commands",
+                        num
+                    ));
                 }
                 if *num <= floor && floor.0 > 0 {
-                    return Err(format!(
-                        "a command made config {num}, and config {floor} was known before it"
+                    return Err(statement!(
+                        "the controllers report config {actual} as the result of a command, although an \
+                         operator had seen config {floor} before the command was sent",
+                        actual = num,
+                        floor
                     ));
                 }
             }
             (Asked::Query(number), Told::Config(config, oldest, latest)) => {
                 self.told = self.told.max(*latest);
                 if *latest < floor {
-                    return Err(format!(
-                        "an answer says that config {latest} is the latest, and config {floor} was known before"
+                    return Err(statement!(
+                        "the controllers report config {actual} as the latest, although an operator had \
+                         seen config {expected} before the query was sent",
+                        actual = latest,
+                        expected = floor
                     ));
                 }
                 let num = number.unwrap_or(*latest);
                 let found = config.as_ref().map(|config| config.num);
                 let is_kept = (*oldest..=*latest).contains(&num);
                 if is_kept != found.is_some() || (number.is_none() && found != Some(*latest)) {
-                    return Err(format!(
-                        "a question for config {num} found {found:?}, and {oldest} to {latest} are kept"
+                    return Err(statement!(
+                        "the controllers answer a query for config {num} with {actual}, although they \
+                         report that they keep configs {oldest} to {latest}",
+                        num,
+                        actual = found
+                            .map_or_else(|| "no config".into(), |found| statement!("config {found}", found)),
+                        oldest,
+                        latest
                     ));
                 }
             }

@@ -10,6 +10,10 @@ use eraft_machine::ctrler::Placement;
 use eraft_proto::ctrler::change::Change as Of;
 
 use super::configs::{Made, level_shares, pins};
+use crate::core::words::count;
+use crate::diagnosis::Statement;
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -23,7 +27,8 @@ fn home(placement: &Placement) -> Option<GroupId> {
 }
 
 impl Minimal {
-    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), String> {
+    /// The error is a predicate of the controller.
+    pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), Statement> {
         let Made { config, before, change } = made;
         // A rollback goes to the placement of an earlier config, a reassignment moves the shards that it names, and the other
         // two commands move no shards.
@@ -53,7 +58,14 @@ impl Minimal {
         if stayed == most {
             return Ok(());
         }
-        Err(format!("config {}: {stayed} free shards stayed where they were, {most} could have", config.num))
+        let excess = statement!(
+            "creates config {num}, which leaves {actual} in place, but an even distribution can leave \
+             {expected}; rebalancing must move as few shards as possible",
+            num = config.num,
+            actual = count(stayed, "unpinned shard"),
+            expected = most
+        );
+        Err(excess.evidence(words::moves(before, config)))
     }
 }
 

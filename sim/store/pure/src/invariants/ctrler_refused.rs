@@ -12,6 +12,10 @@ use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::ctrler::{Change, Group};
 
 use super::configs::{Kept, Made, pins};
+use crate::core::words::count;
+use crate::diagnosis::Statement;
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -22,15 +26,26 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// Checks a new config: its command must be valid, and the config must be its result.
-    pub(super) fn made(&mut self, made: &Made<'_>, kept: &Kept) -> Result<(), String> {
+    /// Checks a new config: its command must be valid, and the config must be its result. The error is a predicate of the
+    /// controller.
+    pub(super) fn made(&mut self, made: &Made<'_>, kept: &Kept) -> Result<(), Statement> {
         self.judged += 1;
         let Made { change, before, config } = made;
         if let Some(why) = nonsense(change, before, kept, ConfigNum(0)) {
-            return Err(format!("config {} was made although {why}", config.num));
+            return Err(statement!(
+                "accepts a command to {command} and creates config {num}, although {why}",
+                command = words::optional_change(change),
+                num = config.num,
+                why
+            ));
         }
         match contradiction(change, before, config, kept) {
-            Some(why) => Err(format!("config {} is not what its command says: {why}", config.num)),
+            Some(why) => Err(statement!(
+                "creates config {num} for a command to {command}, but that config {why}",
+                num = config.num,
+                command = words::optional_change(change),
+                why
+            )),
             None => Ok(()),
         }
     }
@@ -43,7 +58,7 @@ impl Refused {
         within: impl Iterator<Item = &'a Config>,
         kept: &Kept,
         oldest: ConfigNum,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         self.judged += 1;
         // Only the first command of all may choose the number of shards. A later one is refused even if it repeats the
         // same number.
@@ -70,18 +85,23 @@ impl Refused {
         }
         match configs.iter().any(|config| nonsense(change, config, kept, oldest).is_some()) {
             true => Ok(()),
-            false => Err(format!("a command was refused that made sense all the time: {change:?}")),
+            false => Err(statement!(
+                "the controllers reject a command to {command}, although it was valid in every config from \
+                 config {first} on",
+                command = words::optional_change(change),
+                first = configs[0].num
+            )),
         }
     }
 }
 
-/// Why `change` makes no sense after `config`, or `None` if it does make sense.
-fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) -> Option<String> {
+/// Why `change` is invalid after `config`, or `None` if it is valid.
+fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) -> Option<Statement> {
     let is_joined = |group: u64| config.groups.contains_key(&GroupId(group));
-    let of_groups = |groups: &[Group]| -> Option<String> {
+    let of_groups = |groups: &[Group]| -> Option<Statement> {
         let ids: BTreeSet<u64> = groups.iter().map(|group| group.group).collect();
         if ids.is_empty() || ids.contains(&0) || ids.len() != groups.len() {
-            return Some("it names no groups, group 0 or a group twice".to_owned());
+            return Some("the command names no group, group 0, or a group twice".into());
         }
         let mut taken: BTreeMap<&String, u64> = BTreeMap::new();
         for (group, addresses) in &config.groups {
@@ -90,26 +110,33 @@ fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) ->
         }
         for group in groups {
             if Addresses::new(group.addresses.clone()).is_err() {
-                return Some(format!("the addresses of group {} are none", group.group));
+                return Some(statement!(
+                    "the addresses of {group} are invalid",
+                    group = GroupId(group.group)
+                ));
             }
             if group.addresses.iter().any(|address| taken.insert(address, group.group).is_some()) {
-                return Some(format!("an address of group {} is another group's", group.group));
+                return Some(statement!(
+                    "an address of {group} is already in use",
+                    group = GroupId(group.group)
+                ));
             }
         }
         None
     };
+    let not_joined = |group: u64| statement!("{group} has not joined", group = GroupId(group));
     let placement = |shard: u64| config.placement(ShardId(shard));
     match change.change.as_ref()? {
         Of::Create(create) => {
             let may = (1..=SHARDS_MAX as u64).contains(&create.shards)
                 && kept.len() <= 1
                 && config.num == ConfigNum(0);
-            (!may).then(|| "the number of shards was set".to_owned())
+            (!may).then(|| "that number is out of range, or the number of shards is already set".into())
         }
         Of::Join(join) => {
             let joined = join.groups.iter().find(|group| is_joined(group.group));
             joined
-                .map(|group| format!("group {} was there already", group.group))
+                .map(|group| statement!("{group} has already joined", group = GroupId(group.group)))
                 .or_else(|| of_groups(&join.groups))
         }
         Of::Update(update) => {
@@ -118,69 +145,77 @@ fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) ->
                 known.is_some_and(|known| known.as_slice() == group.addresses)
             });
             let stranger = update.groups.iter().find(|group| !is_joined(group.group));
-            let words = stranger.map(|group| format!("group {} was not there", group.group));
-            words.or_else(|| same.then(|| "nothing changes".to_owned())).or_else(|| of_groups(&update.groups))
+            let why = stranger.map(|group| not_joined(group.group));
+            why.or_else(|| same.then(|| "the command changes nothing".into()))
+                .or_else(|| of_groups(&update.groups))
         }
         Of::Leave(leave) => {
             let stranger = leave.groups.iter().find(|group| !is_joined(**group));
-            let nobody = leave.groups.is_empty().then(|| "nobody leaves".to_owned());
-            nobody.or_else(|| stranger.map(|group| format!("group {group} was not there")))
+            let nobody = leave.groups.is_empty().then(|| "the command names no group".into());
+            nobody.or_else(|| stranger.map(|group| not_joined(*group)))
         }
         Of::Move(to) => match placement(to.shard) {
-            None => Some(format!("there is no shard {}", to.shard)),
-            Some(_) if !is_joined(to.group) => Some(format!("group {} was not there", to.group)),
-            Some(at) => {
-                (at.pinned && at.owner == Some(GroupId(to.group))).then(|| "it was pinned there".to_owned())
-            }
+            None => Some("that shard does not exist".into()),
+            Some(_) if !is_joined(to.group) => Some(not_joined(to.group)),
+            Some(at) => (at.pinned && at.owner == Some(GroupId(to.group)))
+                .then(|| "the shard is already pinned to that group".into()),
         },
         Of::Unpin(shard) => {
-            (!placement(*shard).is_some_and(|at| at.pinned)).then(|| format!("shard {shard} was not pinned"))
+            (!placement(*shard).is_some_and(|at| at.pinned)).then(|| "that shard is not pinned".into())
         }
         Of::Reassign(plan) => {
             let is_valid = |to: &eraft_proto::ctrler::Move| {
                 is_joined(to.group) && placement(to.shard).is_some_and(|at| !at.pinned)
             };
-            (plan.config != config.num.0 || !plan.moves.iter().all(is_valid))
-                .then(|| "the plan does not fit the config".to_owned())
+            (plan.config != config.num.0 || !plan.moves.iter().all(is_valid)).then(|| {
+                statement!("the plan is outdated or has an invalid move at config {num}", num = config.num)
+            })
         }
         Of::Resize(plan) if plan.config != config.num.0 => {
-            Some("it was planned for another config".to_owned())
+            Some(statement!("the latest config is {num}", num = config.num))
         }
         Of::Resize(plan) => nonsense(&plan.unconditional(), config, kept, oldest),
-        Of::Stop(_) => Some("it only records a stop".to_owned()),
+        Of::Stop(_) => Some("such a command creates no config".into()),
         Of::Rollback(num) => {
             let num = ConfigNum(*num);
             match kept.get(&num) {
-                None => Some(format!("there is no config {num}")),
+                None => Some("that config does not exist".into()),
                 // It is not known whether the config was still kept at that time.
-                Some(_) if num > config.num || num < oldest => Some(format!("config {num} was not there")),
+                Some(_) if num > config.num || num < oldest => {
+                    Some("the controllers do not keep that config".into())
+                }
                 Some(to) => rollback_nonsense(to, config),
             }
         }
     }
 }
 
-fn rollback_nonsense(to: &Config, config: &Config) -> Option<String> {
+fn rollback_nonsense(to: &Config, config: &Config) -> Option<Statement> {
     let place = |placement: &Placement| (placement.owner, placement.pinned);
     let groups_same = to.groups.keys().eq(config.groups.keys());
     if groups_same && to.shards.iter().map(place).eq(config.shards.iter().map(place)) {
-        return Some("nothing changes".to_owned());
+        return Some("the command changes nothing".into());
     }
     let mut taken = BTreeSet::new();
     let addresses = to.groups.iter().map(|(group, old)| config.groups.get(group).unwrap_or(old));
     let twice = addresses.flat_map(Addresses::as_slice).any(|address| !taken.insert(address.clone()));
-    twice.then(|| "two groups would be at one address".to_owned())
+    twice.then(|| "two groups would then share an address".into())
 }
 
-/// Where `config` contradicts `change`, or `None` if it is the command's result.
-fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept) -> Option<String> {
+/// How `config` contradicts `change`, as a predicate, or `None` if it is the command's result.
+fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept) -> Option<Statement> {
     let mut groups: BTreeMap<GroupId, Vec<String>> =
         before.groups.iter().map(|(group, addresses)| (*group, addresses.as_slice().to_vec())).collect();
     let mut pinned = pins(before);
     match change.change.as_ref()? {
         Of::Create(create) => {
-            return (config.shards.len() as u64 != create.shards || config.num != ConfigNum(0))
-                .then(|| "another number of shards".to_owned());
+            return (config.shards.len() as u64 != create.shards || config.num != ConfigNum(0)).then(|| {
+                statement!(
+                    "must be config 0 with {expected}, and has {actual}",
+                    expected = count(create.shards as usize, "shard"),
+                    actual = config.shards.len()
+                )
+            });
         }
         Of::Join(new) | Of::Update(new) => {
             groups.extend(new.groups.iter().map(|group| (GroupId(group.group), group.addresses.clone())));
@@ -195,10 +230,17 @@ fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept)
         Of::Resize(plan) => return contradiction(&plan.unconditional(), before, config, kept),
         Of::Rollback(num) => {
             let to = kept.get(&ConfigNum(*num))?;
-            let owners =
-                |config: &Config| config.shards.iter().map(|placement| placement.owner).collect::<Vec<_>>();
-            if owners(to) != owners(config) {
-                return Some(format!("shards are not where they were in config {num}"));
+            let mut placements = config.placements().zip(&to.shards);
+            if let Some(((shard, is), was)) = placements.find(|((_, is), was)| is.owner != was.owner) {
+                return Some(statement!(
+                    "assigns shard {shard} to {actual} instead of {expected}",
+                    shard,
+                    actual = words::group(is.owner),
+                    expected = words::group(was.owner)
+                ));
+            }
+            if config.shards.len() != to.shards.len() {
+                return Some(words::difference(config, to));
             }
             let address = |group: &GroupId, old: &Addresses| {
                 before.groups.get(group).unwrap_or(old).as_slice().to_vec()
@@ -207,9 +249,19 @@ fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept)
             pinned = pins(to);
         }
     }
-    let found = config.groups.iter().map(|(group, addresses)| (*group, addresses.as_slice().to_vec()));
-    if !found.eq(groups) {
-        return Some(format!("it has the groups {:?}", config.groups.keys().collect::<Vec<_>>()));
+    let found = config.groups.iter().map(|(group, addresses)| (group, addresses.as_slice()));
+    if !found.eq(groups.iter().map(|(group, addresses)| (group, &addresses[..]))) {
+        return Some(statement!(
+            "lists {actual} instead of {expected}",
+            actual = words::listed(&config.groups),
+            expected = words::located(groups.iter().map(|(group, addresses)| (*group, &addresses[..])))
+        ));
     }
-    (pins(config) != pinned).then(|| format!("it has the pins {:?}", pins(config)))
+    (pins(config) != pinned).then(|| {
+        statement!(
+            "pins {actual} instead of {expected}",
+            actual = words::pins(&pins(config)),
+            expected = words::pins(&pinned)
+        )
+    })
 }

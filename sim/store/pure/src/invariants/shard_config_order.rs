@@ -12,6 +12,9 @@ use eraft_proto::shardkv::command::Operation;
 use prost::Message as _;
 
 use super::shards::{Known, Step, is_deleting};
+use crate::diagnosis::Statement;
+use crate::shards::words::configs as words;
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -28,7 +31,7 @@ impl ConfigOrder {
         self.finished = Some((group, held.map(|tenure| tenure.born - 1).fold(known.adopted.0, u64::min)));
     }
 
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), String> {
+    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         let (before, after) = (step.before.adopted, step.after.adopted);
         if before == after {
             return Ok(());
@@ -36,22 +39,37 @@ impl ConfigOrder {
         self.judged += 1;
         let group = step.group;
         let Operation::Adopt(adopt) = step.operation else {
-            return Err(format!(
-                "g{group} goes from config {before} to config {after} without having been told to"
+            return Err(statement!(
+                "{group} goes from config {before} to config {after} in entry {index}, which proposes no config",
+                group,
+                before,
+                after,
+                index = step.index
             ));
         };
         if after < before {
-            return Err(format!("g{group} goes back from config {before} to config {after}"));
+            return Err(statement!(
+                "{group} goes back from config {before} to config {after}; a group must adopt configs in order",
+                group,
+                before,
+                after
+            ));
         }
-        let config = ctrler::Config::decode(adopt.config.as_ref()).map_err(|error| error.to_string())?;
-        let config = Config::try_from(config)?;
+        let decoded = ctrler::Config::decode(adopt.config.as_ref()).map_err(|error| error.to_string());
+        let config = decoded
+            .and_then(Config::try_from)
+            .map_err(|why| statement!("{group} adopts an invalid config {after}: {why}", group, after))?;
         let has_lost_disks = self.finished.is_some_and(|(lost, _)| lost == group);
         if has_lost_disks && after.0 < adopt.oldest {
             let home = |shard| step.kept.get(&after)?.placement(shard)?.home();
             return match config.shards_of(group).find(|shard| home(*shard) != Some(group)) {
-                Some(shard) => {
-                    Err(format!("g{group} gives itself shard {shard} in its synthetic config {after}"))
-                }
+                Some(shard) => Err(statement!(
+                    "{group} has lost its disks and replaces the discarded config {after} with one that \
+                     gives it shard {shard}, which it did not have in that config",
+                    group,
+                    after,
+                    shard
+                )),
                 None => Ok(()),
             };
         }
@@ -64,14 +82,28 @@ impl ConfigOrder {
             .filter_map(|num| step.kept.get(&num))
             .find(|config| holds || config.shards.iter().any(|placement| placement.owner == Some(group)));
         if let Some(missed) = missed {
-            return Err(format!(
-                "g{group} goes from config {before} to config {after} without config {}",
-                missed.num
+            return Err(statement!(
+                "{group} skips from config {before} to config {actual} without adopting config {expected}, although {cause}",
+                group,
+                before,
+                actual = after,
+                expected = missed.num,
+                cause = if holds { "it holds shard data" } else { "that config gives it a shard" }
             ));
         }
         match step.kept.get(&after) {
             Some(made) if *made == config || (finished.is_some() && without(made, group) == config) => Ok(()),
-            _ => Err(format!("g{group} adopts another config {after} than was made")),
+            Some(made) => Err(statement!(
+                "{group} adopts a config {after} that differs from the controllers': it {difference}",
+                group,
+                after,
+                difference = words::difference(&config, made)
+            )),
+            None => Err(statement!(
+                "{group} adopts config {after}, which no controller has created",
+                group,
+                after
+            )),
         }
     }
 }

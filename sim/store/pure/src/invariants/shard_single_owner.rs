@@ -11,6 +11,8 @@ use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command::Operation;
 
 use super::shards::{DataKey, Known, LostEpochs, Step, is_here, is_leaving, serving};
+use crate::diagnosis::{Key, Statement};
+use crate::statement;
 
 /// The invariant.
 #[derive(Default)]
@@ -22,7 +24,7 @@ pub struct SingleOwner {
 }
 
 impl SingleOwner {
-    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), String> {
+    pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), Statement> {
         for (shard, _, after) in step.changed() {
             // A group serves the shard if it has all of the data and no later owner is named.
             if let Some(last) = after.last().filter(|last| is_here(last) && last.next.is_none())
@@ -38,8 +40,12 @@ impl SingleOwner {
                 if let Some((other, _)) =
                     step.all.iter().find(|(id, known)| **id != group && still(id, known))
                 {
-                    return Err(format!(
-                        "g{group} serves shard {shard}, and so does g{other}, which it left"
+                    return Err(statement!(
+                        "{group} starts to serve shard {shard} while the previous owner {other} still \
+                         serves it in the Leaving state",
+                        group,
+                        shard,
+                        other
                     ));
                 }
             }
@@ -49,40 +55,65 @@ impl SingleOwner {
         let Some(written) = written else { return Ok(()) };
         self.judged += 1;
         let (group, shard, index) = (step.group, ShardId(client.shard), step.index);
-        let what = format!("g{group} accepts a write to shard {shard} at index {index}");
+        let accepted = |flaw: Statement| {
+            let key = Key(written.key.strip_prefix(b"k/").unwrap_or(written.key));
+            Err(statement!(
+                "{group} accepts a write to key {key} of shard {shard} in entry {index}, {flaw}",
+                group,
+                key,
+                shard,
+                index,
+                flaw
+            ))
+        };
         let Some(tenure) = serving(step.before.of(shard)) else {
-            return Err(format!("{what}, of which it has nothing"));
+            return accepted("although it has no copy of that shard".into());
         };
         if written.shard != shard || written.born != tenure.born {
-            return Err(format!(
-                "{what}, and puts it where shard {} was born in config {}",
-                written.shard, written.born
+            return accepted(statement!(
+                "but stores it in {actual} instead of {expected}",
+                actual = copy(written.shard, written.born),
+                expected = copy(shard, tenure.born)
             ));
         }
         if !is_here(tenure) {
-            return Err(format!("{what}, whose data is not there yet"));
+            return accepted("although the shard's data has not arrived".into());
         }
         if let Some(next) = tenure.next.as_ref().filter(|_| !is_leaving(tenure)) {
-            return Err(format!("{what}, which was taken away: {}", words(next)));
+            return accepted(statement!(
+                "although it has frozen the shard {purpose}",
+                purpose = frozen_for(next)
+            ));
         }
         self.has_all(step, shard, tenure.epoch)
     }
 
-    fn has_all(&mut self, step: &Step<'_>, shard: ShardId, epoch: u64) -> Result<(), String> {
+    fn has_all(&mut self, step: &Step<'_>, shard: ShardId, epoch: u64) -> Result<(), Statement> {
         let group = step.group;
         let given = step.kept.get(&ConfigNum(epoch)).and_then(|config| config.placement(shard));
         if !given.is_some_and(|given| given.owner == Some(group) && given.epoch.0 == epoch) {
-            let owner =
-                given.and_then(|given| Some(format!("g{} since epoch {}", given.owner?, given.epoch)));
-            let owner = owner.unwrap_or_else(|| "nobody".to_owned());
-            return Err(format!(
-                "g{group} serves shard {shard} of epoch {epoch}, but in config {epoch} it belongs to {owner}"
+            let owner = given.and_then(|given| {
+                Some(statement!("{owner} since config {since}", owner = given.owner?, since = given.epoch))
+            });
+            return Err(statement!(
+                "{group} serves shard {shard} as its owner since config {epoch}, but in that config the \
+                 shard belongs to {expected}",
+                group,
+                shard,
+                epoch = ConfigNum(epoch),
+                expected = owner.unwrap_or_else(|| "no group".into())
             ));
         }
         let (latest, owner) = *self.latest.entry(shard).or_insert((epoch, group));
         if latest > epoch || (latest == epoch && owner != group) {
-            return Err(format!(
-                "g{group} serves shard {shard} of epoch {epoch}, and g{owner} has served it of epoch {latest}"
+            return Err(statement!(
+                "{group} serves shard {shard} in its ownership period from config {epoch}, although {owner} \
+                 has already served it in the period from config {latest}",
+                group,
+                shard,
+                epoch = ConfigNum(epoch),
+                owner,
+                latest = ConfigNum(latest)
             ));
         }
         self.latest.insert(shard, (epoch, group));
@@ -90,9 +121,17 @@ impl SingleOwner {
     }
 }
 
-fn words(next: &pb::tenure::Next) -> String {
+fn copy(shard: ShardId, born: u64) -> Statement {
+    statement!("the copy of shard {shard} from config {born}", shard, born = ConfigNum(born))
+}
+
+fn frozen_for(next: &pb::tenure::Next) -> Statement {
     match next {
-        pb::tenure::Next::Nobody(_) => "by nobody".to_owned(),
-        pb::tenure::Next::Group(next) => format!("by g{} in epoch {}", next.group, next.epoch),
+        pb::tenure::Next::Nobody(_) => "until a config gives it an owner again".into(),
+        pb::tenure::Next::Group(next) => statement!(
+            "for {group}, its owner from config {epoch}",
+            group = GroupId(next.group),
+            epoch = ConfigNum(next.epoch)
+        ),
     }
 }

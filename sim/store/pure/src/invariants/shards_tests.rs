@@ -224,7 +224,7 @@ fn a_tenure_of_another_epoch_than_the_configs_know_is_named_with_theirs() {
     world.kept.insert(stays.num, stays);
     world.adopts(FROM, 1, vec![here(1)]).unwrap();
     let refused = world.adopts(FROM, 2, vec![here(2)]).unwrap_err();
-    let said = "g100 serves shard 0 of epoch 2, but in config 2 it belongs to g100 since epoch 1";
+    let said = "g100 serves shard 0 as its owner since config 2, but in that config the shard belongs to g100 since config 1";
     assert_eq!((refused.oracle.as_str(), refused.message.as_str()), ("shard.single_owner", said));
 }
 

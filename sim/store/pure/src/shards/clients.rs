@@ -14,6 +14,12 @@ use eraft_proto::kv::{self as pb, MutationResult, command};
 use prost::Message as _;
 
 use super::group::SESSION_WINDOW;
+pub use super::released::Wrong;
+use super::{Broken, words};
+use crate::core::words::count;
+use crate::diagnosis::{Client, Key, Statement};
+use crate::reference::words::result as result_words;
+use crate::statement;
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,6 +77,18 @@ fn token(client: u64, sequence: u64) -> Vec<u8> {
 
 const TOKEN_BYTES: usize = 3;
 
+/// The append that `token` names.
+fn token_words(token: Option<&[u8]>) -> Statement {
+    match token {
+        Some(&[client, low, high]) => {
+            let sequence = u16::from_le_bytes([low, high]);
+            statement!("{client}'s append {sequence}", client = Client(format!("c{client}")))
+        }
+        Some(_) => "a part of an append".into(),
+        None => "the end of the value".into(),
+    }
+}
+
 /// A session as its client sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Session {
@@ -87,6 +105,7 @@ impl Session {
 }
 
 /// All clients, and the values that the cluster must hold.
+// The checks describe a violation as a predicate of the group that has replied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Clients {
     /// The key of each shard.
@@ -98,9 +117,6 @@ pub struct Clients {
     opened: BTreeSet<(u64, ShardId)>,
     values: Vec<Vec<u8>>,
 }
-
-/// A violation: the oracle and its message.
-pub type Wrong = (&'static str, String);
 
 impl Clients {
     /// Clients of a cluster of `shards` shards, with a key in each.
@@ -156,21 +172,33 @@ impl Clients {
 
     /// Checks a reply that the session is unknown. This is a violation if the session was opened, because no
     /// session is idle long enough to be evicted.
-    pub fn forgotten(&self, request: &Request) -> Result<(), Wrong> {
-        match self.opened.contains(&(request.client, request.shard)) {
-            true => Err(("kv.exactly_once", format!("the session of {request:?} is forgotten"))),
-            false => Ok(()),
-        }
+    pub(super) fn check_unknown_session(&self, request: &Request) -> Result<(), Broken> {
+        require!(
+            !self.opened.contains(&(request.client, request.shard)),
+            "kv.exactly_once",
+            "rejects {request} because it does not know the session, which was opened and has not expired",
+            request = words::request(request)
+        );
+        Ok(())
     }
 
     /// Checks an accepted append. Returns true if it is new rather than a retry.
-    pub fn appended(&mut self, request: &Request, result: &MutationResult) -> Result<bool, Wrong> {
+    pub(super) fn check_append(
+        &mut self,
+        request: &Request,
+        result: &MutationResult,
+    ) -> Result<bool, Broken> {
         let Wants::Append { sequence, .. } = request.wants else { return Ok(false) };
         let name = (request.client, request.shard, sequence);
         match self.results.get(&name) {
             Some(first) if *first != result.encode_to_vec() => Err((
                 "kv.exactly_once",
-                format!("{request:?} gets {result:?}, which is not its first result"),
+                statement!(
+                    "answers a retry of {request} with {actual} instead of its first result, {expected}",
+                    request = words::request(request),
+                    actual = result_words(result),
+                    expected = result_words(&MutationResult::decode(&first[..]).unwrap_or_default())
+                ),
             )),
             Some(_) => Ok(false),
             None => {
@@ -182,7 +210,7 @@ impl Clients {
     }
 
     /// Checks the value that a group serves for the key of `shard`.
-    pub fn check(&self, shard: ShardId, value: Option<&[u8]>) -> Result<(), Wrong> {
+    pub(super) fn check_value(&self, shard: ShardId, value: Option<&[u8]>) -> Result<(), Broken> {
         let (value, expected) = (value.unwrap_or_default(), &self.values[shard.0 as usize]);
         if value == expected {
             return Ok(());
@@ -194,6 +222,18 @@ impl Clients {
             () if value.len() < expected.len() => "shard.no_loss",
             () => "kv.linearizable",
         };
-        Err((oracle, format!("shard {shard} holds {value:x?}, not {expected:x?}")))
+        let accepted: Vec<&[u8]> = expected.chunks(TOKEN_BYTES).collect();
+        let agreed = tokens.iter().zip(&accepted).take_while(|(one, other)| one == other).count();
+        let difference = statement!(
+            "serves key {key} of shard {shard} with {served}, but clients have made {made}: after the first {agreed} comes \
+             {actual} instead of {expected}",
+            key = Key(&self.keys[shard.0 as usize]),
+            shard,
+            served = count(tokens.len(), "append"),
+            made = accepted.len(),
+            actual = token_words(tokens.get(agreed).copied()),
+            expected = token_words(accepted.get(agreed).copied())
+        );
+        Err((oracle, difference))
     }
 }

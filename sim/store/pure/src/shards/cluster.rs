@@ -14,13 +14,16 @@ use eraft_proto::ctrler::{self as pb, change::Change as Of};
 use eraft_proto::kv::RefusedReason;
 use eraft_proto::shardkv::command::Operation;
 
-use super::clients::{Clients, Request, Wrong};
+use super::Broken;
+use super::clients::{Clients, Request};
 use super::controllers::Controllers;
 use super::group::{Group, Map};
 use super::judge::{self, Ledger, Seen};
 use super::placement;
 use super::premises::controllers::Retention;
 use super::premises::migration::{Applied, ClusterView};
+use super::words::{self, CONTROLLER, blame_group, configs, with_copies};
+use crate::statement;
 
 /// All controllers, groups and clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,11 +91,14 @@ impl Cluster {
     }
 
     /// Applies an entry in the group at index `place`, then checks the cluster's invariants.
-    pub fn enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
-        let Some(retention) = &self.premises else { return self.apply(place, operation) };
+    pub(crate) fn checked_enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Broken> {
+        let Some(retention) = &self.premises else {
+            return self.apply(place, operation).map_err(|broken| with_copies(broken, &self.seen));
+        };
         retention.check_reports()?;
         let (adopted, before) = (self.seen[place].adopted, &self.seen[place].held.clone());
-        let entered = self.apply(place, operation.clone())?;
+        let entered =
+            self.apply(place, operation.clone()).map_err(|broken| with_copies(broken, &self.seen))?;
         let (seen, operation) = (&self.seen[place], &operation);
         let cluster = ClusterView {
             groups: &self.seen,
@@ -101,11 +107,12 @@ impl Cluster {
             has_journal_overflow: false,
         };
         Applied { cluster, seen, operation, reply: &entered.reply, wrote: entered.wrote, adopted, before }
-            .check()?;
+            .check()
+            .map_err(blame_group)?;
         Ok(entered)
     }
 
-    fn apply(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
+    fn apply(&mut self, place: usize, operation: Operation) -> Result<Entered, Broken> {
         let touched = match &operation {
             Operation::Adopt(_) | Operation::VersionFloor(_) => None,
             Operation::Freeze(freeze) => Some(freeze.shard),
@@ -120,10 +127,14 @@ impl Cluster {
         let deletes = matches!(operation, Operation::Delete(_));
         let seen = &mut self.seen[place];
         let me = seen.group.id;
-        let (reply, wrote) = seen.group.apply(operation).map_err(|error| ("shard.no_loss", error))?;
-        if wrote && matches!(reply, ShardReply::Refused(_) | ShardReply::NotServed { .. }) {
-            return Err(("shard.refused", format!("group {me}: {reply:?} writes")));
-        }
+        let (reply, wrote) = seen.group.apply(operation).map_err(|error| words::unreadable(me, &error))?;
+        require!(
+            !(wrote && matches!(reply, ShardReply::Refused(_) | ShardReply::NotServed { .. })),
+            "shard.refused",
+            "{me} writes to its store while it answers an entry with {reply}; a rejected entry must have no effect",
+            me,
+            reply = words::reply(&reply)
+        );
         let mut entered = Entered { reply, wrote, left_out: false, arrived: 0, returned: 0 };
         if !wrote {
             return Ok(entered);
@@ -137,62 +148,70 @@ impl Cluster {
             let from = std::mem::replace(&mut seen.adopted, to);
             entered.left_out = to != from.next();
             let oldest = self.controllers.oldest();
-            judge::order(me, from, to, &before, &self.controllers.configs, oldest)?;
+            judge::check_order(me, from, to, &before, &self.controllers.configs, oldest)?;
         }
         let shards = 0..self.clients.keys.len() as u64;
         for shard in shards.filter(|shard| touched.is_none_or(|touched| touched == *shard)).map(ShardId) {
-            let came = self.ledger.changed(&self.seen, place, &before, shard)?;
+            let came = self.ledger.check_changed(&self.seen, place, &before, shard)?;
             entered.arrived += u64::from(came.is_some());
             entered.returned += u64::from(came == Some(true));
         }
         if deletes {
-            judge::stored(&self.seen[place])?;
+            judge::check_stored(&self.seen[place]).map_err(|(oracle, mismatch)| {
+                (oracle, statement!("after a step of deleting an old copy, {mismatch}", mismatch))
+            })?;
         }
         Ok(entered)
     }
 
     /// Executes a client request in the group at index `place`.
-    pub fn serve(&mut self, place: usize, request: &Request) -> Result<Served, Wrong> {
+    pub(crate) fn checked_serve(&mut self, place: usize, request: &Request) -> Result<Served, Broken> {
         let shard = request.shard;
+        let group = self.seen[place].group.id;
+        let by_group = |(oracle, predicate): Broken| {
+            blame_group((oracle, statement!("{group} {predicate}", group, predicate)))
+        };
         let key = self.clients.keys[shard.0 as usize].clone();
         let Some(command) = request.command(&key) else {
             let Some(value) = self.seen[place].group.get(shard, &key) else { return Ok(Served::Redirected) };
-            self.ledger.served(&self.seen[place], &self.controllers.configs, shard, None)?;
-            self.clients.check(shard, value.as_deref())?;
+            self.ledger.check_served(&self.seen[place], &self.controllers.configs, shard, None)?;
+            self.clients.check_value(shard, value.as_deref()).map_err(by_group)?;
             return Ok(Served::Again);
         };
-        let Entered { reply, wrote, .. } = self.enter(place, Group::client(shard, command))?;
+        let Entered { reply, wrote, .. } = self.checked_enter(place, Group::client(shard, command))?;
         let ShardReply::Kv(reply, position) = reply else { return Ok(Served::Redirected) };
         let position = wrote.then_some(position);
-        self.ledger.served(&self.seen[place], &self.controllers.configs, shard, position)?;
+        self.ledger.check_served(&self.seen[place], &self.controllers.configs, shard, position)?;
         let mut is_new = false;
         match reply {
             KvReply::SessionOpened => self.clients.opened(request),
-            KvReply::Mutation(result) => is_new = self.clients.appended(request, &result)?,
+            KvReply::Mutation(result) => {
+                is_new = self.clients.check_append(request, &result).map_err(by_group)?
+            }
             KvReply::Refused { reason: RefusedReason::RefusedSessionExpired, .. } => {
-                self.clients.forgotten(request)?;
+                self.clients.check_unknown_session(request).map_err(by_group)?;
                 return Ok(Served::Refused);
             }
             KvReply::Refused { .. } | KvReply::SessionClosed => return Ok(Served::Refused),
         }
         let value = self.seen[place].group.get(shard, &key).flatten();
-        self.clients.check(shard, value.as_deref())?;
+        self.clients.check_value(shard, value.as_deref()).map_err(by_group)?;
         Ok(if is_new { Served::Done } else { Served::Again })
     }
 
     /// Handles a request from another group in the group at index `source`, and returns the reply and whether
     /// anything was written. A pull is answered from the stale state `behind`, if given. If the shard is
     /// still being served in that state, the leader freezes it or seals its journal, and then replies.
-    pub fn answer(
+    pub(crate) fn checked_answer(
         &mut self,
         source: usize,
         question: Question,
         pairs_max: usize,
         behind: Option<&Map>,
-    ) -> Result<(Option<Answered>, bool), Wrong> {
+    ) -> Result<(Option<Answered>, bool), Broken> {
         match question {
             Question::Confirm(confirm) => {
-                let Entered { reply, wrote, .. } = self.enter(source, Operation::Confirm(confirm))?;
+                let Entered { reply, wrote, .. } = self.checked_enter(source, Operation::Confirm(confirm))?;
                 Ok(((reply == ShardReply::Done).then_some(Answered::Confirmed), wrote))
             }
             Question::Pull { shard, epoch, by, after } => {
@@ -205,7 +224,7 @@ impl Cluster {
                 let mut answer = group.read_at(behind.unwrap_or(&group.map), &pull);
                 let mut wrote = false;
                 if let Some(freeze) = answer.needs(&pull) {
-                    wrote = self.enter(source, freeze)?.wrote;
+                    wrote = self.checked_enter(source, freeze)?.wrote;
                     answer = self.seen[source].group.read(&pull);
                 }
                 match answer {
@@ -216,29 +235,38 @@ impl Cluster {
         }
     }
 
-    /// Queries the controller leader or, if `behind`, the lagging replica.
-    pub fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Wrong> {
-        self.controllers.ask(query, behind).map_err(|what| ("ctrler.deterministic", what))
-    }
-
     /// Returns the command with which the group at index `place` adopts its next configuration, according to
     /// the controller leader or, if `behind`, the lagging replica. No group has lost data and all use the
     /// right controllers, so a refusal to advance is a violation.
-    pub fn next_config(&self, place: usize, behind: bool) -> Result<Option<Operation>, Wrong> {
+    pub(crate) fn checked_next_config(
+        &self,
+        place: usize,
+        behind: bool,
+    ) -> Result<Option<Operation>, Broken> {
         let group = &self.seen[place].group;
         let follower = group.follower();
         let next = CtrlerQuery::Next { after: follower.adopted(), group: group.id };
-        let CtrlerAnswer::Next { config, latest, oldest, past } = self.ask(&next, behind)? else {
+        let CtrlerAnswer::Next { config, latest, oldest, past } =
+            self.controllers.checked_ask(&next, behind)?
+        else {
             unreachable!("the answer does not match the query")
         };
         let mut answer = CtrlerAnswer::Config { config, latest, oldest };
         // An oldest config may be dropped between two queries, but not within this loop.
         for _ in 0..3 {
-            let refused =
-                |why| ("sim.liveness", format!("group {} cannot adopt the next config: {why}", group.id));
+            let refused = |why| {
+                (
+                    "sim.liveness",
+                    statement!(
+                        "{group} cannot adopt the config after config {adopted}: {why}",
+                        group = group.id,
+                        adopted = follower.adopted()
+                    ),
+                )
+            };
             match follower.next(past, &answer).map_err(refused)? {
                 Follow::Wait => return Ok(None),
-                Follow::Ask(query) => answer = self.ask(&query, behind)?,
+                Follow::Ask(query) => answer = self.controllers.checked_ask(&query, behind)?,
                 Follow::Adopt(mut adopt) => {
                     adopt.until_pulled = group.until_pulled && follower.may_serve_until_pulled(past);
                     adopt.live = adopt.until_pulled && group.is_live;
@@ -261,21 +289,34 @@ impl Cluster {
     }
 
     /// Executes an operator command. Returns the number of the resulting configuration, if any.
-    pub fn change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Wrong> {
+    pub(crate) fn checked_change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Broken> {
+        self.execute(change).map_err(|(oracle, statement)| (oracle, statement.about(CONTROLLER)))
+    }
+
+    fn execute(&mut self, change: &Of) -> Result<Option<ConfigNum>, Broken> {
         let before = self.controllers.latest().clone();
         let must_not = placement::must_be_refused(&before, change);
         let made = match (self.controllers.change(change.clone()), must_not) {
             (Ok(num), Some(why)) => {
-                return Err((
-                    "ctrler.refused",
-                    format!("config {num} was created by {change:?}, although {why}"),
-                ));
+                let accepted = statement!(
+                    "the controller accepts a command to {command} and creates config {num}, although {why}",
+                    command = configs::change(change),
+                    num
+                );
+                return Err(("ctrler.refused", accepted));
             }
-            (Ok(_), None) => self.controllers.note_latest().map_err(|what| ("ctrler.balanced", what))?,
+            (Ok(_), None) => self.controllers.note_latest().map_err(|error| {
+                let invalid = statement!(
+                    "the controller creates an invalid config for a command to {command}: {why}",
+                    command = configs::change(change),
+                    why = self.controllers.invalid_config().unwrap_or(error)
+                );
+                ("ctrler.balanced", invalid.about(before.num.next()))
+            })?,
             (Err(_), _) => None,
         };
         if let Some(after) = &made {
-            placement::judge(&before, after, change)?;
+            placement::check_config(&before, after, change)?;
         }
         if let Some(retention) = &mut self.premises {
             retention.changed(&self.controllers, &before, change)?;

@@ -7,7 +7,9 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, Index, Term};
 use eraft_machine::StateMachine as _;
 use eraft_machine::ctrler::registry::look_up;
-use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery, CtrlerReply};
+use eraft_machine::ctrler::{
+    Config, CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery, CtrlerReply, config_of_pair,
+};
 use eraft_machine::session::Reply;
 use eraft_machine::view::Batch;
 use eraft_proto::ctrler as pb;
@@ -17,7 +19,11 @@ use eraft_proto::kv::{self, command, mutation};
 use eraft_raft::Position;
 use prost::Message as _;
 
+use super::Broken;
 use super::group::{Map, write};
+use super::words::{CONTROLLER, configs};
+use crate::diagnosis::Statement;
+use crate::statement;
 
 const OPERATOR: kv::ClientId = kv::ClientId { high: 1, low: 1 };
 
@@ -114,6 +120,11 @@ impl Controllers {
         Ok(Some(latest))
     }
 
+    /// Why a config in the leader's store is invalid, if one is.
+    pub(super) fn invalid_config(&self) -> Option<String> {
+        self.leader.map.iter().find_map(|(key, value)| config_of_pair(key, value)?.err())
+    }
+
     fn enter(&mut self, operation: command::Operation) -> CtrlerReply {
         let command = encode(operation);
         let reply = self.leader.apply(&command);
@@ -173,12 +184,20 @@ impl Controllers {
     }
 
     /// Asks the lagging replica if `behind`, or the leader. Returns an error if the answer is wrong.
-    pub fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, String> {
-        let answer = if behind { self.behind.read(query) } else { self.leader.read(query) }?;
+    pub(crate) fn checked_ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Broken> {
+        let (replica, role) =
+            if behind { (&self.behind, "lagging replica") } else { (&self.leader, "leader") };
+        let broken = |predicate: Statement| {
+            let stated =
+                statement!("the {controller}'s {role} {predicate}", controller = CONTROLLER, predicate);
+            ("ctrler.deterministic", stated)
+        };
+        let answer =
+            replica.read(query).map_err(|error| broken(format!("cannot answer a query: {error}").into()))?;
         // Until it has applied the first two commands, a replica reports the default number of shards. Only shrinking asks
         // that early, after it has removed a catch-up step.
         if !behind || self.behind.applied >= 2 {
-            self.check(query, &answer)?;
+            self.check(query, &answer).map_err(broken)?;
         }
         Ok(answer)
     }
@@ -196,8 +215,9 @@ impl Controllers {
         }
     }
 
-    /// Checks that the config in an answer is the one that was made under its number.
-    fn check(&self, query: &CtrlerQuery, answer: &CtrlerAnswer) -> Result<(), String> {
+    /// Checks that the config in an answer is the one that was made under its number. The error is a predicate of the
+    /// replica that has answered.
+    fn check(&self, query: &CtrlerQuery, answer: &CtrlerAnswer) -> Result<(), Statement> {
         let (CtrlerAnswer::Config { config: Some(config), .. }
         | CtrlerAnswer::Next { config: Some(config), .. }) = answer
         else {
@@ -211,7 +231,18 @@ impl Controllers {
         let made = usize::try_from(asked.0).ok().and_then(|num| self.configs.get(num));
         match made {
             Some(made) if made == config => Ok(()),
-            _ => Err(format!("asked for config {asked}, a controller answers with another one: {config:?}")),
+            _ if config.num != asked => Err(statement!(
+                "answers a query for config {expected} with config {actual}",
+                expected = asked,
+                actual = config.num
+            )),
+            Some(made) => Err(statement!(
+                "returns a config {asked} that differs from the one that the leader created with the same command: it \
+                 {difference}",
+                asked,
+                difference = configs::difference(config, made)
+            )),
+            None => Err(statement!("returns config {asked}, which the leader has not created", asked)),
         }
     }
 }

@@ -16,9 +16,12 @@ use eraft_machine::Content;
 use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::{Held, ShardState};
 
-use super::clients::Wrong;
+use super::Broken;
 use super::group::{Group, is_served, is_whole};
+pub use super::released::{order, settled, stored};
+use super::words::{self, configs, with_copies};
 use crate::invariants::shards::is_journal;
+use crate::statement;
 
 /// A group, with its most recently observed state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,13 +71,13 @@ impl Ledger {
     }
 
     /// Checks a reply from `seen` to a client of `shard`. `position` is the shard position in that reply.
-    pub fn served(
+    pub(super) fn check_served(
         &mut self,
         seen: &Seen,
         configs: &[Config],
         shard: ShardId,
         position: Option<u64>,
-    ) -> Result<(), Wrong> {
+    ) -> Result<(), Broken> {
         let me = seen.group.id;
         let config = &configs[seen.adopted.0 as usize];
         let owner = config.placement(shard).and_then(|placement| placement.owner);
@@ -82,26 +85,43 @@ impl Ledger {
         let leaving = seen.of(shard).find(|held| held.state == ShardState::Leaving);
         let epoch = leaving.or(seen.of(shard).last()).map(|held| held.epoch);
         let (Some(epoch), true) = (epoch, owner == Some(me) || leaving.is_some()) else {
-            let what =
-                format!("group {me} serves shard {shard}, which config {} gives to {owner:?}", config.num);
+            let what = statement!(
+                "{me} serves shard {shard} with {copies}; its config {num} assigns the shard to {owner}",
+                me,
+                shard,
+                copies = words::copies(seen.of(shard)),
+                num = config.num,
+                owner = configs::group(owner)
+            );
             return Err(("shard.single_owner", what));
         };
         let past = self.of(shard);
         if let Some((before, group)) = past.served
             && (before > epoch || (before == epoch && group != me))
         {
-            let what = format!(
-                "group {me} serves shard {shard} of config {epoch}, after group {group} did of config {before}"
+            let what = statement!(
+                "{me} serves shard {shard} in its ownership period from config {epoch}, although {group} \
+                 has already served it in the period from config {before}",
+                me,
+                shard,
+                epoch,
+                group,
+                before
             );
             return Err(("shard.single_owner", what));
         }
         past.served = Some((epoch, me));
         if let Some(position) = position {
-            if position <= past.position {
-                let what =
-                    format!("shard {shard} at group {me}: position {position} after {}", past.position);
-                return Err(("shard.position", what));
-            }
+            require!(
+                position > past.position,
+                "shard.position",
+                "{me} reports position {actual} for a write to shard {shard}, although an earlier write had \
+                 position {earlier}; positions must increase across migrations",
+                me,
+                actual = position,
+                shard,
+                earlier = past.position
+            );
             past.position = position;
         }
         Ok(())
@@ -110,44 +130,52 @@ impl Ledger {
     /// Checks a write to `shard` by the group at index `place`, which previously held `before`. If the write
     /// completed the shard's arrival, returns whether the group had owned the shard before. The shard's first
     /// assignment does not count as an arrival.
-    pub fn changed(
+    pub(super) fn check_changed(
         &mut self,
         all: &[Seen],
         place: usize,
         before: &[Held],
         shard: ShardId,
-    ) -> Result<Option<bool>, Wrong> {
+    ) -> Result<Option<bool>, Broken> {
         let serving: Vec<GroupId> = all
             .iter()
             .filter(|seen| seen.of(shard).any(|held| is_served(held.state)))
             .map(|seen| seen.group.id)
             .collect();
-        if serving.len() > 1 {
-            return Err(("shard.single_owner", format!("groups {serving:?} serve shard {shard}")));
-        }
+        let me = all[place].group.id;
+        require!(
+            serving.len() <= 1,
+            "shard.single_owner",
+            "{me} serves shard {shard} while {others} still serves it",
+            me,
+            shard,
+            others = Vec::from_iter(serving.iter().filter(|group| **group != me))
+        );
         let whole = |held: &&Held| held.shard == shard && is_whole(held.state);
         let came = all[place].held.iter().filter(whole).count() > before.iter().filter(whole).count();
-        let me = all[place].group.id;
         let past = self.of(shard);
         let is_first = past.owners.is_empty();
         let came_back = came && !past.owners.insert(me);
-        if !past.owners.is_empty() && !all.iter().any(|seen| seen.of(shard).any(|held| is_whole(held.state)))
-        {
-            return Err(("shard.no_loss", format!("shard {shard} is nowhere as a whole")));
-        }
+        require!(
+            past.owners.is_empty() || all.iter().any(|seen| seen.of(shard).any(|held| is_whole(held.state))),
+            "shard.no_loss",
+            "{me} gives up the last complete copy of shard {shard}, before another group has received all of it",
+            me,
+            shard
+        );
         Ok((came && !is_first).then_some(came_back))
     }
 }
 
 /// Checks that a group at configuration `from`, holding the shards `before`, may adopt `to`.
-pub fn order(
+pub(super) fn check_order(
     me: GroupId,
     from: ConfigNum,
     to: ConfigNum,
     before: &[Held],
     configs: &[Config],
     oldest: ConfigNum,
-) -> Result<(), Wrong> {
+) -> Result<(), Broken> {
     if to == from.next() {
         return Ok(());
     }
@@ -156,17 +184,26 @@ pub fn order(
     };
     let between = &configs[from.0 as usize + 1..to.0 as usize];
     let what = match () {
-        () if to > oldest => "which are kept",
-        () if before.iter().any(|held| held.state != ShardState::Deleting) => "while it holds something",
-        () if between.iter().any(|config| concerns(&config)) => "one of which concerned it",
+        () if to > oldest => "the controller still keeps a config in between",
+        () if before.iter().any(|held| held.state != ShardState::Deleting) => "it holds shard data",
+        () if between.iter().any(|config| concerns(&config)) => "it is a member of a config in between",
         () => return Ok(()),
     };
-    let what = format!("group {me} adopts config {to} after {from}, without those in between, {what}");
+    let what = statement!(
+        "{me} skips from config {from} to config {actual} instead of adopting config {expected}, although {what}",
+        me,
+        from,
+        actual = to,
+        expected = from.next()
+    );
     Err(("shard.config_order", what))
 }
 
 /// Checks that the data in the store is what the records say.
-pub fn stored(seen: &Seen) -> Result<(), Wrong> {
+pub(super) fn check_stored(seen: &Seen) -> Result<(), Broken> {
+    let me = seen.group.id;
+    let contents =
+        |contents: &[Content]| words::list(contents.iter().copied().map(words::content), "no data");
     let mut stored = seen.group.stored();
     // Records do not tell the name of the data's range, so the sums of one shard are compared in their order.
     for shard in seen.held.iter().map(|held| held.shard).collect::<BTreeSet<_>>() {
@@ -177,15 +214,26 @@ pub fn stored(seen: &Seen) -> Result<(), Wrong> {
             .map(|held| held.content)
             .filter(|content| *content != Content::default())
             .collect();
-        if sums != said {
-            let what = format!("group {} has {sums:?} of shard {shard}, and says {said:?}", seen.group.id);
-            return Err(("shard.no_loss", what));
-        }
+        require!(
+            sums == said,
+            "shard.no_loss",
+            "{me} stores {actual} of shard {shard}, but its shard metadata lists {expected}",
+            me,
+            actual = contents(&sums),
+            shard,
+            expected = contents(&said)
+        );
     }
     match stored.first_key_value() {
         Some(((shard, born), content)) => {
-            let what =
-                format!("group {} has {content:?} of shard {shard} since config {born}", seen.group.id);
+            let what = statement!(
+                "{me} still stores {actual} of shard {shard} from config {born}, although it has removed \
+                 that copy from its shard metadata",
+                me,
+                actual = words::content(*content),
+                shard,
+                born
+            );
             Err(("shard.gc", what))
         }
         None => Ok(()),
@@ -193,42 +241,59 @@ pub fn stored(seen: &Seen) -> Result<(), Wrong> {
 }
 
 /// Checks that every shard is at its owner and nowhere else.
-pub fn settled(all: &[Seen], config: &Config) -> Result<(), Wrong> {
+pub(crate) fn check_settled(all: &[Seen], config: &Config) -> Result<(), Broken> {
+    check_at_owners(all, config).map_err(|(oracle, what)| {
+        with_copies((oracle, statement!("after all faults have ended, {what}", what)), all)
+    })
+}
+
+fn check_at_owners(all: &[Seen], config: &Config) -> Result<(), Broken> {
     for seen in all {
-        if seen.adopted != config.num {
-            let what = format!("group {} stays at config {} of {}", seen.group.id, seen.adopted, config.num);
-            return Err(("sim.liveness", what));
-        }
+        let me = seen.group.id;
+        require!(
+            seen.adopted == config.num,
+            "sim.liveness",
+            "{me} stays at config {actual} instead of adopting config {expected}",
+            me,
+            actual = seen.adopted,
+            expected = config.num
+        );
         for held in &seen.held {
-            let placement = config.placement(held.shard);
-            let owner = placement.and_then(|placement| placement.owner);
+            let owner = config.placement(held.shard).and_then(|placement| placement.owner);
             let fits = match owner {
-                Some(owner) => owner == seen.group.id && held.state == ShardState::Serving,
+                Some(owner) => owner == me && held.state == ShardState::Serving,
                 None => held.state == ShardState::BePulling,
             };
-            if !fits {
-                let what = format!(
-                    "shard {} of {owner:?} stays {} at group {}",
-                    held.shard,
-                    held.state.name(),
-                    seen.group.id
-                );
-                return Err(("sim.liveness", what));
-            }
+            require!(
+                fits,
+                "sim.liveness",
+                "{me} never finishes a migration: its {copy} stays {actual}, and config {num} assigns the shard to {owner}",
+                me,
+                copy = words::copy(held),
+                actual = held.state.name(),
+                num = config.num,
+                owner = configs::group(owner)
+            );
         }
-        stored(seen)?;
-        if seen.group.map.keys().any(|key| is_journal(key)) {
-            return Err((
-                "shard.gc",
-                format!("group {} keeps the journal of a finished copy", seen.group.id),
-            ));
-        }
+        check_stored(seen)?;
+        require!(
+            !seen.group.map.keys().any(|key| is_journal(key)),
+            "shard.gc",
+            "{me} still stores the change journal of a finished live migration",
+            me
+        );
     }
     for (shard, placement) in config.placements() {
-        let is_served = all.iter().any(|seen| seen.of(shard).any(|held| is_served(held.state)));
-        if is_served != placement.owner.is_some() {
-            return Err(("sim.liveness", format!("shard {shard} is not served by {:?}", placement.owner)));
-        }
+        let server = all.iter().find(|seen| seen.of(shard).any(|held| is_served(held.state)));
+        require!(
+            server.is_some() == placement.owner.is_some(),
+            "sim.liveness",
+            "{actual} serves shard {shard}, which config {num} assigns to {expected}",
+            actual = configs::group(server.map(|seen| seen.group.id)),
+            shard,
+            num = config.num,
+            expected = configs::group(placement.owner)
+        );
     }
     Ok(())
 }

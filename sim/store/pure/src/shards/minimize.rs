@@ -1,15 +1,17 @@
 //! Minimizes a failing workload, of which every subsequence is a valid workload too.
 
-use std::fmt::{Debug, Display};
+use std::fmt::Display;
 
-use crate::shards::clients::Wrong;
+use crate::core::words::count;
+use crate::shards::Broken;
+use crate::statement;
 
-/// Executes `steps`. If they fail, the error also names `setup` and the steps that the same oracle needs to fail.
+/// Executes `steps`. If they fail, the violation's generated inputs are `setup` and the steps that the same oracle needs to fail.
 pub(crate) fn first_violation<S: Clone + Display>(
     mut steps: Vec<S>,
-    setup: &impl Debug,
-    mut execute: impl FnMut(&[S]) -> Result<(), Wrong>,
-) -> Result<(), Wrong> {
+    setup: &impl Display,
+    mut execute: impl FnMut(&[S]) -> Result<(), Broken>,
+) -> Result<(), Broken> {
     let Err((oracle, mut message)) = execute(&steps) else { return Ok(()) };
     let mut size = steps.len();
     while size > 1 {
@@ -26,6 +28,10 @@ pub(crate) fn first_violation<S: Clone + Display>(
             }
         }
     }
-    let steps: Vec<String> = steps.iter().map(S::to_string).collect();
-    Err((oracle, format!("{message}, in a new store with {setup:?} after: {}", steps.join("; "))))
+    let inputs = std::iter::once(setup.to_string()).chain(steps.iter().map(S::to_string));
+    let size = count(steps.len(), "step");
+    Err((
+        oracle,
+        statement!("in a generated workload of {size}, {message}", message).generated_inputs(inputs),
+    ))
 }

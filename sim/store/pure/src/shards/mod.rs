@@ -22,11 +22,13 @@ pub(crate) mod minimize;
 pub mod placement;
 mod premises;
 mod records;
+mod released;
 mod stats;
 pub(crate) mod steps;
 mod store;
 pub(crate) mod story;
 mod swarm;
+pub(crate) mod words;
 mod world;
 
 use std::collections::BTreeMap;
@@ -39,8 +41,11 @@ pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict, verdict};
-use crate::diagnosis::Breach;
+use crate::diagnosis::{Breach, Statement};
 use world::World;
+
+/// A violation: the oracle and its description.
+pub(crate) type Broken = (&'static str, Statement);
 
 /// The results of a shard scheduler campaign.
 #[derive(Clone, Debug, Serialize)]
@@ -77,8 +82,8 @@ pub fn run(options: &Options) -> ShardsReport {
     report(searched)
 }
 
-pub(crate) fn violation((oracle, message): clients::Wrong) -> Breach {
-    Breach::new(oracle, message).with_fingerprint(oracle)
+pub(crate) fn violation((oracle, statement): Broken) -> Breach {
+    Breach::new(oracle, statement).with_fingerprint(oracle)
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {

@@ -7,8 +7,11 @@ use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::ctrler::Config;
 use eraft_proto::ctrler::{self as pb, change::Change as Of};
 
-/// A violation: the oracle and its message.
-pub type Wrong = (&'static str, String);
+use super::Broken;
+pub use super::released::{Wrong, judge};
+use super::words::configs;
+use crate::core::words::count;
+use crate::statement;
 
 /// Returns a reason if `change` definitely must be rejected. Not every invalid change is detected.
 pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
@@ -34,14 +37,25 @@ pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
 }
 
 /// Checks the configuration `after`, which resulted from applying `change` to `before`.
-pub fn judge(before: &Config, after: &Config, change: &Of) -> Result<(), Wrong> {
-    after.check().map_err(|what| ("ctrler.balanced", format!("config {}: {what}", after.num)))?;
+pub(super) fn check_config(before: &Config, after: &Config, change: &Of) -> Result<(), Broken> {
+    after.check().map_err(|why| {
+        (
+            "ctrler.balanced",
+            statement!("the controller creates an invalid config {num}: {why}", num = after.num),
+        )
+    })?;
     for ((shard, was), (_, is)) in before.placements().zip(after.placements()) {
         let epoch = if was.owner == is.owner { was.epoch } else { after.num };
-        if is.epoch != epoch {
-            let what = format!("config {}: shard {shard} has epoch {}, not {epoch}", after.num, is.epoch);
-            return Err(("ctrler.minimal", what));
-        }
+        require!(
+            is.epoch == epoch,
+            "ctrler.minimal",
+            "the controller creates config {num}, in which the ownership period of shard {shard} starts at config {actual} \
+             instead of config {expected}",
+            num = after.num,
+            shard,
+            actual = is.epoch,
+            expected = epoch
+        );
     }
     if matches!(change, Of::Update(_) | Of::Rollback(_) | Of::Create(_)) || after.groups.is_empty() {
         return Ok(());
@@ -57,7 +71,7 @@ struct Share {
     owned: usize,
 }
 
-fn balanced(before: &Config, after: &Config) -> Result<(), Wrong> {
+fn balanced(before: &Config, after: &Config) -> Result<(), Broken> {
     let mut shares: BTreeMap<GroupId, Share> =
         after.groups.keys().map(|group| (*group, Share::default())).collect();
     let mut moves = 0;
@@ -81,9 +95,12 @@ fn balanced(before: &Config, after: &Config) -> Result<(), Wrong> {
     let mut owned: Vec<usize> = shares.values().map(|share| share.owned).collect();
     level.sort_unstable();
     owned.sort_unstable();
-    if owned != level {
-        return Err(("ctrler.balanced", format!("config {}: shares {owned:?}, not {level:?}", after.num)));
-    }
+    require!(
+        owned == level,
+        "ctrler.balanced",
+        "the controller creates {config}",
+        config = configs::unbalanced(after, &level)
+    );
     // Every group gets the common floor. The spare shards go to groups that have more free shards than that at home, as
     // far as they suffice.
     let filled = |floor: usize| shares.values().map(|share| share.pinned.max(floor)).sum::<usize>();
@@ -93,10 +110,17 @@ fn balanced(before: &Config, after: &Config) -> Result<(), Wrong> {
     let surplus = |share: &Share| share.at_home.saturating_sub(floor.saturating_sub(share.pinned));
     let keepers = shares.values().filter(|share| share.pinned <= floor && surplus(share) > 0).count();
     let least = shares.values().map(surplus).sum::<usize>() - spare.min(keepers);
-    match moves == least {
-        true => Ok(()),
-        false => Err(("ctrler.minimal", format!("config {}: {moves} moves, {least} are enough", after.num))),
+    if moves == least {
+        return Ok(());
     }
+    let excess = statement!(
+        "the controller creates config {num}, which moves {actual} between groups that stay, but an even distribution needs \
+         {expected}",
+        num = after.num,
+        actual = count(moves, "shard"),
+        expected = count(least, "move")
+    );
+    Err(("ctrler.minimal", excess.evidence(configs::moves(before, after))))
 }
 
 #[cfg(test)]
@@ -142,8 +166,10 @@ mod tests {
         let before = after(&[1, 1, 2, 2]);
         let mut dealt = config(3, &[2, 2, 1, 1]);
         dealt.groups = before.groups.clone();
-        let wrong = judge(&before, &dealt, &Of::Unpin(0)).unwrap_err();
-        assert_eq!(wrong, ("ctrler.minimal", "config 3: 4 moves, 0 are enough".to_owned()));
+        let (oracle, excess) = check_config(&before, &dealt, &Of::Unpin(0)).unwrap_err();
+        assert_eq!(oracle, "ctrler.minimal");
+        assert_eq!(excess.diagnosis().actual.as_deref(), Some("4 shards"));
+        assert_eq!(excess.diagnosis().evidence[0], "shard 0 moves from g1 to g2");
     }
 
     #[test]

@@ -5,13 +5,15 @@
 use std::fmt;
 
 use eraft_base::mutants::Mutants;
-use eraft_base::types::GroupId;
+use eraft_base::types::{ConfigNum, GroupId};
 use eraft_proto::ctrler::{self as pb, Claim, StopPhase, change::Change as Of, resize};
 use eraft_proto::raft::{GroupIdentity, Identities};
 
-use super::clients::Wrong;
+use super::Broken;
 use super::controllers::Controllers;
+use super::words::{CONTROLLER, configs};
 use crate::core::dice::Dice;
+use crate::core::words::count;
 use crate::shards::minimize::first_violation;
 
 /// The group whose records are checked.
@@ -46,8 +48,64 @@ enum Step {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
+        let plan = |age: u64| match age {
+            0 => "the latest config".to_owned(),
+            _ => format!("a config that is outdated by {}", count(age as usize, "change")),
+        };
+        match *self {
+            Self::JoinOrLeave => write!(f, "an operator adds g{GROUP}, or removes it if it has joined"),
+            Self::Resize { age } => {
+                write!(
+                    f,
+                    "an autoscaler adds g{GROUP}, or removes it if it has joined, based on {}",
+                    plan(age)
+                )
+            }
+            Self::BeginStop { age } => {
+                write!(f, "an autoscaler begins to stop the nodes of g{GROUP}, based on {}", plan(age))
+            }
+            Self::EndStop { nth, phase } => {
+                let outcome = match phase {
+                    StopPhase::Pending => "is still pending",
+                    StopPhase::Succeeded => "succeeds",
+                    StopPhase::Failed => "fails",
+                    StopPhase::Overridden => "is cancelled by an operator",
+                };
+                match nth {
+                    0 => write!(f, "the latest stop of g{GROUP} {outcome}"),
+                    _ => write!(
+                        f,
+                        "the stop of g{GROUP} that began {} before the latest {outcome}",
+                        count(nth, "stop")
+                    ),
+                }
+            }
+            Self::Report { sender, claim, holds, version } => {
+                let action = match claim {
+                    Claim::None if holds => "reports that it holds shards",
+                    Claim::None => "reports that it holds no shard",
+                    Claim::Register => "registers",
+                    Claim::DataLost => "registers and declares its earlier data lost",
+                };
+                write!(f, "g{GROUP}, with {} and key version {version}, {action}", identity(Some(sender)))
+            }
+        }
     }
+}
+
+fn identity(identity: Option<GroupIdentity>) -> String {
+    match identity {
+        Some(GroupIdentity { id, epoch, nonce }) => {
+            format!("identity {id} (recovery epoch {epoch}, nonce {nonce})")
+        }
+        None => "no identity".to_owned(),
+    }
+}
+
+fn registration(record: &pb::Registration) -> String {
+    let activity = if record.active { "active" } else { "inactive" };
+    let release = if record.released { " and released" } else { "" };
+    format!("{activity}{release} with {}", identity(record.identity))
 }
 
 impl Step {
@@ -80,10 +138,10 @@ impl Step {
 }
 
 /// Runs the workload of `seed`. A violation lists a minimized sequence of steps that leads to it.
-pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Wrong> {
+pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Broken> {
     let mut dice = Dice::new(!seed);
     let steps = (0..STEPS).map(|_| Step::sample(&mut dice)).collect();
-    first_violation(steps, &GroupId(GROUP), |steps| {
+    first_violation(steps, &"a new controller starts with one shard and no group", |steps| {
         let mut controllers = Controllers::new(1, 0, mutants);
         let mut model = Model::default();
         steps.iter().try_for_each(|step| model.take(*step, &mut controllers))
@@ -105,7 +163,7 @@ struct Model {
 }
 
 impl Model {
-    fn take(&mut self, step: Step, controllers: &mut Controllers) -> Result<(), Wrong> {
+    fn take(&mut self, step: Step, controllers: &mut Controllers) -> Result<(), Broken> {
         let join =
             pb::Groups { groups: vec![pb::Group { group: GROUP, addresses: vec!["group:1".to_owned()] }] };
         let leave = pb::GroupIds { groups: vec![GROUP] };
@@ -148,9 +206,15 @@ impl Model {
         require!(
             result.is_ok() == is_valid,
             "ctrler.refused",
-            "{change:?} gives {result:?} at config {}, with the pending stops {:?}",
-            self.config,
-            self.pending
+            "the {controller} {actual} a command to {command} at config {config}, with {stops} of {group}; \
+             it must {expected} it",
+            controller = CONTROLLER,
+            actual = if is_valid { "rejects" } else { "accepts" },
+            command = configs::change(&change),
+            config = ConfigNum(self.config),
+            stops = count(self.pending.len(), "pending stop"),
+            group = GroupId(GROUP),
+            expected = if is_valid { "accept" } else { "reject" }
         );
         if is_valid {
             self.changed(&change);
@@ -178,7 +242,7 @@ impl Model {
         }
     }
 
-    fn check_report(&mut self, report: pb::Report, found: &pb::Registry) -> Result<(), Wrong> {
+    fn check_report(&mut self, report: pb::Report, found: &pb::Registry) -> Result<(), Broken> {
         let sender = report.sender.and_then(|sender| sender.group).unwrap_or_default();
         let claim = report.claim();
         let same_branch = self.identity.filter(|old| (old.id, old.nonce) == (sender.id, sender.nonce));
@@ -198,17 +262,22 @@ impl Model {
         let is_recovery = self.identity.is_some_and(|old| old.id == sender.id);
         let has_lost_versions =
             same_branch.is_none() && (claim == Claim::DataLost || (is_recovery && self.floor != 0));
-        let is_right = match claim {
-            _ if !is_admitted || report.version == 0 => floor == self.floor,
-            Claim::None => floor == reached,
-            _ if has_lost_versions => floor > reached,
-            _ => floor == self.floor,
+        let (is_right, bound, limit) = match claim {
+            _ if !is_admitted || report.version == 0 => (floor == self.floor, "", self.floor),
+            Claim::None => (floor == reached, "", reached),
+            _ if has_lost_versions => (floor > reached, "more than ", reached),
+            _ => (floor == self.floor, "", self.floor),
         };
         require!(
             is_right,
             "version.rises",
-            "a report takes the version floor from {} to {floor}",
-            self.floor
+            "after a report of {group}, the {controller}'s version floor is {actual} instead of {expected}; \
+             it was {old} before",
+            group = GroupId(GROUP),
+            controller = CONTROLLER,
+            actual = floor,
+            expected = format!("{bound}{limit}"),
+            old = self.floor
         );
         self.floor = floor;
 
@@ -231,7 +300,11 @@ impl Model {
         require!(
             *record == expected,
             "fencing.handover",
-            "the controllers have {record:?}, expected {expected:?}"
+            "the {controller} records {group} as {actual} instead of {expected}",
+            controller = CONTROLLER,
+            group = GroupId(GROUP),
+            actual = registration(record),
+            expected = registration(&expected)
         );
         Ok(())
     }

@@ -9,7 +9,7 @@ use eraft_machine::ctrler::CtrlerQuery;
 use eraft_proto::ctrler::{self as pb, change::Change as Of};
 use serde::{Deserialize, Serialize};
 
-use super::clients::Wrong;
+use super::Broken;
 use super::swarm::Swarm;
 use super::world::{Mail, World};
 use super::{story, violation};
@@ -100,7 +100,7 @@ impl From<&Of> for Change {
 }
 
 impl Change {
-    fn command(&self) -> Of {
+    pub(super) fn command(&self) -> Of {
         let list = |groups: Vec<(u64, Vec<String>)>| pb::Groups {
             groups: groups.into_iter().map(|(group, addresses)| pb::Group { group, addresses }).collect(),
         };
@@ -284,7 +284,7 @@ impl World {
         has_fault
     }
 
-    fn perform_action(&mut self, action: &Action, mail: Option<Mail>) -> Result<(), Wrong> {
+    fn perform_action(&mut self, action: &Action, mail: Option<Mail>) -> Result<(), Broken> {
         let place = |group: u64| group as usize - 1;
         let latest = self.cluster.controllers.latest().num;
         self.recording.get_or_insert_default().fault = Some(*action == Action::Deliver { fault: true });

@@ -3,13 +3,12 @@
 use eraft_base::types::ShardId;
 use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::{Held, Question, Task};
-use eraft_proto::ctrler as pb;
 use eraft_proto::shardkv::command::Operation;
-use prost::Message as _;
 
 use super::clients::{Request, Wants};
 use super::cluster::{Cluster, Served, place_of};
 use super::steps::{Action, Change, Setup};
+use super::words::{self, configs};
 use super::world::{Mail, World};
 use crate::core::replay::Route;
 use crate::core::story::{Event, Label, Story};
@@ -33,10 +32,13 @@ pub(crate) fn lanes(groups: u64, clients: u64) -> Vec<String> {
 pub(super) fn begin(setup: &Setup) -> Story {
     let Setup { groups, shards, clients, pairs_max, per_source_max, history_configs, .. } = *setup;
     let text = format!(
-        "{}, none of which has joined, and {}; pairs_max = {pairs_max}; per_source_max = {per_source_max}; \
-         history_configs = {history_configs}",
+        "{}, none of which has joined, and {}; a chunk has up to {}, a group runs up to {} per source, and the controller \
+         keeps {} besides the latest",
         count(groups as usize, "group"),
         count(shards as usize, "shard"),
+        count(pairs_max as usize, "record"),
+        count(per_source_max as usize, "migration task"),
+        count(history_configs as usize, "config"),
     );
     Story::new(text, Vec::new(), lanes(groups, clients))
 }
@@ -56,7 +58,7 @@ pub(crate) fn observe(story: &mut Story, cluster: &Cluster) {
     let config = (latest.num.0 > 0).then(|| ("config".to_owned(), owners(latest)));
     let groups = cluster.seen.iter().enumerate().map(|(place, seen)| {
         let copy = |held: &Held| {
-            let text = format!("shard {} (epoch {}) is {}", held.shard, held.epoch, held.state.name());
+            let text = format!("its {} is {}", words::copy(held), held.state.name());
             (format!("its copy of shard {} from config {}", held.shard, held.born), text)
         };
         (lane(place), seen.held.iter().map(copy).collect())
@@ -77,37 +79,19 @@ fn owners(config: &Config) -> String {
     format!("config {}: {}", config.num, owners.collect::<Vec<_>>().join(", "))
 }
 
-/// The name of a log entry's type, the shard that it concerns, and its description.
-fn entry(operation: &Operation) -> (&'static str, Option<u64>, String) {
-    let (name, shard, text) = match operation {
-        Operation::Adopt(adopt) => {
-            let num = pb::Config::decode(adopt.config.clone()).map_or(0, |config| config.num);
-            let mode = if adopt.until_pulled { " (serve shards until they are pulled)" } else { "" };
-            return ("Adopt", None, format!("config {num}{mode}"));
-        }
-        Operation::VersionFloor(floor) => {
-            return ("VersionFloor", None, format!("the version floor {floor}"));
-        }
-        Operation::Client(client) => ("Client", client.shard, "a client command for".to_owned()),
-        Operation::Freeze(freeze) => ("Freeze", freeze.shard, "the freeze of".to_owned()),
-        Operation::Track(track) => ("Track", track.shard, "a journal seal of".to_owned()),
-        Operation::Insert(insert) => {
-            let chunk = insert.chunk.as_ref();
-            let which = if chunk.is_some_and(|chunk| chunk.whole.is_some()) { "the last" } else { "a" };
-            let pairs = count(chunk.map_or(0, |chunk| chunk.pairs.len()), "pair");
-            ("Insert", insert.shard, format!("{which} chunk ({pairs}, config {}) of", insert.born))
-        }
-        Operation::Confirm(confirm) => ("Confirm", confirm.shard, "the confirmed arrival of".to_owned()),
-        Operation::Told(told) => (
-            "Confirmed",
-            told.shard,
-            format!("the previous owner's acknowledgment (config {}) for", told.born),
-        ),
-        Operation::Delete(delete) => {
-            ("Delete", delete.shard, format!("a deletion step (config {}) for", delete.born))
-        }
-    };
-    (name, Some(shard), format!("{text} shard {shard}"))
+/// The name of a log entry's type, and the shard that it concerns.
+fn entry_type(operation: &Operation) -> (&'static str, Option<u64>) {
+    match operation {
+        Operation::Adopt(_) => ("Adopt", None),
+        Operation::VersionFloor(_) => ("VersionFloor", None),
+        Operation::Client(client) => ("Client", Some(client.shard)),
+        Operation::Freeze(freeze) => ("Freeze", Some(freeze.shard)),
+        Operation::Track(track) => ("Track", Some(track.shard)),
+        Operation::Insert(insert) => ("Insert", Some(insert.shard)),
+        Operation::Confirm(confirm) => ("Confirm", Some(confirm.shard)),
+        Operation::Told(told) => ("Confirmed", Some(told.shard)),
+        Operation::Delete(delete) => ("Delete", Some(delete.shard)),
+    }
 }
 
 /// The request of a migration task at the group with index `from`, if it makes one.
@@ -125,22 +109,19 @@ fn question_text(question: &Question) -> String {
     match question {
         Question::Pull { shard, epoch, by, after } => {
             let which = if after.is_empty() { "first" } else { "next" };
-            format!("g{}'s pull of the {which} chunk of shard {shard} (epoch {epoch})", by.group)
+            format!(
+                "g{}'s pull of the {which} chunk of the copy of shard {shard} from config {epoch}",
+                by.group
+            )
         }
         Question::Confirm(confirm) => {
             let by = confirm.by.unwrap_or_default().group;
-            format!("g{by}'s confirmation that shard {} (epoch {}) has arrived", confirm.shard, confirm.epoch)
+            format!(
+                "g{by}'s confirmation that it has received the copy of shard {} from config {}",
+                confirm.shard, confirm.epoch
+            )
         }
     }
-}
-
-fn request_text(request: &Request) -> String {
-    let what = match request.wants {
-        Wants::Open => "request to open a session".to_owned(),
-        Wants::Append { sequence, .. } => format!("append {sequence}"),
-        Wants::Read => "read".to_owned(),
-    };
-    format!("c{}'s {what} on shard {}", request.client, request.shard)
 }
 
 pub(super) fn route(mail: &Mail) -> Route {
@@ -153,7 +134,7 @@ pub(super) fn route(mail: &Mail) -> Route {
         ),
         Mail::Enter { to, operation, ends } => {
             let from = ends.map_or(CONTROLLERS.to_owned(), |id| lane(id.source.map_or(*to, place_of)));
-            let (name, shard, _) = entry(operation);
+            let (name, shard) = entry_type(operation);
             (from, *to, name, shard)
         }
         Mail::Request { to, request } => {
@@ -174,8 +155,8 @@ pub(super) fn label(mail: &Mail) -> Label {
         Mail::Ask { from, shard, task } => {
             ("request", task_label(*from, *shard, task).map(|label| label.text).unwrap_or_default())
         }
-        Mail::Enter { operation, .. } => ("append", entry(operation).2),
-        Mail::Request { request, .. } => ("request", request_text(request)),
+        Mail::Enter { operation, .. } => ("append", words::entry(operation).to_string()),
+        Mail::Request { request, .. } => ("request", words::request(request).to_string()),
     };
     Label { from, to, kind, text }
 }
@@ -189,21 +170,22 @@ pub(crate) fn step(story: &mut Story, cluster: &Cluster, lane: &str, shards: Opt
 
 /// Adds the step in which the group at index `place` applies `operation`.
 pub(crate) fn enter(story: &mut Story, cluster: &Cluster, place: usize, operation: &Operation) {
-    let (lane, (_, shard, text)) = (lane(place), entry(operation));
-    step(story, cluster, &lane, shard, format!("{lane} applies {text}"));
+    let lane = lane(place);
+    let (_, shard) = entry_type(operation);
+    step(story, cluster, &lane, shard, format!("{lane} applies {}", words::entry(operation)));
 }
 
 /// Adds the step in which the group at index `place` handles a client's request.
 pub(crate) fn serve(story: &mut Story, cluster: &Cluster, place: usize, request: &Request) {
     let lane = lane(place);
-    step(story, cluster, &lane, Some(request.shard.0), format!("{lane} handles {}", request_text(request)));
+    step(story, cluster, &lane, Some(request.shard.0), format!("{lane} handles {}", words::request(request)));
 }
 
 /// Adds the outcome of a client's request to the current step.
 pub(super) fn served(story: &mut Story, served: Served, is_reply_lost: bool) {
     let outcome = match served {
         Served::Done => "executed",
-        Served::Again => "answered",
+        Served::Again => "answered without a new write",
         Served::Redirected => "the shard is not served here",
         Served::Refused => "rejected",
     };
@@ -229,19 +211,7 @@ pub(crate) fn answer(
 
 /// Describes an operator's command.
 pub(crate) fn change(change: &Change) -> String {
-    let list =
-        |groups: Vec<u64>| groups.iter().map(|group| format!("g{group}")).collect::<Vec<_>>().join(" ");
-    let ids = |groups: &[(u64, Vec<String>)]| list(groups.iter().map(|(group, _)| *group).collect());
-    let command = match change {
-        Change::Create { shards } => format!("create {shards} shards"),
-        Change::Join(groups) => format!("join [{}]", ids(groups)),
-        Change::Leave(groups) => format!("remove [{}]", list(groups.clone())),
-        Change::Move { shard, group } => format!("move shard {shard} to g{group}"),
-        Change::Unpin { shard } => format!("unpin shard {shard}"),
-        Change::Update(groups) => format!("update the addresses of [{}]", ids(groups)),
-        Change::Rollback { config } => format!("roll back to config {config}"),
-    };
-    format!("an operator asks the controller to {command}")
+    format!("an operator asks the controller to {}", configs::change(&change.command()))
 }
 
 /// Adds the step for `action`. A delivery is described by the group that handles the message.

@@ -10,7 +10,8 @@ use eraft_machine::shardkv::{Answered, Question, ShardReply, Task, TaskId, adopt
 use eraft_proto::ctrler::{self as pb, change::Change as Of};
 use eraft_proto::shardkv::command::Operation;
 
-use super::clients::{Request, Wants, Wrong};
+use super::Broken;
+use super::clients::{Request, Wants};
 use super::cluster::{Cluster, Served, place_of};
 use super::group::{Map, is_served};
 use super::judge;
@@ -18,8 +19,10 @@ use super::stats::Stats;
 use super::steps::{self, Recording};
 use super::story;
 use super::swarm::{Action, Swarm};
+use super::words::{self, CONTROLLER};
 use crate::core::dice::Dice;
 use crate::core::seeds::note_step;
+use crate::statement;
 
 /// The maximum number of messages in flight. Further messages are dropped.
 const MAIL_MAX: usize = 64;
@@ -95,7 +98,7 @@ impl World {
     }
 
     /// Executes the run's random actions.
-    pub fn run(&mut self) -> Result<(), Wrong> {
+    pub fn run(&mut self) -> Result<(), Broken> {
         for _ in 0..self.swarm.actions {
             let place = self.dice.below(self.cluster.seen.len());
             match self.swarm.action(&mut self.dice) {
@@ -129,7 +132,7 @@ impl World {
         self.mail.push_back(mail);
     }
 
-    fn deliver(&mut self) -> Result<(), Wrong> {
+    fn deliver(&mut self) -> Result<(), Broken> {
         if self.mail.is_empty() {
             return Ok(());
         }
@@ -150,7 +153,7 @@ impl World {
     }
 
     /// Handles a message that arrives. Returns the answer that is to be sent.
-    pub fn arrive(&mut self, mail: Mail) -> Result<Option<Mail>, Wrong> {
+    pub fn arrive(&mut self, mail: Mail) -> Result<Option<Mail>, Broken> {
         if self.recording.is_some() && self.workers[mail.receiver()].is_up {
             self.note(|| steps::Action::Deliver { fault: false }, Some(&mail));
         }
@@ -184,26 +187,26 @@ impl World {
         }
     }
 
-    fn answer(&mut self, source: usize, question: Question) -> Result<Option<Answered>, Wrong> {
+    fn answer(&mut self, source: usize, question: Question) -> Result<Option<Answered>, Broken> {
         let confirms = matches!(question, Question::Confirm(_));
         self.stats.steps += u64::from(confirms);
         note_step(self.stats.steps);
         let is_stale = self.workers[source].behind.is_some() && self.has_fault(50);
         self.narrate(|story, cluster| story::answer(story, cluster, source, &question, is_stale));
         let behind = self.workers[source].behind.as_ref().filter(|_| is_stale);
-        let (answer, wrote) = self.cluster.answer(source, question, self.swarm.pairs_max, behind)?;
+        let (answer, wrote) = self.cluster.checked_answer(source, question, self.swarm.pairs_max, behind)?;
         self.stats.confirmed_again += u64::from(confirms && answer.is_some() && !wrote);
         self.stats.frozen += u64::from(!confirms && wrote);
         Ok(answer)
     }
 
     /// Applies an entry of the group at `place`. Returns whether anything was written.
-    fn enter(&mut self, place: usize, operation: Operation) -> Result<bool, Wrong> {
+    fn enter(&mut self, place: usize, operation: Operation) -> Result<bool, Broken> {
         self.stats.steps += 1;
         note_step(self.stats.steps);
         self.narrate(|story, cluster| story::enter(story, cluster, place, &operation));
         let deletes = matches!(operation, Operation::Delete(_));
-        let entered = self.cluster.enter(place, operation)?;
+        let entered = self.cluster.checked_enter(place, operation)?;
         self.stats.duplicate_chunks += u64::from(entered.reply == ShardReply::Inserted(false));
         self.stats.adopted += u64::from(entered.wrote && matches!(entered.reply, ShardReply::Adopted(_)));
         self.stats.left_out += u64::from(entered.left_out);
@@ -214,11 +217,11 @@ impl World {
     }
 
     /// Executes a client's request at the group at `place`. Returns whether it was executed.
-    fn serve(&mut self, place: usize, request: &Request) -> Result<bool, Wrong> {
+    fn serve(&mut self, place: usize, request: &Request) -> Result<bool, Broken> {
         self.stats.steps += 1;
         note_step(self.stats.steps);
         self.narrate(|story, cluster| story::serve(story, cluster, place, request));
-        let served = self.cluster.serve(place, request)?;
+        let served = self.cluster.checked_serve(place, request)?;
         let is_done = matches!(served, Served::Done | Served::Again);
         match request.wants {
             Wants::Read => self.stats.reads += u64::from(is_done),
@@ -302,7 +305,7 @@ impl World {
     }
 
     /// The group at `place` asks for its next config.
-    fn follow(&mut self, place: usize) -> Result<(), Wrong> {
+    fn follow(&mut self, place: usize) -> Result<(), Broken> {
         if !self.workers[place].is_up {
             return Ok(());
         }
@@ -322,10 +325,10 @@ impl World {
     }
 
     /// Proposes the next config of the group at `place`, according to the controller leader or the lagging replica.
-    pub fn fetch_config(&mut self, place: usize, behind: bool, until_pulled: bool) -> Result<(), Wrong> {
+    pub fn fetch_config(&mut self, place: usize, behind: bool, until_pulled: bool) -> Result<(), Broken> {
         self.note(|| steps::Action::Follow { group: place as u64 + 1, stale: behind, until_pulled }, None);
         self.cluster.seen[place].group.until_pulled = until_pulled;
-        if let Some(operation) = self.cluster.next_config(place, behind)? {
+        if let Some(operation) = self.cluster.checked_next_config(place, behind)? {
             self.send(Mail::Enter { to: place, operation, ends: None });
         }
         Ok(())
@@ -353,7 +356,7 @@ impl World {
         self.send(Mail::Enter { to: place, operation, ends: None });
     }
 
-    fn change(&mut self) -> Result<(), Wrong> {
+    fn change(&mut self) -> Result<(), Broken> {
         let change = self.draw_change();
         self.execute(&change)?;
         let num = ConfigNum(self.dice.below(self.cluster.controllers.configs.len()) as u64);
@@ -367,9 +370,9 @@ impl World {
     }
 
     /// Executes an operator's command.
-    pub fn execute(&mut self, change: &Of) -> Result<(), Wrong> {
+    pub fn execute(&mut self, change: &Of) -> Result<(), Broken> {
         self.note(|| steps::Action::Change(change.into()), None);
-        match self.cluster.change(change)? {
+        match self.cluster.checked_change(change)? {
             Some(_) => self.stats.configs += 1,
             None => self.stats.refused += 1,
         }
@@ -377,10 +380,10 @@ impl World {
     }
 
     /// Reads one config, or the latest one, from the controller leader or the lagging replica.
-    pub fn query(&mut self, query: &CtrlerQuery, behind: bool) -> Result<(), Wrong> {
+    pub fn query(&mut self, query: &CtrlerQuery, behind: bool) -> Result<(), Broken> {
         let config = if let CtrlerQuery::Num(num) = query { Some(*num) } else { None };
         self.note(|| steps::Action::Query { config, stale: behind }, None);
-        self.cluster.ask(query, behind).map(drop)
+        self.cluster.controllers.checked_ask(query, behind).map(drop)
     }
 
     fn draw_change(&mut self) -> Of {
@@ -426,7 +429,7 @@ impl World {
 
 /// The end of a run: everything heals, and then every shard has to be at its owner.
 impl World {
-    pub fn prove_liveness(&mut self) -> Result<(), Wrong> {
+    pub fn prove_liveness(&mut self) -> Result<(), Broken> {
         let down = self.draw_down();
         self.prove_liveness_without(down)
     }
@@ -436,7 +439,7 @@ impl World {
         self.dice.percent(50).then(|| self.dice.below(self.cluster.seen.len()))
     }
 
-    pub fn prove_liveness_without(&mut self, down: Option<usize>) -> Result<(), Wrong> {
+    pub fn prove_liveness_without(&mut self, down: Option<usize>) -> Result<(), Broken> {
         let late: Vec<Mail> = self.mail.drain(..).collect();
         for worker in &mut self.workers {
             worker.under_way.clear();
@@ -450,7 +453,7 @@ impl World {
             self.workers[dead].is_up = true;
         }
         self.settle()?;
-        judge::settled(&self.cluster.seen, self.cluster.controllers.latest())?;
+        judge::check_settled(&self.cluster.seen, self.cluster.controllers.latest())?;
         for mail in late {
             let mut mail = Some(mail);
             while let Some(next) = mail {
@@ -459,18 +462,21 @@ impl World {
         }
         self.settle()?;
         let config = self.cluster.controllers.latest().clone();
-        judge::settled(&self.cluster.seen, &config)?;
+        judge::check_settled(&self.cluster.seen, &config)?;
         self.judge_compaction()?;
         for (shard, owner) in config.placements().filter_map(|(shard, is)| Some((shard, is.owner?))) {
             let client = self.swarm.clients + 1;
             let place = place_of(owner);
             self.swarm.drop_percent = 0;
             for wants in [Wants::Open, Wants::Append { sequence: 0, acknowledged_below: 0 }, Wants::Read] {
-                if !self.serve(place, &Request { client, shard, wants: wants.clone() })? {
-                    return Err((
-                        "sim.liveness",
-                        format!("shard {shard} at group {owner} refuses {wants:?}"),
-                    ));
+                let request = Request { client, shard, wants };
+                if !self.serve(place, &request)? {
+                    let rejected = statement!(
+                        "after all faults have ended, {owner} rejects {request}, although it owns the shard",
+                        owner,
+                        request = words::request(&request)
+                    );
+                    return Err(words::blame_group(("sim.liveness", rejected)));
                 }
             }
         }
@@ -478,19 +484,21 @@ impl World {
     }
 
     /// Lets all running groups do their tasks until nothing changes.
-    fn settle(&mut self) -> Result<(), Wrong> {
+    fn settle(&mut self) -> Result<(), Broken> {
         self.cluster.controllers.catch_up(usize::MAX);
+        // The indexes of the groups that have written something in the current round.
+        let mut busy = BTreeSet::new();
         for _ in 0..SETTLE_ROUNDS_MAX {
-            let mut is_quiet = true;
+            busy.clear();
             for place in 0..self.cluster.seen.len() {
                 if !self.workers[place].is_up {
                     continue;
                 }
-                while let Some(operation) = self.cluster.next_config(place, false)? {
+                while let Some(operation) = self.cluster.checked_next_config(place, false)? {
                     if !self.enter(place, operation)? {
                         break;
                     }
-                    is_quiet = false;
+                    busy.insert(place);
                 }
                 // Each task is tried once, so that one without an effect does not block the others.
                 let mut tried = BTreeSet::new();
@@ -502,20 +510,26 @@ impl World {
                     }
                     for (shard, task) in due {
                         tried.insert(task.id(shard));
-                        is_quiet &= !self.finish(place, shard, &task)?;
+                        if self.finish(place, shard, &task)? {
+                            busy.insert(place);
+                        }
                     }
                 }
                 self.report(place);
             }
-            if is_quiet {
+            if busy.is_empty() {
                 return Ok(());
             }
         }
-        Err(("sim.liveness", format!("it is not settled after {SETTLE_ROUNDS_MAX} rounds")))
+        let endless = statement!(
+            "after all faults have ended, the migrations of {groups} do not finish within {SETTLE_ROUNDS_MAX} rounds",
+            groups = Vec::from_iter(busy.iter().map(|place| self.cluster.seen[*place].group.id))
+        );
+        Err(("sim.liveness", endless))
     }
 
     /// Does one task from question to command. Returns whether anything was written.
-    fn finish(&mut self, place: usize, shard: ShardId, task: &Task) -> Result<bool, Wrong> {
+    fn finish(&mut self, place: usize, shard: ShardId, task: &Task) -> Result<bool, Broken> {
         let answer = match task.question(shard) {
             None => None,
             Some((group, question)) => {
@@ -534,17 +548,20 @@ impl World {
 
     /// Checks the cluster while one group is down. The other groups must have adopted the latest
     /// configuration, and must hold every shard that the dead group never owned.
-    fn judge_without(&mut self, dead: usize) -> Result<(), Wrong> {
+    fn judge_without(&mut self, dead: usize) -> Result<(), Broken> {
         let config = self.cluster.controllers.latest();
         let gone = GroupId(dead as u64 + 1);
         for seen in self.cluster.seen.iter().filter(|seen| seen.group.id != gone) {
-            if seen.adopted != config.num {
-                let what = format!(
-                    "group {} stays at config {} of {} while group {gone} is dead",
-                    seen.group.id, seen.adopted, config.num
-                );
-                return Err(("sim.liveness", what));
-            }
+            require!(
+                seen.adopted == config.num,
+                "sim.liveness",
+                "{group} stays at config {actual} instead of adopting config {expected} while {gone} is \
+                 down; an unavailable group must not block the others",
+                group = seen.group.id,
+                actual = seen.adopted,
+                expected = config.num,
+                gone
+            );
         }
         for (shard, placement) in config.placements() {
             let was_there = |config: &Config| {
@@ -556,26 +573,34 @@ impl World {
             }
             self.stats.unaffected += 1;
             let seen = &self.cluster.seen[place_of(owner)];
-            if !seen.of(shard).any(|held| is_served(held.state)) {
-                let what =
-                    format!("shard {shard} never was at group {gone}, which is dead, and is not served");
-                return Err(("sim.liveness", what));
-            }
+            require!(
+                seen.of(shard).any(|held| is_served(held.state)),
+                "sim.liveness",
+                "{owner} does not serve its shard {shard} while {gone} is down, although {gone} has never owned that shard",
+                owner,
+                shard,
+                gone
+            );
         }
         Ok(())
     }
 
     /// Checks that no more configs are kept than operators want, once every group has reported the latest one.
-    fn judge_compaction(&mut self) -> Result<(), Wrong> {
+    fn judge_compaction(&mut self) -> Result<(), Broken> {
         let latest = self.cluster.controllers.latest().num;
         let (oldest, history) = (self.cluster.controllers.oldest(), self.swarm.history_configs);
-        match oldest.0 == latest.0.saturating_sub(history) {
-            true => Ok(()),
-            false => Err((
-                "ctrler.compaction",
-                format!("config {oldest} is kept; the latest is {latest}, and {history} are wanted besides"),
-            )),
-        }
+        let expected = ConfigNum(latest.0.saturating_sub(history));
+        require!(
+            oldest == expected,
+            "ctrler.compaction",
+            "the {controller}'s oldest config is {actual} instead of {expected}, although every group has reported config \
+             {latest} and the history limit is {history}",
+            controller = CONTROLLER,
+            actual = oldest,
+            expected,
+            latest
+        );
+        Ok(())
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! It plays all coordinators, the leader and the other shards, and applies their steps in any order that the protocols allow. A race
 //! that needs a pause of seconds in a cluster takes a few entries here. `shard.rs` executes the steps, `rules.rs` checks each
-//! entry, and `stored.rs` checks each state.
+//! entry, and `stored.rs` checks each state. The checks describe a violation as a predicate of the shard.
 
 mod rules;
 mod shard;
 mod stored;
+mod words;
 mod workload;
 
 use eraft_base::limits::Lowered;
@@ -14,9 +15,11 @@ use eraft_base::mutants::Mutants;
 
 use crate::core::dice::Dice;
 use crate::core::{CoreViolation, Options, seeds};
-use crate::shards::clients::Wrong;
+use crate::shards::Broken;
 use crate::shards::minimize::first_violation;
 use crate::shards::violation;
+use crate::shards::words::Party;
+use crate::statement;
 use shard::Shard;
 use workload::{Generator, Setup, Step};
 
@@ -54,26 +57,30 @@ pub fn run(options: &Options) -> (Counts, Option<CoreViolation>) {
 }
 
 fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<CoreViolation>) {
-    let mut dice = Dice::new(seed);
-    let setup = Setup::sample(&mut dice);
-    let _limits = Lowered::new(|_| setup.limit);
-    seeds::caught(seed, || {
-        let mut steps = Vec::new();
-        match explore(setup, mutants, &mut dice, &mut steps) {
-            Ok(counts) => (counts, Ok(())),
-            Err(wrong) => {
-                let minimized = first_violation(steps, &setup, |steps| replay(setup, mutants, steps));
-                (
-                    Counts { schedules: 1, ..Counts::default() },
-                    Err(violation(minimized.err().unwrap_or(wrong))),
-                )
-            }
-        }
+    seeds::caught(seed, || match check_seed(seed, mutants) {
+        Ok(counts) => (counts, Ok(())),
+        Err(broken) => (Counts { schedules: 1, ..Counts::default() }, Err(violation(broken))),
     })
 }
 
+fn check_seed(seed: u64, mutants: Mutants) -> Result<Counts, Broken> {
+    let mut dice = Dice::new(seed);
+    let setup = Setup::sample(&mut dice);
+    let _limits = Lowered::new(|_| setup.limit);
+    let mut steps = Vec::new();
+    explore(setup, mutants, &mut dice, &mut steps).map_err(|broken| {
+        let minimized =
+            first_violation(steps, &setup, |steps| replay(setup, mutants, steps).map_err(of_shard));
+        minimized.err().unwrap_or_else(|| of_shard(broken))
+    })
+}
+
+fn of_shard((oracle, predicate): Broken) -> Broken {
+    (oracle, statement!("the {shard} {predicate}", shard = Party("shard"), predicate))
+}
+
 /// Takes random steps that fit the shard's state, and records them in `steps`.
-fn explore(setup: Setup, mutants: Mutants, dice: &mut Dice, steps: &mut Vec<Step>) -> Result<Counts, Wrong> {
+fn explore(setup: Setup, mutants: Mutants, dice: &mut Dice, steps: &mut Vec<Step>) -> Result<Counts, Broken> {
     let mut shard = Shard::new(setup, mutants)?;
     let mut generator = Generator::new(dice);
     for number in 0..STEPS {
@@ -84,7 +91,7 @@ fn explore(setup: Setup, mutants: Mutants, dice: &mut Dice, steps: &mut Vec<Step
     Ok(shard.counts)
 }
 
-fn replay(setup: Setup, mutants: Mutants, steps: &[Step]) -> Result<(), Wrong> {
+fn replay(setup: Setup, mutants: Mutants, steps: &[Step]) -> Result<(), Broken> {
     let mut shard = Shard::new(setup, mutants)?;
     steps.iter().try_for_each(|step| shard.take(step))?;
     shard.settle()
@@ -95,6 +102,7 @@ mod tests {
     use eraft_base::mutants::MutantId;
 
     use super::*;
+    use crate::shards::words::assert_readable;
 
     #[test]
     fn transaction_scheduler_passes_correct_code() {
@@ -110,12 +118,11 @@ mod tests {
             (MutantId::LeaseLastWaiterFirst, "txn.fairness"),
             (MutantId::WatchTrimDropsEvent, "watch.events"),
         ] {
-            let found = (0..1_000).find_map(|seed| run_seed(seed, Mutants::with(mutant)).1);
-            assert_eq!(
-                found.as_ref().map(|found| &found.violation.oracle[..]),
-                Some(oracle),
-                "{mutant:?}: {found:?}"
-            );
+            let found = (0..1_000).find_map(|seed| check_seed(seed, Mutants::with(mutant)).err());
+            let (found, statement) = found.unwrap_or_else(|| panic!("{mutant:?} is not detected"));
+            assert_eq!(found, oracle, "{mutant:?}: {statement}");
+            assert_readable(&statement);
+            assert!(statement.diagnosis().generated_inputs.len() > 1, "{mutant:?}: {statement}");
         }
     }
 }

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use eraft_machine::txn::{keys_of, operations_of};
 use eraft_proto::txn::{self as pb, Action, Failure, step::Kind};
 
-use super::stored::{Key, Stored};
+use super::stored::{self, Stored};
+use super::words;
 use super::workload::{KEYS, REMOTE_LEASES};
-use crate::shards::clients::Wrong;
+use crate::diagnosis::Key;
+use crate::shards::Broken;
 
 pub(super) fn writes(transaction: &pb::Transaction, key: &[u8]) -> bool {
     operations_of(transaction).any(|it| it.key == key && !matches!(it.action(), Action::Get | Action::Attach))
@@ -41,15 +43,22 @@ impl Applied<'_> {
     }
 
     /// Checks the result of evaluating the comparisons of `transaction`.
-    pub fn check_holds(&self, transaction: &pb::Transaction, holds: bool) -> Result<(), Wrong> {
+    pub fn check_holds(&self, transaction: &pb::Transaction, holds: bool) -> Result<(), Broken> {
         let expected =
             transaction.compares.iter().all(|compare| self.before.key(&compare.key).state.satisfies(compare));
-        require!(holds == expected, "txn.serializable", "the comparison is {holds}, but must be {expected}");
+        require!(
+            holds == expected,
+            "txn.serializable",
+            "finds the condition {condition} to be {actual}, but it is {expected}",
+            condition = words::condition(transaction),
+            actual = holds.to_string(),
+            expected = expected.to_string()
+        );
         Ok(())
     }
 
     /// Checks the results of evaluating `branch`.
-    pub fn check_outcome(&self, branch: Branch<'_>, outcome: &pb::Outcome) -> Result<(), Wrong> {
+    pub fn check_outcome(&self, branch: Branch<'_>, outcome: &pb::Outcome) -> Result<(), Broken> {
         let mut attachments =
             branch.operations.iter().filter(|operation| operation.action() == Action::Attach);
         let has_leases = attachments.all(|attachment| self.before.is_live(attachment.lease, self.clock_ms()));
@@ -57,8 +66,14 @@ impl Applied<'_> {
         require!(
             outcome.failure() == expected,
             "lease.expires",
-            "a branch fails with {:?}, expected {expected:?}",
-            outcome.failure()
+            "answers a transaction with {actual} instead of {expected}; {cause}",
+            actual = words::outcome(outcome.failure()),
+            expected = words::outcome(expected),
+            cause = if has_leases {
+                "all of its leases are live"
+            } else {
+                "it uses a lease that has expired or never existed"
+            }
         );
         for key in KEYS {
             let mut state = self.before.key(key.as_bytes()).state;
@@ -72,8 +87,10 @@ impl Applied<'_> {
                 require!(
                     is_same,
                     "txn.serializable",
-                    "{:?} {key} returns {item:?}, expected {expected:?}",
-                    operation.action()
+                    "answers the operation {operation} with {actual} instead of {expected}",
+                    operation = words::operation(operation),
+                    actual = words::item(item),
+                    expected = words::key_state(&expected)
                 );
             }
         }
@@ -81,7 +98,7 @@ impl Applied<'_> {
     }
 
     /// Checks all changes of an entry that has committed `branch`, which may be empty.
-    pub fn check(&self, branch: Branch<'_>) -> Result<(), Wrong> {
+    pub fn check(&self, branch: Branch<'_>) -> Result<(), Broken> {
         for key in KEYS {
             self.check_key(key, branch)?;
             self.check_queue(key)?;
@@ -90,7 +107,7 @@ impl Applied<'_> {
         self.after.check()
     }
 
-    fn check_key(&self, name: &str, branch: Branch<'_>) -> Result<(), Wrong> {
+    fn check_key(&self, name: &str, branch: Branch<'_>) -> Result<(), Broken> {
         let key = name.as_bytes();
         let old = self.before.key(key);
         let new = self.after.key(key);
@@ -98,10 +115,20 @@ impl Applied<'_> {
         require!(
             new == old || !is_locked,
             "txn.serializable",
-            "{name} changes from {old:?} to {new:?} while a prepared transaction locks it"
+            "changes key {key} from {expected} to {actual} while a prepared transaction locks the key",
+            key = Key(key),
+            expected = words::stored_key(&old),
+            actual = words::stored_key(&new)
         );
         let has_risen = new == old || new.state.value.is_none() || new.state.version > old.state.version;
-        require!(has_risen, "version.rises", "{name} changes from {old:?} to {new:?}");
+        require!(
+            has_risen,
+            "version.rises",
+            "changes key {key} from {old} to {actual} without raising its version",
+            key = Key(key),
+            old = words::stored_key(&old),
+            actual = words::stored_key(&new)
+        );
 
         let mut expected = old;
         for operation in branch.operations.iter().filter(|operation| operation.key == key) {
@@ -118,18 +145,30 @@ impl Applied<'_> {
         // Any other change is an expiry, a new holder of a free lock, or both.
         let oracle = if branch.operations.is_empty() { "lease.not_early" } else { "txn.serializable" };
         let is_free = expected.state.value.is_none() || self.is_due(&expected);
-        require!(is_free, oracle, "at {} ms, {name} is {new:?}, expected {expected:?}", self.clock_ms());
+        require!(
+            is_free,
+            oracle,
+            "leaves key {key} with {actual} instead of {expected} at {clock_ms} ms",
+            key = Key(key),
+            actual = words::stored_key(&new),
+            expected = words::stored_key(&expected),
+            clock_ms = self.clock_ms()
+        );
         let next = self.candidates(key).into_iter().find(|lease| self.after.is_live(*lease, self.clock_ms()));
         let is_handed_over = next == Some(new.state.lease) && new.state.created > self.before.state.version;
         require!(
             new.state.value.is_none() || is_handed_over,
             "txn.fairness",
-            "the free lock {name} becomes {new:?}, but its next waiter is {next:?}"
+            "sets the free key {key} to {actual}, but only a new lock for the oldest live waiter may take \
+             it, and that is {expected}",
+            key = Key(key),
+            actual = words::stored_key(&new),
+            expected = words::leases(next.as_slice())
         );
         Ok(())
     }
 
-    fn is_due(&self, key: &Key) -> bool {
+    fn is_due(&self, key: &stored::Key) -> bool {
         match key.state.lease {
             0 => (1..self.clock_ms()).contains(&key.deadline_ms),
             lease @ REMOTE_LEASES.. => self.released.contains(&lease),
@@ -150,7 +189,7 @@ impl Applied<'_> {
     }
 
     /// Waiters keep their order, and leave the queue only with the lock or without a lease.
-    fn check_queue(&self, name: &str) -> Result<(), Wrong> {
+    fn check_queue(&self, name: &str) -> Result<(), Broken> {
         let key = name.as_bytes();
         let old = self.before.waiting(key);
         let new = self.after.waiting(key);
@@ -160,11 +199,20 @@ impl Applied<'_> {
         };
         let mut expected = self.candidates(key);
         expected.retain(|lease| new.contains(lease) || must_stay(lease));
-        require!(new == expected, "txn.fairness", "the queue of {name} changes from {old:?} to {new:?}");
+        require!(
+            new == expected,
+            "txn.fairness",
+            "changes the waiters for lock {key} from {old} to {actual} instead of {expected}; live waiters \
+             must keep their order",
+            key = Key(key),
+            old = words::leases(&old),
+            actual = words::leases(&new),
+            expected = words::leases(&expected)
+        );
         Ok(())
     }
 
-    fn check_leases(&self) -> Result<(), Wrong> {
+    fn check_leases(&self) -> Result<(), Broken> {
         let clock_ms = self.clock_ms();
         for (id, old) in &self.before.leases {
             let is_revoked = *self.kind == Kind::Revoke(*id);
@@ -172,26 +220,47 @@ impl Applied<'_> {
                 && self.before.is_live(*id, clock_ms);
             if let Some(new) = self.after.leases.get(id).filter(|new| !new.has_ended) {
                 let deadline_ms = if is_renewed { clock_ms + old.ttl_ms } else { old.deadline_ms };
-                let is_right = new.deadline_ms == deadline_ms && !old.has_ended && !is_revoked;
-                require!(is_right, "lease.expires", "at {clock_ms} ms, {old:?} becomes {new:?}");
+                require!(
+                    !old.has_ended,
+                    "lease.expires",
+                    "revives lease {id} at {clock_ms} ms, although it had ended"
+                );
+                require!(!is_revoked, "lease.expires", "keeps lease {id} alive, although it is revoked");
+                require!(
+                    new.deadline_ms == deadline_ms,
+                    "lease.expires",
+                    "sets the deadline of lease {id} to {actual} ms instead of {expected} ms; the lease \
+                     clock is at {clock_ms} ms, and the lease's TTL is {ttl_ms} ms",
+                    actual = new.deadline_ms,
+                    expected = deadline_ms,
+                    ttl_ms = old.ttl_ms
+                );
             } else if !old.has_ended {
                 require!(
                     is_revoked || old.deadline_ms < clock_ms,
                     "lease.not_early",
-                    "{old:?} ends at {clock_ms} ms"
+                    "ends lease {id} at {actual} ms, although it is not revoked and is valid through {expected} ms",
+                    actual = clock_ms,
+                    expected = old.deadline_ms
                 );
                 let is_needed = self.prepared.iter().any(|part| uses_lease(part, *id));
                 require!(
                     !is_needed,
                     "lease.expires",
-                    "lease {id} ends while a prepared transaction may give it a key"
+                    "ends lease {id} while a prepared transaction may still attach a key to it"
                 );
             }
         }
         for (key, record) in &self.after.records {
             let has_outlived =
                 (1..REMOTE_LEASES).contains(&record.lease) && !self.after.leases.contains_key(&record.lease);
-            require!(!has_outlived, "lease.expires", "{key:?} outlives its lease {}", record.lease);
+            require!(
+                !has_outlived,
+                "lease.expires",
+                "keeps key {key} although its lease {lease} no longer exists",
+                key = Key(key),
+                lease = record.lease
+            );
         }
         Ok(())
     }

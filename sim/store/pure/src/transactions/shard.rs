@@ -15,9 +15,14 @@ use prost::Message as _;
 use super::Counts;
 use super::rules::{Applied, Branch, uses_lease, writes};
 use super::stored::Stored;
+use super::words;
 use super::workload::{KEYS, REMOTE_LEASES, Setup, Step, Targets};
-use crate::shards::clients::Wrong;
+use crate::core::words::count;
+use crate::diagnosis::{Key, Value};
+use crate::reference::words::reply as reply_words;
+use crate::shards::Broken;
 use crate::shards::group::{Map, write};
+use crate::statement;
 
 /// Enough rounds to expire all leases of a run, even if an entry expires only one.
 const SETTLING_ROUNDS_MAX: usize = 200;
@@ -68,7 +73,7 @@ impl Shard {
     pub fn new(
         Setup { log_version, events_max, expired_max, .. }: Setup,
         mutants: Mutants,
-    ) -> Result<Self, Wrong> {
+    ) -> Result<Self, Broken> {
         let mut shard = Self {
             counts: Counts { schedules: 1, ..Counts::default() },
             machine: KvMachine::new(KvLimits::default(), mutants).expect("the default limits are valid"),
@@ -100,7 +105,7 @@ impl Shard {
         }
     }
 
-    pub fn take(&mut self, step: &Step) -> Result<(), Wrong> {
+    pub fn take(&mut self, step: &Step) -> Result<(), Broken> {
         let kind = match step.clone() {
             // The lease's own shard would have made the transaction fail.
             Step::Execute(part) | Step::Prepare { part, .. }
@@ -156,7 +161,7 @@ impl Shard {
     }
 
     /// Finishes all transactions and lets time pass. Everything with a lease or a deadline must then disappear.
-    pub fn settle(&mut self) -> Result<(), Wrong> {
+    pub fn settle(&mut self) -> Result<(), Broken> {
         for id in Vec::from_iter(self.prepared.keys().copied()) {
             self.decide(id, Decision::Then)?;
         }
@@ -174,13 +179,20 @@ impl Shard {
             }
         }
         let Stored { records, leases, pending, .. } = &self.stored;
-        Err((
-            "lease.expires",
-            format!("minutes later, the shard still has {records:?}, {leases:?} and {pending:?}"),
-        ))
+        let expiring = records.iter().filter(|(_, record)| record.lease != 0 || record.deadline_ms != 0);
+        let leftover = statement!(
+            "still has {leases}, {keys} and {overdue} minutes after all deadlines have passed",
+            leases = words::leases(&Vec::from_iter(leases.keys().copied())),
+            keys = words::list(
+                expiring.map(|(key, _)| statement!("the expiring key {key}", key = Key(key))),
+                "no expiring key"
+            ),
+            overdue = count(pending.overdue.len(), "overdue deletion")
+        );
+        Err(("lease.expires", leftover))
     }
 
-    fn decide(&mut self, id: u64, wanted: Decision) -> Result<(), Wrong> {
+    fn decide(&mut self, id: u64, wanted: Decision) -> Result<(), Broken> {
         let succeeds =
             |outcome: &Option<pb::Outcome>| outcome.as_ref().is_some_and(|it| it.failure() == Failure::None);
         let prepared = self.prepared.get(&id);
@@ -201,13 +213,15 @@ impl Shard {
         require!(
             decision == expected,
             "txn.serializable",
-            "the primary reports {decision:?} for transaction {id}, expected {expected:?}"
+            "reports {actual} for transaction {id}, but as its primary has decided on {expected}",
+            actual = words::decision(decision),
+            expected = words::decision(expected)
         );
         Ok(())
     }
 
     /// Deletes keys of `lease` if it may have ended, and removes it once the shard reports that none is left.
-    fn release(&mut self, lease: u64) -> Result<(), Wrong> {
+    fn release(&mut self, lease: u64) -> Result<(), Broken> {
         if lease < REMOTE_LEASES && !self.stored.leases.get(&lease).is_some_and(|lease| lease.has_ended) {
             return Ok(());
         }
@@ -220,33 +234,37 @@ impl Shard {
         require!(
             !has_key && !may_get_key,
             "lease.expires",
-            "the shard reports that no key of lease {lease} is left or prepared, but one is"
+            "reports that all keys of the ended lease {lease} are deleted, although {cause}",
+            cause =
+                if has_key { "it still stores one" } else { "a prepared transaction may still write one" }
         );
         self.enter(Kind::Remove(list(lease))).map(drop)
     }
 
-    fn watch(&mut self, prefix: &'static str) -> Result<(), Wrong> {
+    fn watch(&mut self, prefix: &'static str) -> Result<(), Broken> {
         self.enter(Kind::Track(pb::Track { prefix: Some(prefix.into()), ..Default::default() }))?;
         let cursor = history_for(&self.stored.state, prefix.as_bytes(), self.mutants)
             .and_then(|history| history.next_event);
-        let cursor =
-            cursor.ok_or_else(|| ("watch.events", format!("the shard keeps no events for `{prefix}`")))?;
+        let cursor = cursor.ok_or_else(|| {
+            ("watch.events", statement!("keeps no events for a new watch of the prefix {prefix:?}"))
+        })?;
         self.watches.push(Watch { prefix, cursor, missed: Vec::new() });
         Ok(())
     }
 
     /// Each watch must get all changes since its cursor, or learn that they are gone.
-    fn poll(&mut self) -> Result<(), Wrong> {
+    fn poll(&mut self) -> Result<(), Broken> {
         for Watch { prefix, mut cursor, mut missed } in std::mem::take(&mut self.watches) {
             loop {
                 let page = events_after(&self.map, &self.stored.state, cursor, self.mutants);
                 let pb::Events { events, next } =
-                    page.map_err(|error| ("watch.events", error.to_string()))?;
+                    page.map_err(|error| ("watch.events", statement!("cannot read its events: {error}")))?;
                 let Some(next) = next else {
                     require!(
                         self.may_lose_events,
                         "watch.events",
-                        "the events of `{prefix}` are gone without a reason"
+                        "tells a watch of the prefix {prefix:?} that its events are gone, although no \
+                         history has overflowed or been deleted"
                     );
                     break;
                 };
@@ -258,7 +276,16 @@ impl Shard {
                     }
                 }
                 if next.number <= cursor.number {
-                    require!(missed.is_empty(), "watch.events", "a watch of `{prefix}` misses {missed:?}");
+                    require!(
+                        missed.is_empty(),
+                        "watch.events",
+                        "gives a watch of the prefix {prefix:?} no event for {changes}, and does not report a gap",
+                        changes = Vec::from_iter(missed.iter().map(|(key, value)| statement!(
+                            "the change of key {key} to {value}",
+                            key = Key(key),
+                            value = Value(value.as_ref())
+                        )))
+                    );
                     self.watches.push(Watch { prefix, cursor: next, missed });
                     break;
                 }
@@ -269,7 +296,13 @@ impl Shard {
     }
 
     /// Applies and checks one entry. Its result is empty if it has to wait for a lock.
-    fn enter(&mut self, kind: Kind) -> Result<pb::StepResult, Wrong> {
+    fn enter(&mut self, kind: Kind) -> Result<pb::StepResult, Broken> {
+        self.apply(&kind).map_err(|(oracle, predicate)| {
+            (oracle, statement!("applies {entry} and {predicate}", entry = words::entry(&kind), predicate))
+        })
+    }
+
+    fn apply(&mut self, kind: &Kind) -> Result<pb::StepResult, Broken> {
         self.counts.entries += 1;
         let step = pb::Step { stamp: Some(self.stamp), idempotency: None, kind: Some(kind.clone()) };
         let command = kv::Command {
@@ -279,7 +312,8 @@ impl Shard {
         };
         let at = Position { index: Index(self.counts.entries), term: Term(self.stamp.term) };
         let applied = self.machine.apply(&self.map, at, &command.encode_to_vec());
-        let (batch, reply) = applied.map_err(|error| ("txn.serializable", error.to_string()))?;
+        let (batch, reply) =
+            applied.map_err(|error| ("txn.serializable", statement!("cannot read its state: {error}")))?;
         let result = match reply {
             KvReply::Mutation(kv::MutationResult { result: Some(Did::Step(result)), .. }) => *result,
             KvReply::Refused { reason: RefusedReason::RefusedLocked, .. }
@@ -287,7 +321,14 @@ impl Shard {
             {
                 return Ok(pb::StepResult::default());
             }
-            other => return Err(("txn.locks_end", format!("the reply to {kind:?} is {other:?}"))),
+            other => {
+                let unexpected = statement!(
+                    "answers with {actual}, while it has {prepared}",
+                    actual = reply_words(&other),
+                    prepared = count(self.prepared.len(), "prepared transaction")
+                );
+                return Err(("txn.locks_end", unexpected));
+            }
         };
         write(&mut self.map, batch);
         let before = std::mem::replace(&mut self.stored, Stored::of(&self.map));
@@ -298,9 +339,12 @@ impl Shard {
         require!(
             (from_ms..=from_ms + waited_ms).contains(&to_ms),
             "lease.not_early",
-            "the lease clock goes from {from_ms} to {to_ms} ms in {waited_ms} ms"
+            "moves its lease clock from {from_ms} ms to {actual} ms, although {waited_ms} ms have passed, \
+             so the clock must be {expected}",
+            actual = to_ms,
+            expected = format!("from {from_ms} to {} ms", from_ms + waited_ms)
         );
-        self.check_entry(&kind, &result, &before)?;
+        self.check_entry(kind, &result, &before)?;
         for key in KEYS {
             let value = self.stored.key(key.as_bytes()).state.value;
             if value != before.key(key.as_bytes()).state.value {
@@ -311,7 +355,7 @@ impl Shard {
         Ok(result)
     }
 
-    fn check_entry(&mut self, kind: &Kind, result: &pb::StepResult, before: &Stored) -> Result<(), Wrong> {
+    fn check_entry(&mut self, kind: &Kind, result: &pb::StepResult, before: &Stored) -> Result<(), Broken> {
         let finished = match kind {
             Kind::Decide(decide) | Kind::Resolve(decide) => self
                 .prepared
@@ -365,14 +409,15 @@ impl Shard {
 fn check_unlocked<'a>(
     transaction: &pb::Transaction,
     holders: impl Iterator<Item = &'a Prepared>,
-) -> Result<(), Wrong> {
+) -> Result<(), Broken> {
     for Prepared { part, .. } in holders {
         let mut shared = keys_of(transaction).filter(|key| keys_of(part).any(|locked| locked == *key));
         if let Some(key) = shared.find(|key| writes(transaction, key) || writes(part, key)) {
-            return Err((
-                "txn.serializable",
-                format!("a transaction uses {} although another one has locked it", key.escape_ascii()),
-            ));
+            let conflict = statement!(
+                "lets it use key {key}, although a prepared transaction has a conflicting lock on that key",
+                key = Key(key)
+            );
+            return Err(("txn.serializable", conflict));
         }
     }
     Ok(())

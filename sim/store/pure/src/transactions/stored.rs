@@ -7,8 +7,11 @@ use eraft_machine::txn::histories;
 use eraft_proto::txn::{self as pb, Decision};
 use prost::Message;
 
+use super::words::{self, list};
+use crate::core::words::count;
+use crate::diagnosis;
 use crate::reference::transaction::KeyState;
-use crate::shards::clients::Wrong;
+use crate::shards::Broken;
 use crate::shards::group::Map;
 
 /// A user's key. The default is a missing one.
@@ -89,20 +92,21 @@ impl Stored {
         self.leases.get(&lease).is_some_and(|lease| !lease.has_ended && lease.deadline_ms >= clock_ms)
     }
 
-    pub fn check(&self) -> Result<(), Wrong> {
+    pub fn check(&self) -> Result<(), Broken> {
         require!(
             self.values.keys().eq(self.records.keys()),
             "version.rises",
-            "the keys {:?} have the records {:?}",
-            self.values,
-            self.records
+            "has version records for {actual}, but values for {expected}",
+            actual = list(self.records.keys().map(diagnosis::Key), "no key"),
+            expected = list(self.values.keys().map(diagnosis::Key), "no key")
         );
         let undecided = self.pending.claims.iter().filter(|claim| claim.decision() == Decision::None).count();
         require!(
             self.prepared == undecided,
             "txn.locks_end",
-            "{undecided} prepared transactions have {} records",
-            self.prepared
+            "stores the writes of {actual}, but holds locks for {expected}",
+            actual = count(self.prepared, "prepared transaction"),
+            expected = undecided
         );
         let events: u64 = histories(&self.state)
             .map(|history| history.next_event.unwrap_or_default().number - history.first_event)
@@ -110,8 +114,9 @@ impl Stored {
         require!(
             self.events == events,
             "watch.events",
-            "the histories have {events} events, but {} are stored",
-            self.events
+            "stores {actual}, but its event histories list {expected}",
+            actual = count(self.events as usize, "watch event"),
+            expected = events
         );
         self.check_counters()?;
         self.check_expiry()?;
@@ -119,7 +124,7 @@ impl Stored {
     }
 
     /// The leader and the entries skip work whose counter is 0.
-    fn check_counters(&self) -> Result<(), Wrong> {
+    fn check_counters(&self) -> Result<(), Broken> {
         let expiring_keys = self.records.values().filter(|record| record.deadline_ms != 0).count();
         let queues = self.queues.values().filter(|queue| queue.next_open_ms != 0).count();
         for (name, counted, actual) in [
@@ -132,21 +137,24 @@ impl Stored {
             require!(
                 counted == actual as u64,
                 "lease.expires",
-                "the shard counts {counted} {name}, but has {actual}"
+                "has {actual} in its counter of {name}, but stores {expected}",
+                actual = counted,
+                expected = actual
             );
         }
         Ok(())
     }
 
     /// The leader finds whatever has to end through the index of the leases' keys and the expiry queue.
-    fn check_expiry(&self) -> Result<(), Wrong> {
+    fn check_expiry(&self) -> Result<(), Broken> {
         let leased = self.records.iter().filter(|(_, record)| record.lease != 0);
         let leased: BTreeSet<_> = leased.map(|(key, record)| (record.lease, key.clone())).collect();
         require!(
             leased == self.members,
             "lease.expires",
-            "the leases have the keys {leased:?}, but their index has {:?}",
-            self.members
+            "lists {actual} in its index of leased keys, but stores {expected}",
+            actual = words::keys_of_leases(&self.members),
+            expected = words::keys_of_leases(&leased)
         );
         let is_queued = |time_ms, kind: &[u8], name: &[u8]| {
             self.expiries.contains(&(time_ms, [kind, name].concat().into()))
@@ -157,39 +165,50 @@ impl Stored {
             require!(
                 is_in_time || is_overdue,
                 "lease.expires",
-                "{key:?} with {record:?} is not queued for its deadline"
+                "has no entry in its expiry queue for key {key} by the key's deadline of {deadline_ms} ms",
+                key = diagnosis::Key(key),
+                deadline_ms = record.deadline_ms
             );
         }
         for (id, lease) in &self.leases {
             require!(
                 is_queued(lease.queued_ms, b"l", &id.to_be_bytes()),
                 "lease.expires",
-                "{lease:?} is not queued for expiry"
+                "has no entry in its expiry queue for lease {id}, whose deadline is {deadline_ms} ms",
+                deadline_ms = lease.deadline_ms
             );
         }
         let skipped = self.expiries.first().filter(|(time_ms, _)| *time_ms < self.state.due_ms);
         require!(
             skipped.is_none(),
             "lease.expires",
-            "the next expiry starts at {} ms, after {skipped:?}",
-            self.state.due_ms
+            "plans its next expiry for {actual} ms, but its expiry queue has an entry for {expected} ms",
+            actual = self.state.due_ms,
+            expected = skipped.map(|(time_ms, _)| *time_ms)
         );
         Ok(())
     }
 
-    fn check_queues(&self) -> Result<(), Wrong> {
+    fn check_queues(&self) -> Result<(), Broken> {
         let mut waiting = Vec::new();
         for (key, queue) in &self.queues {
             let is_taken = self.values.contains_key(key) || queue.open_until_ms != 0;
-            require!(is_taken, "txn.locks_end", "the lock {key:?} is free, but has {queue:?}");
+            require!(
+                is_taken,
+                "txn.locks_end",
+                "leaves lock {key} free, but keeps its queue, which has {waiters}",
+                key = diagnosis::Key(key),
+                waiters = words::leases(&self.waiting(key))
+            );
             waiting.extend(self.waiting(key).into_iter().map(|lease| (lease, key.clone())));
         }
         waiting.sort();
         require!(
             waiting.iter().eq(&self.waiters),
             "txn.locks_end",
-            "the queues have {waiting:?}, but the waiters are {:?}",
-            self.waiters
+            "has waiter records of {actual}, but its lock queues have {expected}",
+            actual = words::keys_of_leases(&self.waiters),
+            expected = words::keys_of_leases(&waiting)
         );
         Ok(())
     }

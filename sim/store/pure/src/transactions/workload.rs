@@ -6,6 +6,7 @@ use bytes::Bytes;
 use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
 use eraft_proto::txn::{Action, Compare, Decision, Operation, Transaction, compare::Expected};
 
+use super::words;
 use crate::core::dice::Dice;
 
 pub(super) const KEYS: [&str; 3] = ["a", "ab", "b"];
@@ -36,6 +37,19 @@ impl Setup {
     }
 }
 
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a new shard starts at log version {}", self.log_version)?;
+        let limits = [
+            ("the events in a history", self.events_max),
+            ("the expiries in one entry", self.expired_max),
+            ("other pages and batches", self.limit.map_or(0, u64::from)),
+        ];
+        let mut lowered = limits.into_iter().filter(|(_, limit)| *limit != 0);
+        lowered.try_for_each(|(what, limit)| write!(f, "; {what} are limited to {limit}"))
+    }
+}
+
 /// One step of a run. It is skipped if no correct client or leader would take it in the current state.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -59,44 +73,41 @@ pub(super) enum Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Execute(transaction) => write!(f, "execute {}", words(transaction)),
+            Self::Execute(transaction) => {
+                write!(f, "a client executes a transaction: {}", words::transaction(transaction))
+            }
             Self::Prepare { id, is_primary, part } => {
                 let role = if *is_primary { "primary" } else { "secondary" };
-                write!(f, "prepare transaction {id} as its {role} shard: {}", words(part))
+                write!(
+                    f,
+                    "a coordinator prepares transaction {id} at this shard as its {role}: {}",
+                    words::transaction(part)
+                )
             }
-            Self::Decide { id, decision } => write!(f, "decide transaction {id}: {decision:?}"),
-            Self::Forget(id) => write!(f, "forget transaction {id}"),
-            Self::Grant { lease, ttl_ms } => write!(f, "grant lease {lease} for {ttl_ms} ms"),
-            Self::Renew(lease) => write!(f, "renew lease {lease}"),
-            Self::Revoke(lease) => write!(f, "revoke lease {lease}"),
-            Self::Release(lease) => write!(f, "delete the keys of the ended lease {lease}"),
-            Self::Acquire { key, lease } => write!(f, "lease {lease} requests the lock {key}"),
+            Self::Decide { id, decision } => {
+                write!(f, "the coordinator of transaction {id} asks for {}", words::decision(*decision))
+            }
+            Self::Forget(id) => write!(f, "the coordinator lets the primary forget transaction {id}"),
+            Self::Grant { lease, ttl_ms } => write!(f, "a client gets lease {lease} for {ttl_ms} ms"),
+            Self::Renew(lease) => write!(f, "a client renews lease {lease}"),
+            Self::Revoke(lease @ REMOTE_LEASES..) | Self::Release(lease @ REMOTE_LEASES..) => {
+                write!(
+                    f,
+                    "another shard's lease {lease} has ended, and that shard asks to delete the lease's keys"
+                )
+            }
+            Self::Revoke(lease) => write!(f, "a client revokes lease {lease}"),
+            Self::Release(lease) => {
+                write!(f, "the leader deletes the keys of lease {lease}, if it has ended")
+            }
+            Self::Acquire { key, lease } => write!(f, "a client requests lock {key:?} with lease {lease}"),
             Self::Wait(ms) => write!(f, "{ms} ms pass"),
-            Self::Tick => write!(f, "the leader expires what is due"),
-            Self::Failover => write!(f, "another node becomes leader"),
-            Self::Watch(prefix) => write!(f, "a watch of `{prefix}` starts"),
-            Self::Poll => write!(f, "the watches poll"),
+            Self::Tick => write!(f, "the leader proposes an expiry tick"),
+            Self::Failover => write!(f, "a node with a different clock becomes leader"),
+            Self::Watch(prefix) => write!(f, "a client starts to watch the prefix {prefix:?}"),
+            Self::Poll => write!(f, "all watches read their new events"),
             Self::Untrack(slot) => write!(f, "the leader deletes event history {slot}"),
         }
-    }
-}
-
-fn words(transaction: &Transaction) -> String {
-    let operation = |it: &Operation| match it.action() {
-        Action::Attach => None,
-        _ if it.lease != 0 => Some(format!("Put {} with lease {}", it.key.escape_ascii(), it.lease)),
-        _ if it.ttl_ms != 0 => Some(format!("Put {} for {} ms", it.key.escape_ascii(), it.ttl_ms)),
-        action => Some(format!("{action:?} {}", it.key.escape_ascii())),
-    };
-    let branch =
-        |operations: &[Operation]| operations.iter().filter_map(operation).collect::<Vec<_>>().join(", ");
-    let then = branch(&transaction.then);
-    let otherwise = branch(&transaction.otherwise);
-    match transaction.compares.first() {
-        Some(Compare { key, expected: Some(expected) }) => {
-            format!("if {} has {expected:?} then [{then}] else [{otherwise}]", key.escape_ascii())
-        }
-        _ => format!("[{then}]"),
     }
 }
 

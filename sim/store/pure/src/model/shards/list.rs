@@ -17,7 +17,7 @@ pub(in crate::model) fn spec(model: Shards) -> Spec<Shards> {
         ("appends", model.appends),
     ];
     let explain = |model: &Shards, state: &State| match &state.broken {
-        Some((_, message)) => message.clone(),
+        Some((_, message)) => message.to_string(),
         None => judge::settled(&state.cluster.seen, state.cluster.controllers.latest())
             .map_or_else(|(_, message)| message, |()| format!("{} commands were given", model.name)),
     };

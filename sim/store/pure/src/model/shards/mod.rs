@@ -32,7 +32,8 @@ use stateright::{Model, Property};
 
 use super::Brake;
 use super::shared::Shared;
-use crate::shards::clients::{Request, Wants, Wrong};
+use crate::shards::Broken;
+use crate::shards::clients::{Request, Wants};
 use crate::shards::cluster::{Cluster, Served, place_of};
 use crate::shards::group::is_whole;
 use crate::shards::judge;
@@ -96,7 +97,7 @@ pub struct State {
     appended: u64,
     /// Commands that operators have given.
     changed: usize,
-    broken: Option<(&'static str, String)>,
+    broken: Option<Broken>,
 }
 
 /// A transition of the model.
@@ -233,13 +234,13 @@ impl Shards {
     /// them.
     fn is_settled(&self, state: &State) -> bool {
         state.changed == (self.changes)().len()
-            && judge::settled(&state.cluster.seen, state.cluster.controllers.latest()).is_ok()
+            && judge::check_settled(&state.cluster.seen, state.cluster.controllers.latest()).is_ok()
     }
 
     /// Applies an entry of the group at `place`. Returns whether it changed anything.
-    fn enter(&self, cluster: &mut Cluster, place: usize, operation: Operation) -> Result<bool, Wrong> {
+    fn enter(&self, cluster: &mut Cluster, place: usize, operation: Operation) -> Result<bool, Broken> {
         let index = cluster.seen[place].group.index;
-        let entered = cluster.enter(place, operation)?;
+        let entered = cluster.checked_enter(place, operation)?;
         cluster.seen[place].group.index = index;
         Ok(entered.wrote)
     }
@@ -257,7 +258,7 @@ impl Shards {
         }
     }
 
-    fn step(&self, state: &mut State, action: Action) -> Result<bool, Wrong> {
+    fn step(&self, state: &mut State, action: Action) -> Result<bool, Broken> {
         let mut cluster = Cluster::clone(&state.cluster);
         let mut mail = BTreeSet::clone(&state.mail);
         let did = match action {
@@ -267,7 +268,7 @@ impl Shards {
                 let index = cluster.seen[source].group.index;
                 // An append changes two pairs. With smaller chunks, it puts off the cutover and needs a round of its own.
                 let pairs_max = if self.name == "shards.live" { 1 } else { PAIRS_MAX };
-                let (answer, wrote) = cluster.answer(source, question, pairs_max, None)?;
+                let (answer, wrote) = cluster.checked_answer(source, question, pairs_max, None)?;
                 cluster.seen[source].group.index = index;
                 // Each cursor of a live copy has several possible chunks. The one that was inserted stays in the mail as
                 // a stale chunk, and more of them would only multiply the states.
@@ -282,7 +283,7 @@ impl Shards {
                 Some(operation) => self.enter(&mut cluster, place, operation)?,
                 None => false,
             },
-            Action::Follow(place) => match cluster.next_config(place, false)? {
+            Action::Follow(place) => match cluster.checked_next_config(place, false)? {
                 Some(operation) => self.enter(&mut cluster, place, operation)?,
                 None => false,
             },
@@ -297,7 +298,7 @@ impl Shards {
             }
             Action::Change => {
                 let change = (self.changes)().swap_remove(state.changed);
-                cluster.change(&change)?;
+                cluster.checked_change(&change)?;
                 state.changed += 1;
                 true
             }
@@ -305,7 +306,7 @@ impl Shards {
                 let wants = Wants::Append { sequence, acknowledged_below: 0 };
                 let request = Request { client: 1, shard: MOVING, wants };
                 let index = cluster.seen[place].group.index;
-                let served = cluster.serve(place, &request)?;
+                let served = cluster.checked_serve(place, &request)?;
                 if served != Served::Done {
                     cluster.seen[place].group.index = index;
                 }
@@ -320,7 +321,7 @@ impl Shards {
         // The group that serves the shard must have the value that clients expect.
         for place in 0..cluster.seen.len() {
             let request = Request { client: 1, shard: MOVING, wants: Wants::Read };
-            cluster.serve(place, &request)?;
+            cluster.checked_serve(place, &request)?;
         }
         self.note(&cluster, &mut mail);
         if mail != *state.mail {
@@ -331,7 +332,7 @@ impl Shards {
     }
 
     /// The state after the first configs, which all groups have adopted, with an open session of the client.
-    fn begin(&self) -> Result<State, Wrong> {
+    fn begin(&self) -> Result<State, Broken> {
         let mut cluster = Cluster::new(self.groups, self.shards, 0, self.mutants);
         for seen in &mut cluster.seen {
             (seen.group.until_pulled, seen.group.is_live) = (self.until_pulled, self.is_live());
@@ -339,17 +340,17 @@ impl Shards {
         let changes = (self.changes)();
         let given = if self.drops { self.begins_with } else { changes.len() };
         for change in &changes[..self.begins_with] {
-            cluster.change(change)?;
+            cluster.checked_change(change)?;
             for place in 0..cluster.seen.len() {
-                if let Some(operation) = cluster.next_config(place, false)? {
+                if let Some(operation) = cluster.checked_next_config(place, false)? {
                     self.enter(&mut cluster, place, operation)?;
                 }
             }
         }
         for change in &changes[self.begins_with..given] {
-            cluster.change(change)?;
+            cluster.checked_change(change)?;
         }
-        cluster.serve(0, &Request { client: 1, shard: MOVING, wants: Wants::Open })?;
+        cluster.checked_serve(0, &Request { client: 1, shard: MOVING, wants: Wants::Open })?;
         cluster.controllers.catch_up(usize::MAX);
         let mail = Shared::new(BTreeSet::new());
         Ok(State { cluster: Shared::new(cluster), mail, appended: 0, changed: given, broken: None })

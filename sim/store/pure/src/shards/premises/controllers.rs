@@ -7,9 +7,16 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery, Past, Source};
 use eraft_proto::ctrler::{self as pb, change::Change as Of};
 
-use crate::shards::clients::Wrong;
+use super::breaks;
+use crate::diagnosis::Statement;
+use crate::shards::Broken;
 use crate::shards::controllers::Controllers;
 use crate::shards::placement::must_be_refused;
+use crate::shards::words::{CONTROLLER, configs};
+use crate::statement;
+
+const RETENTION: &str = "the controller keeps exactly the configs that a group or the history still needs";
+const EFFECT: &str = "a valid command has exactly its documented effect, and an invalid one is rejected";
 
 /// The part of a config that operators choose.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +72,32 @@ impl Intent {
         let keeps_owners = matches!(change, Of::Update(_) | Of::Rollback(_));
         (new != old).then(|| Self { owners: new.owners.filter(|_| keeps_owners), ..new })
     }
+
+    /// The first difference from `expected`, as a predicate of the config.
+    fn difference(&self, expected: &Self) -> Statement {
+        let groups = |it: &Self| configs::located(it.groups.iter().map(|(group, at)| (*group, &at[..])));
+        if self.groups != expected.groups {
+            return statement!(
+                "lists {actual} instead of {expected}",
+                actual = groups(self),
+                expected = groups(expected)
+            );
+        }
+        let owners = self.owners.iter().flatten().zip(expected.owners.iter().flatten());
+        match owners.zip(0..).find(|((one, other), _)| one != other) {
+            Some(((actual, expected), shard)) => statement!(
+                "assigns shard {shard} to {actual} instead of {expected}",
+                shard = ShardId(shard),
+                actual = configs::group(*actual),
+                expected = configs::group(*expected)
+            ),
+            None => statement!(
+                "pins {actual} instead of {expected}",
+                actual = configs::pins(&self.pins),
+                expected = configs::pins(&expected.pins)
+            ),
+        }
+    }
 }
 
 /// The configs that the controllers must retain.
@@ -75,7 +108,7 @@ pub(in crate::shards) struct Retention {
     needs: BTreeMap<GroupId, ConfigNum>,
     oldest: ConfigNum,
     /// The first violation by a report.
-    broken: Option<Wrong>,
+    broken: Option<Broken>,
 }
 
 impl Retention {
@@ -84,7 +117,7 @@ impl Retention {
     }
 
     /// Checks the outcome of `change`, which was applied to `before`.
-    pub fn changed(&mut self, controllers: &Controllers, before: &Config, change: &Of) -> Result<(), Wrong> {
+    pub fn changed(&mut self, controllers: &Controllers, before: &Config, change: &Of) -> Result<(), Broken> {
         self.check_reports()?;
         let (retained, after) = (&controllers.configs[self.oldest.0 as usize..], controllers.latest());
         check_change(before, change, after, retained)?;
@@ -102,16 +135,19 @@ impl Retention {
     /// Checks the outcome of a group's report. The next entry or operator command returns a violation.
     pub fn reported(&mut self, controllers: &Controllers, report: pb::Report) {
         if self.broken.is_none() {
-            self.broken = self.check_report(controllers, report).err();
+            self.broken = self
+                .check_report(controllers, report)
+                .err()
+                .map(|(oracle, it)| (oracle, it.about(CONTROLLER)));
         }
     }
 
     /// Returns the first violation by a report.
-    pub fn check_reports(&self) -> Result<(), Wrong> {
+    pub fn check_reports(&self) -> Result<(), Broken> {
         self.broken.clone().map_or(Ok(()), Err)
     }
 
-    fn check_report(&mut self, controllers: &Controllers, report: pb::Report) -> Result<(), Wrong> {
+    fn check_report(&mut self, controllers: &Controllers, report: pb::Report) -> Result<(), Broken> {
         let (group, reached, latest) =
             (GroupId(report.group), ConfigNum(report.reached), controllers.latest());
         let Some(known) = self.needs.get(&group).copied() else { return Ok(()) };
@@ -132,21 +168,29 @@ impl Retention {
         self.oldest = ConfigNum(wanted.min().unwrap_or_default().clamp(self.oldest.0, self.oldest.0 + 64));
     }
 
-    fn check(&self, controllers: &Controllers) -> Result<(), Wrong> {
-        let expected = (self.oldest, controllers.latest().num);
-        let answer = controllers
-            .ask(&CtrlerQuery::Num(self.oldest), false)
-            .map_err(|what| ("ctrler.deterministic", what))?;
+    fn check(&self, controllers: &Controllers) -> Result<(), Broken> {
+        let latest = controllers.latest().num;
+        let answer =
+            controllers.checked_ask(&CtrlerQuery::Num(self.oldest), false).map_err(breaks(RETENTION))?;
+        let CtrlerAnswer::Config { config, oldest, latest: reported } = answer else {
+            unreachable!("the answer does not match the query")
+        };
         let stored = controllers.stored_configs();
-        require!(
-            matches!(answer, CtrlerAnswer::Config { config: Some(_), oldest, latest } if (oldest, latest) == expected)
-                && stored == expected.1.0 - expected.0.0 + 1,
-            "ctrler.compaction",
-            "the groups need {:?}, so the controllers must retain the configs {expected:?}, but they store {stored} and \
-             answer {answer:?}",
-            self.needs
+        if config.is_some()
+            && (oldest, reported) == (self.oldest, latest)
+            && stored == latest.0 - self.oldest.0 + 1
+        {
+            return Ok(());
+        }
+        let range = |first: ConfigNum, last: ConfigNum| statement!("configs {first} to {last}", first, last);
+        let mismatch = statement!(
+            "the controller reports {actual} and stores {stored} of them, but must keep exactly {expected}",
+            actual = range(oldest, reported),
+            expected = range(self.oldest, latest)
         );
-        Ok(())
+        let needs =
+            self.needs.iter().map(|(group, num)| format!("g{group} needs the configs from config {num} on"));
+        Err(breaks(RETENTION)(("ctrler.compaction", mismatch.evidence(needs))))
     }
 }
 
@@ -156,54 +200,77 @@ pub(super) fn check_change(
     change: &Of,
     after: &Config,
     retained: &[Config],
-) -> Result<(), Wrong> {
+) -> Result<(), Broken> {
     let expected = Intent::after(before, change, retained);
     let found = (after.num != before.num).then(|| Intent::of(after)).map(|found| Intent {
         owners: found.owners.filter(|_| expected.as_ref().is_some_and(|it| it.owners.is_some())),
         ..found
     });
-    require!(
-        found == expected,
-        "ctrler.refused",
-        "{change:?} turns config {} into {found:?}, expected {expected:?}",
-        before.num
+    let outcome = match (&found, &expected) {
+        (None, None) => return Ok(()),
+        _ if found == expected => return check_sources(before, after),
+        (None, Some(_)) => "rejects it, although it is valid".into(),
+        (Some(_), None) => statement!(
+            "creates config {num}, although the command is invalid or changes nothing",
+            num = after.num
+        ),
+        (Some(found), Some(expected)) => {
+            statement!(
+                "creates config {num}, which {difference}",
+                num = after.num,
+                difference = found.difference(expected)
+            )
+        }
+    };
+    let wrong = statement!(
+        "the controller gets a command to {command} at config {num} and {outcome}",
+        command = configs::change(change),
+        num = before.num,
+        outcome
     );
-    found.map_or(Ok(()), |_| check_sources(before, after))
+    Err(breaks(EFFECT)(("ctrler.refused", wrong)))
 }
 
 /// A shard's source is its last owner before the current one, and the config keeps the addresses of sources that left.
-pub(super) fn check_sources(before: &Config, after: &Config) -> Result<(), Wrong> {
+pub(super) fn check_sources(before: &Config, after: &Config) -> Result<(), Broken> {
     let mut departed = BTreeSet::new();
     for ((shard, was), is) in before.placements().zip(&after.shards) {
         let last_owner = was.owner.filter(|_| was.owner != is.owner);
         let expected = last_owner.map(|group| Source { group, epoch: was.epoch }).or(was.source);
-        require!(
+        premise!(
             is.source == expected,
             "shard.no_loss",
-            "config {}: shard {shard} has the source {:?}, expected {expected:?}",
-            after.num,
-            is.source
+            "a config names each shard's previous owner as the source of its data",
+            "the controller creates config {num}, in which the source of shard {shard} is {actual} instead of {expected}",
+            num = after.num,
+            shard,
+            actual = configs::source(is.source),
+            expected = configs::source(expected)
         );
         departed
             .extend(expected.map(|source| source.group).filter(|group| !after.groups.contains_key(group)));
     }
     let address = |group: &GroupId| before.groups.get(group).or(before.left.get(group));
-    require!(
+    premise!(
         after
             .left
             .iter()
             .map(|(group, at)| (group, Some(at)))
             .eq(departed.iter().map(|group| (group, address(group)))),
         "shard.no_loss",
-        "config {} lists the departed groups {:?}, expected {departed:?} at their last addresses",
-        after.num,
-        after.left
+        "a config keeps the addresses of departed groups that are still the source of a shard",
+        "the controller creates config {num}, which lists {actual} as departed instead of {expected}",
+        num = after.num,
+        actual = configs::listed(&after.left),
+        expected = configs::located(
+            departed.iter().map(|group| (*group, address(group).map_or(&[][..], |at| at.as_slice())))
+        )
     );
     Ok(())
 }
 
 /// Tries one of the invalid commands that the scheduler's operators never send.
-fn check_invalid_changes(controllers: &Controllers) -> Result<(), Wrong> {
+fn check_invalid_changes(controllers: &Controllers) -> Result<(), Broken> {
     let latest = controllers.latest();
     let group = |group, address: &str| pb::Group { group, addresses: vec![address.to_owned()] };
     let mut joined = latest.groups.iter().map(|(id, at)| (id.0, &at.as_slice()[0]));
@@ -214,9 +281,18 @@ fn check_invalid_changes(controllers: &Controllers) -> Result<(), Wrong> {
         (3, ..) => Of::Join(pb::Groups { groups: vec![group(0, "a:1")] }),
         _ => Of::Create(pb::Create { shards: 7 }),
     };
-    let accepted = controllers.accepts(change.clone());
-    require!(!accepted, "ctrler.refused", "{change:?} would be accepted at config {}", latest.num);
-    Ok(())
+    if !controllers.accepts(change.clone()) {
+        return Ok(());
+    }
+    let command = configs::change(&change);
+    let accepted = statement!(
+        "on a generated input, the controller would accept an invalid command to {command} at config {num}",
+        command,
+        num = latest.num
+    );
+    let input = format!("an operator asks the controller to {command}");
+    let rule = "the controller rejects group 0, a repeated group or address, and a new number of shards";
+    Err(breaks(rule)(("ctrler.refused", accepted.generated_inputs([input]))))
 }
 
 /// A group that has just advanced from config `earlier` to `reached` must not be taken back by a delayed report, and must
@@ -226,22 +302,37 @@ fn check_outdated_group(
     group: GroupId,
     earlier: ConfigNum,
     reached: ConfigNum,
-) -> Result<(), Wrong> {
+) -> Result<(), Broken> {
     for num in [earlier, controllers.latest().num.next()] {
         let report = pb::Report { group: group.0, reached: num.0, holds: false, ..pb::Report::default() };
-        require!(
-            !controllers.records(report),
-            "ctrler.compaction",
-            "group {group} has reached config {reached}, and a report of config {num} would be recorded"
-        );
+        if controllers.records(report) {
+            let recorded = statement!(
+                "on a generated input, the controller would record that {group} is at config {actual}, although it has \
+                 reported config {expected}",
+                group,
+                actual = num,
+                expected = reached
+            );
+            let input = format!("g{group} reports config {num} and no shard data");
+            let rule = "the controller ignores a report of an outdated config, or of one that does not exist";
+            return Err(breaks(rule)(("ctrler.compaction", recorded.generated_inputs([input]))));
+        }
     }
     if controllers.configs[reached.0 as usize].groups.contains_key(&group) {
-        let answer = controllers.ask(&CtrlerQuery::Next { after: earlier, group }, false);
-        require!(
-            matches!(answer, Ok(CtrlerAnswer::Next { past: Past::Lost(num), .. }) if num == reached),
-            "shard.no_loss",
-            "group {group} has reached config {reached}, and a copy of it at config {earlier} would be told {answer:?}"
-        );
+        let answer = controllers.checked_ask(&CtrlerQuery::Next { after: earlier, group }, false);
+        if !matches!(answer, Ok(CtrlerAnswer::Next { past: Past::Lost(num), .. }) if num == reached) {
+            let unwarned = statement!(
+                "on a generated input, the controller would not tell an outdated copy of {group} at config \
+                 {earlier} that the group has already reached config {reached}",
+                group,
+                earlier,
+                reached
+            );
+            let input = format!("g{group} asks for the config after config {earlier}");
+            let cause = answer.err().map(|(_, cause)| cause.to_string());
+            let rule = "the controller recognizes a group that was restored from an older copy";
+            return Err(breaks(rule)(("shard.no_loss", unwarned.generated_inputs([input]).evidence(cause))));
+        }
     }
     Ok(())
 }

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::shardkv::{Held, ShardReply, ShardState, Task, decode_cursor};
 use eraft_proto::shardkv::{self as pb, CopyPhase};
 
+use super::breaks;
 use super::migration::pairs;
-use crate::shards::clients::Wrong;
+use crate::reference::records;
+use crate::shards::Broken;
 use crate::shards::group::Group;
+use crate::shards::words;
+use crate::statement;
 
 /// The changed keys in the journal of `copy`, each with the number of its entry.
 fn journal<'a>(group: &'a Group, copy: &Held) -> BTreeMap<&'a [u8], u64> {
@@ -28,12 +33,24 @@ fn cursor_of(group: &Group, copy: &Held) -> Option<pb::CopyCursor> {
 }
 
 /// A copy has no reason to restart unless a group has lost data or a journal has overflowed.
-pub(super) fn check_no_restart(chunk: &pb::Chunk, reply: &ShardReply) -> Result<(), Wrong> {
+pub(super) fn check_no_restart(
+    group: GroupId,
+    shard: ShardId,
+    chunk: &pb::Chunk,
+    reply: &ShardReply,
+) -> Result<(), Broken> {
     let next = chunk.live.as_ref().and_then(|live| live.next.as_ref());
-    require!(
+    premise!(
         *reply != ShardReply::Done && next.is_none_or(|next| next.restarts == 0),
         "shard.no_loss",
-        "a live copy restarts at {next:?}, with the reply {reply:?}"
+        "a live migration restarts only after data loss or a journal overflow",
+        "{group} restarts the live migration of shard {shard}, because {cause}",
+        group,
+        shard,
+        cause = match reply {
+            ShardReply::Done => "its copy does not match the source's checksum at the cutover",
+            _ => "the source has asked for that",
+        }
     );
     Ok(())
 }
@@ -44,32 +61,43 @@ pub(super) fn check_copy(
     chunk: &pb::Chunk,
     (group, copy): (&Group, &Held),
     (source, original): (&Group, &Held),
-) -> Result<(), Wrong> {
+) -> Result<(), Broken> {
     let Some(cursor) = cursor_of(group, copy).filter(|_| copy.state == ShardState::Pulling) else {
         return Ok(());
     };
-    require!(
+    premise!(
         chunk.live.as_ref().is_some_and(|live| live.next.as_ref() == Some(&cursor)),
         "shard.no_loss",
-        "group {} has inserted a chunk of shard {} that does not lead to {cursor:?}",
-        group.id,
-        copy.shard
+        "a chunk of a live migration is inserted only at the cursor for which it was read",
+        "{group} inserts a chunk of shard {shard} out of order: its live migration is then at {actual}, but \
+         the chunk ends at {expected}",
+        group = group.id,
+        shard = copy.shard,
+        actual = words::cursor(&cursor),
+        expected = chunk.live.as_ref().and_then(|live| live.next.as_ref()).map(words::cursor)
     );
     let changes = journal(source, original);
     let ours: BTreeMap<_, _> = pairs(group, copy).collect();
     let theirs: BTreeMap<_, _> = pairs(source, original).collect();
     let is_passed = |key: &[u8]| cursor.phase() != CopyPhase::Bulk || key <= &cursor.key[..];
     for key in ours.keys().chain(theirs.keys()).filter(|key| is_passed(key)) {
-        require!(
-            ours.get(key) == theirs.get(key)
-                || changes.get(key).is_some_and(|number| *number > cursor.change),
-            "shard.no_loss",
-            "group {} has an outdated `{}` of shard {}, which group {} will not send again",
-            group.id,
-            key.escape_ascii(),
-            copy.shard,
-            source.id
+        let values = [ours.get(key).copied(), theirs.get(key).copied()];
+        if values[0] == values[1] || changes.get(key).is_some_and(|number| *number > cursor.change) {
+            continue;
+        }
+        let [actual, expected] = records::differences(key, values);
+        let outdated = statement!(
+            "{source} has changed {record} during the live migration of shard {shard}, but its journal will \
+             not send the change: {group} has {actual} instead of {expected}",
+            source = source.id,
+            record = words::record(key),
+            shard = copy.shard,
+            group = group.id,
+            actual,
+            expected
         );
+        let rule = "every record that changes after a live migration has copied it is sent again";
+        return Err(breaks(rule)(("shard.no_loss", outdated)));
     }
     Ok(())
 }

@@ -9,10 +9,18 @@ use eraft_proto::ctrler;
 use eraft_proto::shardkv::{Chunk, command::Operation};
 use prost::Message as _;
 
-use super::{guards, live};
-use crate::shards::clients::Wrong;
+use super::{breaks, guards, live};
+use crate::core::words::count;
+use crate::diagnosis::Statement;
+use crate::reference::records;
+use crate::shards::Broken;
 use crate::shards::group::{Group, is_served, is_whole};
 use crate::shards::judge::{self, Seen};
+use crate::shards::words;
+use crate::statement;
+
+const SOURCE_KEPT: &str = "a group keeps its copy of a shard until the next owner has all of it";
+const METADATA: &str = "a group's shard metadata matches the data in its store";
 
 /// The tenure that follows the one in which `group` has owned `shard` since `epoch`.
 pub(super) fn successor(
@@ -71,7 +79,11 @@ pub(in crate::shards) struct Applied<'a> {
 }
 
 impl Applied<'_> {
-    pub fn check(&self) -> Result<(), Wrong> {
+    pub fn check(&self) -> Result<(), Broken> {
+        self.check_rules().map_err(|broken| words::with_copies(broken, self.cluster.groups))
+    }
+
+    fn check_rules(&self) -> Result<(), Broken> {
         self.check_reply()?;
         if matches!(self.operation, Operation::Client(_)) && !self.wrote {
             return Ok(());
@@ -128,7 +140,7 @@ impl Applied<'_> {
         })
     }
 
-    fn check_reply(&self) -> Result<(), Wrong> {
+    fn check_reply(&self) -> Result<(), Broken> {
         let me = self.me();
         let reply = self.reply;
         let adopted = self.adopted;
@@ -145,31 +157,48 @@ impl Applied<'_> {
                     .and_then(|last| successor(self.configs(), shard, me, last.epoch));
                 let config = next.map_or(adopted, |next| adopted.min(ConfigNum(next.epoch.0 - 1)));
                 let refusal = ShardReply::NotServed { why, config };
-                require!(
+                premise!(
                     if serves { matches!(reply, ShardReply::Kv(..)) } else { *reply == refusal },
                     "shard.single_owner",
-                    "group {me} replies {reply:?} for shard {shard} at config {adopted}, and has {:?}",
-                    self.before
+                    "a group executes client commands exactly for the shards that are Serving, GCing or Leaving",
+                    "{me} answers a client command with {actual} instead of {expected}, while it is at \
+                     config {adopted} and has {copies}",
+                    me,
+                    actual = words::reply(reply),
+                    expected =
+                        if serves { "a reply from the shard's data".into() } else { words::reply(&refusal) },
+                    adopted,
+                    copies = held_of(self.before, shard)
                 );
             }
             Operation::Adopt(adopt) => {
                 let num = ConfigNum(ctrler::Config::decode(&adopt.config[..]).map_or(0, |config| config.num));
-                require!(
+                premise!(
                     num > adopted.next() || *reply == ShardReply::Adopted(num.max(adopted)),
                     "sim.liveness",
-                    "group {me} is at config {adopted}, and replies {reply:?} to config {num}"
+                    "a group adopts the next config at once, even while shards are migrating",
+                    "{me} is at config {adopted} and answers a proposal of config {num} with {actual}, but \
+                     must then be at config {expected}",
+                    me,
+                    adopted,
+                    num,
+                    actual = words::reply(reply),
+                    expected = num.max(adopted)
                 );
             }
-            Operation::Insert(_) if !self.cluster.has_journal_overflow => {
-                self.live_chunk().map_or(Ok(()), |chunk| live::check_no_restart(chunk, reply))?
-            }
+            Operation::Insert(insert) if !self.cluster.has_journal_overflow => self
+                .live_chunk()
+                .map_or(Ok(()), |chunk| live::check_no_restart(me, ShardId(insert.shard), chunk, reply))?,
             // The new owner forgets the source once it has this reply.
             Operation::Confirm(confirm) if *reply == ShardReply::Done => {
                 let copy = self.seen.of(ShardId(confirm.shard)).find(|held| held.epoch.0 == confirm.epoch);
-                require!(
+                premise!(
                     copy.is_none_or(|copy| copy.state == ShardState::Deleting),
                     "shard.gc",
-                    "group {me} confirms a handover, but keeps {copy:?}"
+                    "a group that acknowledges a handover starts to delete its copy",
+                    "{me} acknowledges a handover, but keeps {actual} instead of deleting it",
+                    me,
+                    actual = words::copies(copy)
                 );
             }
             _ => {}
@@ -178,7 +207,7 @@ impl Applied<'_> {
     }
 
     /// Checks what became of the copy `old`. `new` is `None` if the group has forgotten it.
-    fn check_transition(&self, old: &Held, new: Option<&Held>) -> Result<(), Wrong> {
+    fn check_transition(&self, old: &Held, new: Option<&Held>) -> Result<(), Broken> {
         use ShardState::{BePulling, Deleting, GCing, Leaving, Pulling, Serving};
         let (me, shard) = (self.me(), old.shard);
         let names = |number: u64, born: u64| number == shard.0 && born == old.born.0;
@@ -242,17 +271,27 @@ impl Applied<'_> {
         };
         let state = new.map(|new| new.state);
         let oracle = if state.is_some_and(is_served) { "shard.single_owner" } else { "shard.no_loss" };
-        require!(
+        premise!(
             allowed.contains(&state),
             oracle,
-            "group {me}: {:?} turns {old:?} into {state:?}, expected one of {allowed:?}",
-            self.operation
+            "each command of a migration causes only its own change of a shard's state",
+            "{me} applies {entry}, after which its {old} is {actual} instead of {expected}",
+            me,
+            entry = words::entry(self.operation),
+            old = words::copy_in_state(old),
+            actual = state_name(state),
+            expected = allowed.iter().copied().map(state_name).collect::<Vec<_>>().join(" or ")
         );
-        require!(
+        premise!(
             is_written || new.map(|new| new.content).unwrap_or_default() == old.content,
             "shard.no_loss",
-            "group {me}: {:?} changes the data of {old:?}",
-            self.operation
+            "only client commands, chunks and deletion steps for a copy change its data",
+            "{me} applies {entry}, after which its {old} has {actual}; it must still have {expected}",
+            me,
+            entry = words::entry(self.operation),
+            old = words::copy_in_state(old),
+            actual = words::content(new.map(|new| new.content).unwrap_or_default()),
+            expected = words::content(old.content)
         );
         match (old.state, new) {
             (Pulling, Some(new))
@@ -268,20 +307,31 @@ impl Applied<'_> {
         if state.is_none() || (old.state, state) == (GCing, Some(Serving)) {
             // The group will not contact the source again.
             let copy = self.source_of(old).and_then(|(_, copy)| copy);
-            require!(
+            premise!(
                 copy.is_none_or(|copy| copy.state == Deleting),
                 "shard.gc",
-                "group {me} is done with the source of {old:?}, which still has {copy:?}"
+                "a new owner contacts the previous owner until that group deletes its copy",
+                "{me} finishes the migration of its {new}, although the previous owner {source} still has \
+                 {actual}, which no group will tell it to delete",
+                me,
+                new = words::copy(old),
+                source = self.source_of(old).map(|(seen, _)| seen.group.id),
+                actual = words::copies(copy)
             );
         }
         Ok(())
     }
 
     /// Except in a live copy, data comes only from a frozen copy. The last chunk always does, and a complete copy equals its source.
-    fn check_pulled(&self, new: &Held) -> Result<(), Wrong> {
+    fn check_pulled(&self, new: &Held) -> Result<(), Broken> {
         let me = self.me();
         let Some((source, Some(frozen))) = self.source_of(new) else {
-            return Err(("shard.no_loss", format!("group {me} receives {new:?}, whose source has no copy")));
+            let sourceless = statement!(
+                "{me} inserts data into its {copy}, although the previous owner has no copy from which it could come",
+                me,
+                copy = words::copy(new)
+            );
+            return Err(breaks(SOURCE_KEPT)(("shard.no_loss", sourceless)));
         };
         if new.state == ShardState::Pulling && self.cluster.has_journal_overflow {
             return Ok(()); // The copy may restart, so it is compared only once it is complete.
@@ -289,10 +339,16 @@ impl Applied<'_> {
         if let Some(chunk) = self.live_chunk().filter(|_| new.state == ShardState::Pulling) {
             return live::check_copy(chunk, (&self.seen.group, new), (&source.group, frozen));
         }
-        require!(
+        premise!(
             frozen.state == ShardState::BePulling,
             if is_served(frozen.state) { "shard.single_owner" } else { "shard.no_loss" },
-            "group {me} receives {new:?} from a copy that is not frozen: {frozen:?}"
+            "except during a live migration, data is copied only from a frozen shard",
+            "{me} inserts data of shard {shard} while the copy at its source {source} is {actual} instead of {expected}",
+            me,
+            shard = new.shard,
+            source = source.group.id,
+            actual = frozen.state.name(),
+            expected = ShardState::BePulling.name()
         );
         if new.state == ShardState::Pulling {
             return Ok(());
@@ -305,42 +361,56 @@ impl Applied<'_> {
             ours.keys().chain(theirs.keys()).filter(|key| ours.get(*key) != theirs.get(*key)).min();
         if let Some(key) = differing {
             let oracle = if is_user(key) { "shard.no_loss" } else { "kv.exactly_once" };
-            let shard = new.shard;
-            let key = key.escape_ascii();
-            let from = source.group.id;
-            return Err((
-                oracle,
-                format!(
-                    "group {me} has received shard {shard}, but its `{key}` differs from that of group {from}"
-                ),
-            ));
+            let [actual, expected] =
+                records::differences(key, [&ours, &theirs].map(|pairs| pairs.get(key).copied()));
+            let incomplete = statement!(
+                "{me} has received all of shard {shard}, but has {actual} for {record}, where its source \
+                 {source} has {expected}",
+                me,
+                shard = new.shard,
+                actual,
+                record = words::record(key),
+                source = source.group.id,
+                expected
+            );
+            let rule = "a migrated shard has the same keys, values and sessions as its source";
+            return Err(breaks(rule)((oracle, incomplete)));
         }
-        require!(
-            ours.keys().filter(|key| is_user(key)).count() as u64 == new.user_keys,
+        let user_keys = ours.keys().filter(|key| is_user(key)).count();
+        premise!(
+            user_keys as u64 == new.user_keys,
             "shard.no_loss",
-            "group {me} has received {new:?}, and miscounts its keys"
+            METADATA,
+            "{me} counts {actual} in its {copy}, but has received {expected}",
+            me,
+            actual = count(new.user_keys as usize, "key"),
+            copy = words::copy(new),
+            expected = count(user_keys, "key")
         );
-        judge::stored(self.seen)
+        judge::check_stored(self.seen).map_err(breaks(METADATA))
     }
 
     /// A copy is given up only after its successor has received all of it.
-    fn check_handed_over(&self, old: &Held) -> Result<(), Wrong> {
+    fn check_handed_over(&self, old: &Held) -> Result<(), Broken> {
         let successor = successor(self.configs(), old.shard, self.me(), old.epoch);
         let has_arrived = successor.is_some_and(|by| {
             let mut copies = self.cluster.group(by.group).into_iter().flat_map(|seen| seen.of(old.shard));
             copies.any(|held| held.born == by.epoch && held.state != ShardState::Pulling)
         });
-        require!(
+        premise!(
             has_arrived,
             "shard.no_loss",
-            "group {} gives up {old:?} before its successor {successor:?} has it",
-            self.me()
+            SOURCE_KEPT,
+            "{me} gives up its {copy} before the next owner, {next}, has received all of it",
+            me = self.me(),
+            copy = words::copy(old),
+            next = words::list(successor.map(words::owner), "which no config names")
         );
         Ok(())
     }
 
     /// A config creates a copy for each shard that it brings to the group, and nothing else creates one.
-    fn check_created(&self) -> Result<(), Wrong> {
+    fn check_created(&self) -> Result<(), Broken> {
         let (me, num) = (self.me(), self.seen.adopted);
         let is_new =
             |new: &&Held| !self.before.iter().any(|old| (old.shard, old.born) == (new.shard, new.born));
@@ -354,35 +424,69 @@ impl Applied<'_> {
         let state =
             |placement: &Placement| placement.source.map_or(ShardState::Serving, |_| ShardState::Pulling);
         let expected: Vec<_> = arriving.map(|(shard, placement)| (shard, num, state(placement))).collect();
-        require!(
+        premise!(
             created == expected,
             "shard.config_order",
-            "group {me} creates {created:?} at config {num}, expected {expected:?}"
+            "a config creates a copy for each shard that it brings to a group, and nothing else creates one",
+            "{me} creates {actual} at config {num}, but must create {expected}",
+            me,
+            actual = new_copies(&created),
+            num,
+            expected = new_copies(&expected)
         );
         Ok(())
     }
 
     /// Checks what the group tells the controllers, and the addresses at which it looks for its sources.
-    fn check_reports(&self) -> Result<(), Wrong> {
+    fn check_reports(&self) -> Result<(), Broken> {
         let (me, seen) = (self.me(), self.seen);
         let expected = (seen.adopted, seen.held.iter().any(|held| held.state != ShardState::Deleting));
         let report = seen.group.standing();
-        require!(
+        premise!(
             report == expected,
             "shard.config_order",
-            "group {me} reports {report:?}, and has {:?}",
-            seen.held
+            "a group reports its adopted config, and whether it holds shard data",
+            "{me} would report {actual} to the controller instead of {expected}",
+            me,
+            actual = standing(report),
+            expected = standing(expected)
         );
         let config = &self.configs()[seen.adopted.0 as usize];
         for (source, found) in &seen.group.tasks().addresses {
             let listed = config.groups.get(source).or(config.left.get(source));
-            require!(
+            premise!(
                 listed.is_none_or(|listed| listed == found),
                 "sim.liveness",
-                "group {me} looks for group {source} at {found}, but config {} lists {listed:?}",
-                config.num
+                "a group contacts a shard's source at the addresses in its adopted config",
+                "{me} looks for {source} at {actual}, but config {num} lists it at {expected}",
+                me,
+                source,
+                actual = found.to_string(),
+                num = config.num,
+                expected = listed.map(ToString::to_string)
             );
         }
         Ok(())
     }
+}
+
+/// `None` is a copy that the group has forgotten.
+fn state_name(state: Option<ShardState>) -> &'static str {
+    state.map_or("gone", ShardState::name)
+}
+
+fn held_of(all: &[Held], shard: ShardId) -> Statement {
+    let copies: Vec<&Held> = all.iter().filter(|held| held.shard == shard).collect();
+    if copies.is_empty() { statement!("no copy of shard {shard}", shard) } else { words::copies(copies) }
+}
+
+fn new_copies(copies: &[(ShardId, ConfigNum, ShardState)]) -> Statement {
+    let copies = copies.iter().map(|(shard, born, state)| {
+        statement!("a {state} copy of shard {shard} from config {born}", state = state.name(), shard, born)
+    });
+    words::list(copies, "no copy")
+}
+
+fn standing((config, holds): (ConfigNum, bool)) -> Statement {
+    statement!("config {config} {data} shard data", config, data = if holds { "with" } else { "without" })
 }

@@ -15,12 +15,15 @@ use prost::Message as _;
 
 use super::controllers::{check_change, check_sources};
 use super::migration::{Applied, ClusterView};
+use super::{READABLE, breaks};
 use crate::diagnosis::Breach;
 use crate::invariants::configs::{Kept, change_of};
-use crate::shards::clients::{Clients, Wrong};
+use crate::shards::Broken;
+use crate::shards::clients::Clients;
 use crate::shards::group::{Group, write};
 use crate::shards::judge::Seen;
 use crate::shards::violation;
+use crate::shards::words::unreadable;
 
 /// The committed state of a cluster in which no group loses or corrupts data.
 #[derive(Default)]
@@ -76,7 +79,7 @@ impl Mirror {
         self.advance(place, entry, batch).map_err(violation)
     }
 
-    fn advance(&mut self, place: usize, entry: &Entry, batch: &Batch) -> Result<(), Wrong> {
+    fn advance(&mut self, place: usize, entry: &Entry, batch: &Batch) -> Result<(), Broken> {
         let operation = match &entry.payload {
             Payload::Command(bytes) => {
                 Command::decode(bytes.clone()).ok().and_then(|command| command.operation)
@@ -86,7 +89,9 @@ impl Mirror {
         let seen = &mut self.groups[place];
         // Replicas do not report their replies, so the entry is executed once more.
         let executed = operation.clone().map(|operation| seen.group.dry_run(operation)).transpose();
-        let reply = executed.map_err(|error| ("shard.no_loss", error))?.map(|(_, reply)| reply);
+        let reply = executed
+            .map_err(|error| breaks(READABLE)(unreadable(seen.group.id, &error)))?
+            .map(|(_, reply)| reply);
 
         seen.group.index = entry.index.0;
         write(&mut seen.group.map, batch.clone());

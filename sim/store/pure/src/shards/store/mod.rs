@@ -11,7 +11,8 @@ use std::ops::Range;
 
 use eraft_base::mutants::Mutants;
 
-use super::clients::Wrong;
+use super::Broken;
+use super::words::{Party, blame_group};
 use crate::core::dice::Dice;
 use crate::reference::Model;
 use crate::shards::minimize::first_violation;
@@ -25,16 +26,25 @@ pub(super) fn seeds_after(seed: u64) -> Range<u64> {
 }
 
 /// Runs the workload of `seed`. A violation lists a minimized sequence of steps that leads to it.
-pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Wrong> {
+pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Broken> {
     let mut dice = Dice::new(!seed);
     let setup = Setup::sample(&mut dice);
     let steps = workload::sample(&setup, &mut dice);
-    first_violation(steps, &setup.limits, |steps| execute(&setup, steps, mutants))
+    first_violation(steps, &setup, |steps| execute(&setup, steps, mutants)).map_err(blame)
 }
 
-fn execute(setup: &Setup, steps: &[Step], mutants: Mutants) -> Result<(), Wrong> {
+/// The reference model knows no groups, so its violations are those of the whole store.
+fn blame((oracle, statement): Broken) -> Broken {
+    if statement.diagnosis().groups.is_empty() {
+        (oracle, statement.about(Party("store")))
+    } else {
+        blame_group((oracle, statement))
+    }
+}
+
+fn execute(setup: &Setup, steps: &[Step], mutants: Mutants) -> Result<(), Broken> {
     let mut target = Target::new(setup, mutants)?;
-    let mut reference = Model::new(setup.limits.into());
+    let mut reference = Model::new(setup.limits.into()).with_names(workload::client_name);
     for step in steps {
         match step {
             Step::Apply { entries, command } => {
@@ -60,6 +70,7 @@ mod tests {
     use eraft_base::mutants::MutantId;
 
     use super::*;
+    use crate::shards::words::assert_readable;
 
     #[test]
     fn store_matches_the_reference_model() {
@@ -72,7 +83,7 @@ mod tests {
         let report =
             crate::shards::run(&crate::core::Options { seeds_max: 64, mutants, ..Default::default() });
         let found = report.violation.expect("only the store workload evicts sessions");
-        assert!(found.violation.message.contains("in a new store"), "{found:?}");
+        assert!(found.violation.message.contains("in a generated workload"), "{found:?}");
     }
 
     #[test]
@@ -83,10 +94,16 @@ mod tests {
             (MutantId::GatewayIdempotencyKeyIgnored, "kv.exactly_once"),
             (MutantId::ShardkvNeverDeletes, "shard.gc"),
         ] {
-            let found = (0..20).filter_map(|seed| run(seed, Mutants::with(mutant)).err());
-            let shortest =
-                found.filter(|wrong| wrong.0 == oracle).map(|wrong| wrong.1.matches("; ").count()).min();
-            assert!(shortest.is_some_and(|steps| steps <= 4), "{mutant:?}: {shortest:?}");
+            let found: Vec<Broken> =
+                (0..20).filter_map(|seed| run(seed, Mutants::with(mutant)).err()).collect();
+            found.iter().for_each(|(_, statement)| assert_readable(statement));
+            // The first input is the setup.
+            let sizes = found
+                .iter()
+                .filter(|it| it.0 == oracle)
+                .map(|it| it.1.diagnosis().generated_inputs.len() - 1);
+            let shortest = sizes.min();
+            assert!(shortest.is_some_and(|steps| steps <= 5), "{mutant:?}: {shortest:?}");
         }
     }
 }

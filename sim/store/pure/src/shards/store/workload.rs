@@ -9,11 +9,20 @@ use eraft_machine::view::PageLimit;
 use eraft_proto::kv::{self as pb, command, mutation};
 
 use crate::core::dice::Dice;
+use crate::core::words::count;
+use crate::reference::words;
 
 const KEYS: [&[u8]; 10] = [b"a", b"a", b"a", b"ab", b"ab", b"", b"b", b"a\0", b"a\xff", b"abcd"];
 const VALUES: [&[u8]; 7] = [b"", b"x", b"x", b"y", b"xy", b"1234", b"12345"];
 /// More keys than one step of deleting a shard removes.
 const FILL_KEYS: u64 = 1100;
+/// The client that writes those keys. Other clients have a `high` below 3.
+const FILLER: pb::ClientId = pb::ClientId { high: 9, low: 9 };
+
+/// Names the clients from `c1` on, and the [`FILLER`] `c0`.
+pub(super) fn client_name(id: pb::ClientId) -> Option<String> {
+    Some(format!("c{}", if id == FILLER { 0 } else { id.low * 3 + id.high + 1 }))
+}
 
 /// The parameters of one run.
 pub(super) struct Setup {
@@ -59,6 +68,13 @@ impl Setup {
     }
 }
 
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let store = if self.is_sharded { "a new store, whose only shard is at g1," } else { "a new store" };
+        write!(f, "{store} allows {}", words::limits(&self.limits.into()))
+    }
+}
+
 /// One step of a run. Any subsequence of a run's steps is a valid run.
 #[derive(Clone)]
 pub(super) enum Step {
@@ -84,11 +100,43 @@ pub(super) enum Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Step::Apply { entries, command } => write!(f, "{entries} entries later, {command:?}"),
-            Step::Fill { .. } => write!(f, "{FILL_KEYS} keys are written"),
-            Step::Query(query) => write!(f, "{query:?}"),
-            Step::Migrate { limit, .. } => write!(f, "the shard migrates in chunks of {limit:?}"),
-            Step::Copy(limit) => write!(f, "a live migration takes a step of {limit:?}"),
+            Step::Apply { entries, command } => {
+                let gap = if *entries > 1 { format!("{entries} log entries later, ") } else { String::new() };
+                write!(
+                    f,
+                    "{gap}at {} ms, the store applies {}",
+                    command.time_ms,
+                    words::command(command, &client_name)
+                )?;
+                if let Some(command::Operation::Execute(execute)) = &command.operation
+                    && execute.acknowledged_below > 0
+                {
+                    write!(
+                        f,
+                        ", which acknowledges the client's first {}",
+                        count(execute.acknowledged_below as usize, "request")
+                    )?;
+                }
+                command
+                    .limits
+                    .map_or(Ok(()), |limits| write!(f, "; this entry allows {}", words::limits(&limits)))
+            }
+            Step::Fill { .. } => write!(f, "c0 writes {FILL_KEYS} keys"),
+            Step::Query(query) => write!(f, "the store answers {}", words::query(query)),
+            Step::Migrate { limit, .. } => {
+                write!(
+                    f,
+                    "the shard's migration to the other group runs to its end, in chunks of {}",
+                    words::page_limit(*limit)
+                )
+            }
+            Step::Copy(limit) => {
+                write!(
+                    f,
+                    "a live migration to the other group starts or continues with one chunk of {}",
+                    words::page_limit(*limit)
+                )
+            }
         }
     }
 }
@@ -158,7 +206,7 @@ pub(super) fn sample(setup: &Setup, dice: &mut Dice) -> Vec<Step> {
 }
 
 fn fill(limits: KvLimits) -> Step {
-    let client = Some(pb::ClientId { high: 9, low: 9 });
+    let client = Some(FILLER);
     let put = |sequence: u64| {
         let key = Bytes::copy_from_slice(&(0xC000 + sequence as u16).to_be_bytes());
         let mutation = Some(pb::Mutation {
