@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
+use super::plot::{self, Plot};
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::explain::{self, Drawing};
@@ -18,7 +19,8 @@ use crate::runner::Simulate;
     after_help = "The HTML file is self-contained and works offline. Shrink the artifact first for a readable \
                   timeline.\n\nExamples:\n  \
                   cargo sim shrink FILE -o small.json && cargo sim explain small.json --html small.html\n  \
-                  cargo sim explain scenarios/dense/raft.toml --seed 3 --html run.html"
+                  cargo sim explain scenarios/dense/raft.toml --seed 3 --html run.html\n  \
+                  cargo sim explain small.json --html small.html --seeds 0..20"
 )]
 pub(super) struct Arguments {
     /// The artifact: the JSON file that a failing run wrote. With --seed, a scenario file.
@@ -35,6 +37,8 @@ pub(super) struct Arguments {
     /// Output format of the summary.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
+    #[command(flatten)]
+    plot: plot::Options,
 }
 
 /// What `-o json` prints.
@@ -49,6 +53,9 @@ struct Report<'a> {
     /// The steps of a scheduler's or model's counterexample.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     schedule: &'a [String],
+    /// The points of the plot.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reseeded: Vec<serde_json::Value>,
 }
 
 pub(super) fn execute(
@@ -76,7 +83,7 @@ fn explain_seed(
     let sources = super::drills::runnable(vec![super::read_scenario(&arguments.artifact)?])?;
     check_writable(&arguments.html)?;
     let request = sources[0].request(seed, arguments.mutant.as_deref());
-    write(arguments, &explain::draw_run(simulate, &request, None)?, &[], out)
+    write(arguments, &explain::draw_run(simulate, &request, None, Vec::new())?, &[], &Plot::default(), out)
 }
 
 fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Write) -> Result<u8, Failure> {
@@ -86,18 +93,24 @@ fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Wr
     };
     let request = super::request_of(&arguments.artifact, &artifact)?;
     check_writable(&arguments.html)?;
-    let drawing = explain::draw(simulate, &artifact, &request, &arguments.artifact.display().to_string())?;
-    write(arguments, &drawing, &[], out)
+    let plot = arguments.plot.run(simulate, &artifact, &request)?;
+    let label = arguments.artifact.display().to_string();
+    let drawing = explain::draw_run(simulate, &request, Some((&artifact, &label)), plot.points())?;
+    write(arguments, &drawing, &[], &plot, out)
 }
 
 fn explain_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
+    if arguments.plot.is_requested() {
+        let path = arguments.artifact.display();
+        return Err(Failure::usage(format!("{path}: --seeds applies only to simulated clusters; omit it")));
+    }
     let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
     check_writable(&arguments.html)?;
     let replay = finding.counterexample.replay(mutants);
     let (page, messages) = explain::finding::timeline(finding, &replay, &arguments.artifact);
     let drawing =
         Drawing { page, messages, operations: 0, is_same: super::finding::is_same(finding, &replay) };
-    write(arguments, &drawing, &explain::finding::listing(&replay), out)
+    write(arguments, &drawing, &explain::finding::listing(&replay), &Plot::default(), out)
 }
 
 /// Writes the page, and prints `schedule` and a summary.
@@ -105,6 +118,7 @@ fn write(
     arguments: &Arguments,
     drawing: &Drawing,
     schedule: &[String],
+    plot: &Plot,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     let html = arguments.html.display();
@@ -118,11 +132,13 @@ fn write(
             bytes: drawing.page.len(),
             digest_same: drawing.is_same,
             schedule,
+            reseeded: plot.json(),
         };
         output::json(out, &report)?;
         return Ok(0);
     }
     schedule.iter().try_for_each(|line| output::line(out, line))?;
+    output::facts(out, &plot.facts())?;
     writeln!(
         out,
         "{}: {} messages, {} operations, {} bytes",

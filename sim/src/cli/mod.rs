@@ -19,6 +19,7 @@ mod model;
 mod mutants;
 mod new;
 mod output;
+mod plot;
 mod records;
 mod recurrence;
 mod renew;
@@ -28,6 +29,7 @@ mod scale;
 mod shrink;
 mod summary;
 mod trace;
+mod until;
 
 use std::io::Write;
 use std::path::Path;

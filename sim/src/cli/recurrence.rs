@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::Records;
+use super::until::Until;
 use crate::artifact::Artifact;
 use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::fuzz::replay_command;
@@ -36,11 +37,16 @@ pub(super) struct Options {
     #[arg(long, value_name = "A..B", value_parser = parse_seeds, conflicts_with = "until")]
     seeds: Option<Range<u64>>,
     /// Repeat the recorded run up to this simulated time, and only then change the seed. Takes a list, such as 0s,1s,1.5s.
-    #[arg(long, value_name = "TIME", value_parser = super::replay::parse_time, value_delimiter = ',', requires = "seeds")]
+    #[arg(long, value_name = "TIME", value_parser = parse_millis, value_delimiter = ',', requires = "seeds")]
     from: Vec<u64>,
     /// Number of parallel runs [default: the number of CPUs].
     #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
+}
+
+/// Reads a time, and returns it in milliseconds.
+pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
+    Until::parse(text).map(Until::millis)
 }
 
 /// Reads a range of seeds that has an end.
@@ -177,10 +183,7 @@ impl Options {
         }
         for &from_ms in &self.from {
             let runs = report.runs.iter().filter(|trial| trial.variant.from_ms == Some(from_ms));
-            facts.push((
-                "reseeded at",
-                format!("{:.3} s: recurs in {}", from_ms as f64 / 1_000.0, share(runs)),
-            ));
+            facts.push(reseeded_fact(from_ms, runs));
         }
         for (name, ending) in [("violation", Ending::Recurs), ("other violation", Ending::Other)] {
             let first = report.runs.iter().find(|trial| trial.ending == ending);
@@ -200,6 +203,14 @@ impl Options {
         facts.push(("bug", conclusion.to_owned()));
         facts
     }
+}
+
+/// The line about the runs that were reseeded at one moment.
+pub(super) fn reseeded_fact<'a>(
+    from_ms: u64,
+    runs: impl Iterator<Item = &'a Trial>,
+) -> (&'static str, String) {
+    ("reseeded at", format!("{:.3} s: recurs in {}", from_ms as f64 / 1_000.0, share(runs)))
 }
 
 /// Counts the recurrences, as in `7 of 20 runs; 1 failed otherwise`.

@@ -11,10 +11,12 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::Records;
+use super::until::{self, Until};
 use crate::artifact::finding::AnyArtifact;
 use crate::artifact::{Artifact, RunRequest, Versions};
 use crate::comparison::{Difference, Told};
 use crate::diagnosis::{self, Diagnosis};
+use crate::explain::state::State;
 use crate::fuzz::{Line, replay_command};
 use crate::outcome::Violation;
 use crate::runner::{self, RunOptions, Simulate};
@@ -34,9 +36,9 @@ use crate::trace::{Reader, TRACE_VERSION};
 pub(super) struct Arguments {
     /// The artifact: the JSON file that a failing run wrote.
     artifact: PathBuf,
-    /// Stop at this simulated time, such as 12.5s or 1500ms.
-    #[arg(long, value_name = "TIME", value_parser = parse_time, env = "ERAFT_UNTIL")]
-    until: Option<u64>,
+    /// Stop at this simulated time, such as 12.5s or 1500ms, and print the logs, shards and keys of the nodes.
+    #[arg(long, value_name = "TIME", value_parser = Until::parse, env = "ERAFT_UNTIL")]
+    until: Option<Until>,
     #[command(flatten)]
     records: Records,
     /// Output format.
@@ -67,20 +69,11 @@ struct Report {
     /// parties.
     unmatched: Vec<String>,
     run: Line,
+    /// The state of the nodes at the time of `--until`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<State>,
     #[serde(skip_serializing_if = "Option::is_none")]
     diagnosis: Option<Diagnosis>,
-}
-
-/// Reads a time such as `12.5s`, `1500ms` or `12.5`, as reports have it in seconds, which `humantime` refuses; returns
-/// milliseconds.
-pub(super) fn parse_time(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is not a valid time; expected a value such as 12.5s or 1500ms");
-    let (number, factor) = match text.strip_suffix("ms") {
-        Some(number) => (number, 1.0),
-        None => (text.strip_suffix('s').unwrap_or(text), 1000.0),
-    };
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    if !number.is_finite() || number < 0.0 { Err(wrong()) } else { Ok((number * factor) as u64) }
 }
 
 pub(super) fn execute(
@@ -113,7 +106,7 @@ pub(super) fn execute(
     let request = super::request_of(&arguments.artifact, &artifact)?;
     arguments.records.check()?;
     let trace = arguments.records.trace.clone();
-    let options = RunOptions { trace, until_ms: arguments.until, ..RunOptions::default() };
+    let options = RunOptions { trace, until_ms: arguments.until.map(Until::millis), ..RunOptions::default() };
     let (outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let mut difference = artifact.difference(&Artifact::new(&request, &outcome));
@@ -151,6 +144,7 @@ pub(super) fn execute(
         // A fault that has not fired when `--until` cuts the run off may still fire later, so it is not listed.
         unmatched: if is_cut_off { artifact.foreign() } else { artifact.unmatched(&outcome) },
         run: Line::new(&request, &outcome),
+        state: arguments.until.map(|until| until.state(simulate, &request)).transpose()?,
         diagnosis,
     };
     match Output::or_default(arguments.output) {
@@ -226,7 +220,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
     let mut facts = Vec::new();
     match (report.stopped_at_seconds, report.violation_same) {
         (Some(seconds), _) => {
-            facts.push(("stopped at", format!("{seconds:.3} s (--until); end-of-run checks were skipped")));
+            facts.push(until::stopped_fact(seconds));
             facts.push(("operations", report.run.operations.to_string()));
             facts.push(("faults", output::top_counts(&report.run.faults, false)));
             facts.push(("events so far", word(report.digest_same).to_owned()));
@@ -269,19 +263,6 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             "one run does not show that the bug is fixed; add --check-fix to try other seeds".to_owned(),
         ));
     }
-    output::facts(out, &facts)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_read_or_refused() {
-        assert_eq!(
-            (parse_time("12.5s"), parse_time("1500ms"), parse_time("3")),
-            (Ok(12_500), Ok(1_500), Ok(3_000))
-        );
-        assert!(parse_time("soon").is_err() && parse_time("-1s").is_err() && parse_time("NaN").is_err());
-    }
+    output::facts(out, &facts)?;
+    until::print(out, report.state.as_ref())
 }

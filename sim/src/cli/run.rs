@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::output::{self, Output};
 use super::records::Records;
+use super::until::{self, Until, WithState};
 use super::{Failure, check_mutant, read_scenario};
 use crate::artifact::RunRequest;
 use crate::diagnosis::{self, Diagnosed, Diagnosis};
@@ -30,6 +31,9 @@ pub(super) struct Arguments {
     /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
+    /// Stop at this simulated time, such as 12.5s or 1500ms, and print the logs, shards and keys of the nodes.
+    #[arg(long, value_name = "TIME", value_parser = Until::parse)]
+    until: Option<Until>,
     #[command(flatten)]
     records: Records,
     /// Directory for the artifact if the run fails.
@@ -52,15 +56,23 @@ pub(super) fn execute(
     arguments.records.check()?;
     let sources = super::drills::runnable(vec![read_scenario(&arguments.scenario)?])?;
     let request = sources[0].request(arguments.seed, arguments.mutant.as_deref());
-    let options = RunOptions { trace: arguments.records.trace.clone(), ..RunOptions::default() };
+    let until_ms = arguments.until.map(Until::millis);
+    let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };
     let (mut outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
+    let state = arguments.until.map(|until| until.state(simulate, &request)).transpose()?;
+    if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {
+        return until::print_stopped(out, Output::or_default(arguments.output), outcome.sim_seconds, state);
+    }
     let not_shown = forgive(&request, &mut outcome);
     let diagnosis = diagnosis.as_ref().filter(|_| outcome.violation.is_some());
     let line =
         Line { not_shown, ..Line::with_diagnosed_artifact(&request, &outcome, diagnosis, &arguments.out) };
     match Output::or_default(arguments.output) {
-        Output::Json => output::json(out, &Diagnosed { report: &line, diagnosis })?,
+        Output::Json => output::json(
+            out,
+            &WithState { report: Diagnosed { report: &line, diagnosis }, state: state.as_ref() },
+        )?,
         Output::Table | Output::Plain => {
             output::facts(out, &diagnosed_facts(&line, diagnosis, arguments.details))?;
             let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
@@ -70,6 +82,7 @@ pub(super) fn execute(
                     &[("not checked", format!("{}: no relevant events occurred", silent.join(", ")))],
                 )?;
             }
+            until::print(out, state.as_ref())?;
         }
     }
     Ok(line.verdict.exit_code())

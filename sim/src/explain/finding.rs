@@ -4,14 +4,16 @@ use std::path::Path;
 
 use eraft::env::observe;
 use eraft::raft::Effect;
+use eraft::types::Index;
 use eraft_sim_pure::counterexample::{Event, Line, Replay, Story};
 
 use super::page::Content;
 use crate::artifact::finding::Finding;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::observer;
+use crate::observer::replicas::Recorder;
 use crate::scene::command::About;
-use crate::scene::{IN_FLIGHT, Scene};
+use crate::scene::{IN_FLIGHT, Replicas, Scene, replicas_of};
 
 /// The number of steps that are listed from each end of the fault-free final phase, which may have thousands.
 const SETTLING_SHOWN: usize = 12;
@@ -64,6 +66,7 @@ pub(crate) fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (Stri
         story,
         again: [replay_command(file)].into_iter().chain(shrink).collect(),
         nodes: replay.story.nodes.clone(),
+        trials: Vec::new(),
     };
     (content.page(&scene, &[]), scene.flights.len())
 }
@@ -98,9 +101,36 @@ fn scene(replay: &Replay) -> Scene {
             (0, 0),
         );
     }
+    scene.replicas = Some(replicas(story));
     scene.close(story.now + LOST_AFTER);
     scene.trim(None);
     scene
+}
+
+/// The logs of the Raft nodes, and the shards and keys of the groups.
+fn replicas(story: &Story) -> Replicas {
+    let has_store = |lane: &&String| {
+        story.events.iter().any(|(_, other, event)| other == *lane && matches!(event, Event::Stored(_)))
+    };
+    let names: Vec<String> =
+        story.nodes.iter().chain(story.parties.iter().filter(has_store)).cloned().collect();
+    let mut replicas = replicas_of(&names);
+    for (at, lane, event) in &story.events {
+        let Some(mut recorder) = Recorder::new(&mut replicas, *at, lane) else { continue };
+        match event {
+            Event::Raft { raft, .. } => {
+                // These commands are arbitrary bytes.
+                let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+                recorder.raft(raft, Index(0), |bytes| format!("command {}", hex(bytes)));
+                recorder.applied(raft.applying());
+            }
+            Event::Stored(batch) => recorder.write(batch),
+            Event::Crash => recorder.down(),
+            Event::Start => recorder.starting(),
+            Event::Condition { .. } | Event::Note { .. } => {}
+        }
+    }
+    replicas
 }
 
 fn add_event(scene: &mut Scene, at: u64, lane: &str, event: &Event) {
@@ -117,6 +147,7 @@ fn add_event(scene: &mut Scene, at: u64, lane: &str, event: &Event) {
                 scene.happened(at, lane, "applied", &format!("applied {index}@{term}"), term, (index, index));
             }
         }
+        Event::Stored(_) => {}
         Event::Crash => observer::scene::note(scene, at, lane, "node.end", "power"),
         Event::Start => observer::scene::note(scene, at, lane, "node.start", ""),
         Event::Condition { name, text } => {

@@ -11,11 +11,14 @@ pub(crate) mod finding;
 pub mod operations;
 mod page;
 mod stall;
+#[cfg(madsim)]
+pub(crate) mod state;
 
 pub use crate::scene::{self, Scene, Stage, command, label, lexicon};
 pub use page::page;
 
 use eraft_checker::Role;
+use eraft_testbed_core::timeline::Trials;
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::diagnosis;
@@ -41,17 +44,18 @@ pub fn draw(
     request: &RunRequest,
     label: &str,
 ) -> Result<Drawing, RunError> {
-    draw_run(simulate, request, Some((artifact, label)))
+    draw_run(simulate, request, Some((artifact, label)), Vec::new())
 }
 
-/// Runs and renders `request`. `recorded` is its artifact with the display name, if it has one.
+/// Runs and renders `request`. `recorded` is its artifact with the display name, if it has one. The page plots `trials`.
 pub(crate) fn draw_run(
     simulate: Simulate,
     request: &RunRequest,
     recorded: Option<(&Artifact, &str)>,
+    trials: Vec<Trials>,
 ) -> Result<Drawing, RunError> {
     let (artifact, label) = recorded.unzip();
-    let stage = stage_for(request);
+    let stage = stage_with_replicas(request);
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
     let (outcome, diagnosis) = diagnosis::run(simulate, request, &options)?;
     let diagnosis = diagnosis.unwrap_or_default();
@@ -89,7 +93,8 @@ pub(crate) fn draw_run(
     }
     scene.happenings.sort_by_key(|event| event.at);
     Ok(Drawing {
-        page: page::content(&shown, &diagnosis, label, events).page(&scene, &operations),
+        page: page::Content { trials, ..page::content(&shown, &diagnosis, label, events) }
+            .page(&scene, &operations),
         messages: scene.flights.len(),
         operations: operations.len(),
         is_same: artifact.is_none_or(|artifact| outcome.digest == artifact.digest),
@@ -100,6 +105,13 @@ pub(crate) fn draw_run(
 pub(crate) fn stage_for(request: &RunRequest) -> Stage {
     let (nodes, clients) = request.plan.configuration.names();
     Stage::new(Scene::new(nodes.into_iter().chain(clients)))
+}
+
+/// Like [`stage_for`], and the run also records the logs, shards and keys of its nodes.
+fn stage_with_replicas(request: &RunRequest) -> Stage {
+    let stage = stage_for(request);
+    stage.lock().replicas = Some(scene::replicas_of(&request.plan.configuration.names().0));
+    stage
 }
 
 /// Removes the operators' actions from `scene`, so that they can be added again after a long run has been trimmed.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use eraft_testbed_core::timeline::{Colour, Column, Family, Page};
+use eraft_testbed_core::timeline::{Colour, Column, Family, Page, Trials};
 
 use super::evidence::{self, Subjects};
 use super::operations::Asked;
 use crate::artifact::Artifact;
-use crate::diagnosis::Diagnosis;
+use crate::diagnosis::{self, Diagnosis};
 use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::Violation;
 use crate::scenario::places;
@@ -52,6 +52,7 @@ pub(super) fn content<'a>(
         story: words::of_run(&artifact.plan, &artifact.hits, events, found),
         again: again(artifact, file),
         nodes: artifact.plan.configuration.names().0,
+        trials: Vec::new(),
     }
 }
 
@@ -67,11 +68,13 @@ pub(super) struct Content<'a> {
     pub again: Vec<String>,
     /// The lanes that belong to Raft nodes.
     pub nodes: Vec<String>,
+    /// The points of the plot of failures by the time of reseeding.
+    pub trials: Vec<Trials>,
 }
 
 impl Content<'_> {
     pub fn page(self, scene: &Scene, operations: &[Asked]) -> String {
-        let Self { title, violation, diagnosis, story, again, nodes } = self;
+        let Self { title, violation, diagnosis, story, again, nodes, trials } = self;
         let mut page = Page::default();
         let subjects = violation.map(|violation| Subjects::of(violation, diagnosis, operations));
         page.evidence = subjects.map(|subjects| evidence::of(scene, &subjects)).unwrap_or_default();
@@ -84,8 +87,24 @@ impl Content<'_> {
         page.columns[ROLE].texts = (0..).zip(ROLES.map(|(name, _)| name.to_owned())).collect();
         page.role_colours = (0..).zip(ROLES.map(|(_, colour)| colour)).collect();
         (page.band, page.role, page.families, page.nodes) = (vec![TERM], ROLE, families(), nodes);
+        add_diagnosis(&mut page, diagnosis);
+        // The plot shares the time axis, and is about the whole run.
+        page.opening = (!trials.is_empty()).then_some((0, scene.end));
+        page.trials = trials;
         page.render(scene, operations)
     }
+}
+
+fn add_diagnosis(page: &mut Page, diagnosis: &Diagnosis) {
+    // Generated inputs have a section of their own.
+    let mut rest = diagnosis.clone();
+    page.generated_inputs = std::mem::take(&mut rest.generated_inputs);
+    page.facts = diagnosis::lines(&rest).into_iter().map(|(label, text)| (label.to_owned(), text)).collect();
+    page.subjects.nodes = rest.nodes;
+    page.subjects.groups = rest.groups.iter().map(|group| format!("g{group}")).collect();
+    page.subjects.entries = rest.entries;
+    page.subjects.shards = rest.shards;
+    page.subjects.keys = rest.keys;
 }
 
 fn families() -> Vec<Family> {

@@ -82,11 +82,11 @@ fn unplaceable(directory: &Path, artifact: &Path) -> (String, u64) {
     (record.node.clone(), at_ns / 1_000)
 }
 
-fn number(document: &str, name: &str) -> u64 {
+pub(crate) fn number(document: &str, name: &str) -> u64 {
     says(document, name).parse().unwrap_or_else(|_| panic!("data-{name} is no number"))
 }
 
-fn says(document: &str, name: &str) -> String {
+pub(crate) fn says(document: &str, name: &str) -> String {
     let start = document.find(&format!("data-{name}=\"")).unwrap_or_else(|| panic!("no data-{name}"));
     document[start..].split('"').nth(1).unwrap_or_default().to_owned()
 }

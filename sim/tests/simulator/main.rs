@@ -5,6 +5,7 @@
 mod browser;
 mod cli;
 mod core_mutants;
+mod cursor;
 mod default_campaign;
 mod determinism;
 mod disk;

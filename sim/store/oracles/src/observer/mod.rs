@@ -21,6 +21,8 @@ pub mod records;
 #[doc(hidden)]
 pub mod reference;
 #[doc(hidden)]
+pub mod replicas;
+#[doc(hidden)]
 pub mod scene;
 mod seen;
 mod spelled;

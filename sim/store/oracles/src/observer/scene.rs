@@ -1,12 +1,10 @@
 //! Builds the timeline data of a run from node, scenario and client events.
 
-use std::collections::BTreeSet;
-
-use eraft_base::types::NodeId;
 use eraft_env::observe::Event;
 use eraft_raft::{Body, Effect, Input, Payload, Position, Raft, Role};
 
 use super::canonical;
+use super::replicas::{Recorder, payload_words};
 use crate::scenario::FaultKind;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::OPERATOR_ACTION;
@@ -19,6 +17,9 @@ const COMMIT: usize = 7;
 /// An event of node `lane`.
 #[doc(hidden)]
 pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
+    if let Some(mut recorder) = recorder(scene, at, lane) {
+        recorder.event(place_of(lane), event);
+    }
     match event {
         Event::Opened { raft, applied, .. } => {
             let text =
@@ -29,14 +30,7 @@ pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
         Event::Stepped { input, effects, raft } => step(scene, at, lane, *input, effects, raft),
         Event::Applied { entry, .. } => {
             let place = place_of(lane);
-            let what = match &entry.payload {
-                Payload::Command(bytes) => command::words(place, bytes),
-                Payload::Noop => "no-op".to_owned(),
-                Payload::Membership(members) => {
-                    let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-                    command::members(&ids(&members.voters), &ids(&members.outgoing), &ids(&members.learners))
-                }
-            };
+            let what = payload_words(&entry.payload, |bytes| command::words(place, bytes));
             let text = format!("applied {}@{} {what}", entry.index.0, entry.term.0);
             scene.happened(at, lane, "applied", &text, entry.term.0, (entry.index.0, entry.index.0));
             if let Payload::Command(bytes) = &entry.payload {
@@ -71,6 +65,11 @@ pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
             );
         }
     }
+}
+
+/// The recorder of `lane`, if that is a node and the scene records replicas.
+fn recorder<'a>(scene: &'a mut Scene, at: u64, lane: &str) -> Option<Recorder<'a>> {
+    Recorder::new(scene.replicas.as_mut()?, at, lane)
 }
 
 fn step(scene: &mut Scene, at: u64, lane: &str, input: Option<&Input>, effects: &[Effect], raft: &Raft) {
@@ -109,10 +108,10 @@ fn step(scene: &mut Scene, at: u64, lane: &str, input: Option<&Input>, effects: 
     }
     if now[ROLE] != before[ROLE] || (now[0] != before[0] && now[ROLE] != 0) {
         let word = match raft.role() {
-            Role::Follower => "follows",
+            Role::Follower => "becomes follower",
             Role::PreCandidate { .. } => "starts a pre-vote",
             Role::Candidate { .. } => "becomes candidate",
-            Role::Leader(_) => "leads",
+            Role::Leader(_) => "becomes leader",
         };
         scene.happened(at, lane, "role", &format!("{word} in term {term}"), term, (0, 0));
     }
@@ -234,6 +233,7 @@ pub fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
                 scene.begin(at, &[node], "down", &format!("{node} down"), why);
             }
             scene.lose_writes(at, node);
+            recorder(scene, at, node).iter_mut().for_each(Recorder::down);
         }
         (node, "leader.suspected") => {
             scene.happened(
@@ -247,6 +247,7 @@ pub fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
         }
         (node, "node.start") => {
             scene.happened(at, node, "up", "starts", 0, (0, 0));
+            recorder(scene, at, node).iter_mut().for_each(Recorder::starting);
             scene.finish(at, &format!("{node} down"), "");
         }
         ("script", "client.invoke") => scene.happened(at, "script", "asked", text, 0, (0, 0)),

@@ -19,7 +19,15 @@ pub fn words(place: Place, command: &Bytes) -> String {
         Place::Alone | Place::Ctrlers => of_kv(command),
     };
     let recovery = || eraft_machine::txn::Recovery::decode(command).map(|_| "forced recovery".to_owned());
-    said.or_else(recovery).unwrap_or_else(|| format!("a command of {} bytes", command.len()))
+    let said = said.or_else(recovery).or_else(|| of_replica(command));
+    said.unwrap_or_else(|| format!("a command of {} bytes", command.len()))
+}
+
+/// A command that is meant for the replica instead of its state machine. Its name follows a common prefix.
+fn of_replica(command: &[u8]) -> Option<String> {
+    let rest = command.strip_prefix(b"\0eraft: ")?;
+    let name = rest.split(|byte| !byte.is_ascii_lowercase() && *byte != b' ').next()?;
+    Some(format!("internal: {}", name.trim_ascii_end().escape_ascii()))
 }
 
 /// The shards that `command` moves, and the config by which it does.
@@ -267,12 +275,12 @@ pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
         let names: Vec<String> = ids.iter().map(|id| places::name(NodeId(*id))).collect();
         names.join(", ")
     };
-    let mut text = format!("members {}", names(voters));
+    let mut text = format!("voters {}", names(voters));
     if !learners.is_empty() {
-        text += &format!(", learning {}", names(learners));
+        text += &format!("; learners {}", names(learners));
     }
     if !outgoing.is_empty() {
-        text += &format!("; {} decide too", names(outgoing));
+        text += &format!("; outgoing voters {}", names(outgoing));
     }
     text
 }
@@ -397,5 +405,6 @@ mod tests {
         assert_eq!(words(Place::Ctrlers, &command), "g100 reports config 7, holds shards");
         assert_eq!(about(Place::Ctrlers, &command), About::default());
         assert_eq!(words(GROUP, &Bytes::from_static(&[0xff; 3])), "a command of 3 bytes");
+        assert_eq!(words(GROUP, &Bytes::from_static(b"\0eraft: identities \x12a")), "internal: identities");
     }
 }

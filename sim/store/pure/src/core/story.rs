@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::NodeId;
+use eraft_machine::view::Batch;
 use eraft_raft::{Effect, Input, Raft};
 
 use super::words;
@@ -35,6 +36,7 @@ pub struct Story {
     /// Whether the fault-free final phase has begun.
     pub(crate) is_settling: bool,
     states: BTreeMap<String, Vec<(String, String)>>,
+    stores: BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
 /// The description of one step.
@@ -63,6 +65,8 @@ pub enum Event {
         /// The core after the step.
         raft: Box<Raft>,
     },
+    /// A group's state machine has changed by these writes.
+    Stored(Batch),
     /// The node loses power.
     Crash,
     /// The node restarts.
@@ -180,6 +184,21 @@ impl Story {
         let changed = facts.iter().filter(|fact| !before.contains(fact));
         let changed = changed.map(|(name, text)| (name.clone(), Some(text.clone())));
         ended.map(|(name, _)| (name.clone(), None)).chain(changed).collect()
+    }
+
+    /// Records the contents of the state machine in `lane`.
+    pub(crate) fn store(&mut self, lane: &str, pairs: &BTreeMap<Vec<u8>, Vec<u8>>) {
+        let before = self.stores.entry(lane.to_owned()).or_default();
+        if before == pairs {
+            return;
+        }
+        let mut batch = Batch::new();
+        before.keys().filter(|key| !pairs.contains_key(*key)).for_each(|key| batch.delete(key.clone()));
+        for (key, value) in pairs.iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
+            batch.put(key.clone(), value.clone());
+        }
+        before.clone_from(pairs);
+        self.event(lane, Event::Stored(batch));
     }
 
     /// Records the state of a Raft core after a step.

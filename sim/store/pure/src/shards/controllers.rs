@@ -170,6 +170,11 @@ impl Controllers {
         answer.registry.unwrap_or_default()
     }
 
+    /// The leader's store.
+    pub(super) fn stored(&self) -> &Map {
+        &self.leader.map
+    }
+
     /// The number of configs in the leader's store.
     pub(super) fn stored_configs(&self) -> u64 {
         self.leader.map.keys().filter(|key| key.starts_with(b"c/")).count() as u64

@@ -55,6 +55,10 @@ impl World {
 /// Adds the changes of configs and shard states to the current step.
 pub(crate) fn observe(story: &mut Story, cluster: &Cluster) {
     let latest = cluster.controllers.latest();
+    story.store(CONTROLLERS, cluster.controllers.stored());
+    for (place, seen) in cluster.seen.iter().enumerate() {
+        story.store(&lane(place), &seen.group.map);
+    }
     let config = (latest.num.0 > 0).then(|| ("config".to_owned(), owners(latest)));
     let groups = cluster.seen.iter().enumerate().map(|(place, seen)| {
         let copy = |held: &Held| {

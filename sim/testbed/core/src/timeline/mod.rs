@@ -4,7 +4,12 @@
 
 pub mod lexicon;
 mod page;
+mod replicas;
 mod scene;
 
 pub use page::{Asked, Colour, Column, Family, Page, States, document};
+#[doc(hidden)]
+pub use page::{Subjects, Trials};
+#[doc(hidden)]
+pub use replicas::{Cell, Reading, Replica, Replicas};
 pub use scene::{About, Flight, Happening, IN_FLIGHT, STATE_NUMBERS, Sample, Scene, Span, Stage};

@@ -10,16 +10,20 @@ use super::Scene;
 use crate::verdict::Violation;
 
 const PAGE: &str = include_str!("assets/page.html");
-const STYLE: &str = include_str!("assets/style.css");
+const STYLE: &str = concat!(include_str!("assets/style.css"), include_str!("assets/state.css"));
 
 /// The script, in the order in which its parts need each other.
-const SCRIPT: [&str; 7] = [
+const SCRIPT: [&str; 11] = [
     html::SCRIPT,
     include_str!("assets/data.js"),
     include_str!("assets/places.js"),
     include_str!("assets/filter.js"),
     include_str!("assets/draw.js"),
     include_str!("assets/panel.js"),
+    include_str!("assets/plot.js"),
+    include_str!("assets/replicas.js"),
+    include_str!("assets/state.js"),
+    include_str!("assets/cursor.js"),
     include_str!("assets/main.js"),
 ];
 
@@ -112,6 +116,41 @@ impl Family {
 /// For each lane, the times at which its state changed, with the new value of each column.
 pub type States = BTreeMap<usize, Vec<(u64, Vec<u64>)>>;
 
+/// What a violation concerns. The state at the cursor shows these first, and highlights them.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Subjects {
+    /// The names of nodes.
+    pub nodes: Vec<String>,
+    /// The names of groups.
+    pub groups: Vec<String>,
+    /// The indexes of log entries.
+    pub entries: Vec<u64>,
+    /// Shard numbers.
+    pub shards: Vec<u64>,
+    /// Keys of the store.
+    pub keys: Vec<String>,
+}
+
+/// The runs that repeat the drawn run up to a moment, and continue with other seeds.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Trials {
+    /// The moment, in microseconds.
+    pub at: u64,
+    /// The number of runs in which the failure recurs.
+    pub failed: usize,
+    /// The number of runs.
+    pub runs: usize,
+}
+
+impl Trials {
+    /// Counts the runs of one moment. `failures` says for each whether the failure recurs.
+    pub fn new(at: u64, failures: &[bool]) -> Self {
+        Self { at, failed: failures.iter().filter(|has_failed| **has_failed).count(), runs: failures.len() }
+    }
+}
+
 /// The contents of a timeline besides its scene and operations.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
@@ -150,6 +189,17 @@ pub struct Page {
     pub labels_messages: bool,
     /// The families of messages and events. Kinds without a family are listed under "nodes".
     pub families: Vec<Family>,
+    /// Labelled details of the violation, such as its rule.
+    #[doc(hidden)]
+    pub facts: Vec<(String, String)>,
+    /// The inputs that a checker has generated for a copy of a node. They did not occur in the run.
+    #[doc(hidden)]
+    pub generated_inputs: Vec<String>,
+    #[doc(hidden)]
+    pub subjects: Subjects,
+    /// The points of the plot above the diagram, in the order of time.
+    #[doc(hidden)]
+    pub trials: Vec<Trials>,
 }
 
 impl Page {

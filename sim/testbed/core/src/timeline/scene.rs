@@ -1,7 +1,7 @@
 //! The events of a run, in the form that the timeline page needs.
 //!
 //! Times are simulated microseconds. Strings are interned and referenced by index. A long run keeps messages and events
-//! for only a window of time; node states, faults and process events are always complete.
+//! for only a window of time; node states, replicas, faults and process events are always complete.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 use super::lexicon::Words;
+use super::replicas::Replicas;
 
 /// The maximum number of messages in a timeline.
 const MESSAGES_MAX: usize = 30_000;
@@ -19,6 +20,8 @@ const KEPT_MAX: usize = 300_000;
 pub const IN_FLIGHT: &str = "in flight";
 /// The maximum number of events in a timeline.
 const EVENTS_MAX: usize = 30_000;
+/// A timeline with a cursor keeps this many times more of both, so that the cursor can step through a long run.
+const CURSOR_FACTOR: usize = 4;
 /// Numbers of a state.
 pub const STATE_NUMBERS: usize = 9;
 
@@ -110,6 +113,10 @@ pub struct Scene {
     pub spans: Vec<Span>,
     /// The states of each node.
     pub states: BTreeMap<usize, Vec<Sample>>,
+    /// The logs, shards and keys of the nodes. A run records them only if this is set.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<Replicas>,
     /// Messages and events before this are left out.
     pub whole_from: u64,
     /// Those after this as well, if there is such a moment.
@@ -294,8 +301,11 @@ impl Scene {
             let first = middle.saturating_sub(most / 2).min(spare);
             Some((times[first], if first < spare { times[first + most - 1] } else { u64::MAX }))
         };
-        let messages = window(self.flights.iter().map(|flight| flight.ended).collect(), MESSAGES_MAX);
-        let events = window(self.happenings.iter().map(|happening| happening.at).collect(), EVENTS_MAX);
+        let factor = if self.replicas.is_some() { CURSOR_FACTOR } else { 1 };
+        let messages =
+            window(self.flights.iter().map(|flight| flight.ended).collect(), factor * MESSAGES_MAX);
+        let events =
+            window(self.happenings.iter().map(|happening| happening.at).collect(), factor * EVENTS_MAX);
         let (mut from, mut until) = (self.whole_from, self.end);
         for (first, last) in messages.into_iter().chain(events) {
             (from, until) = (from.max(first), until.min(last));
@@ -397,6 +407,18 @@ mod tests {
         let part = around.whole_from..=around.whole_until.unwrap();
         assert!(part.contains(&49_000) && part.contains(&51_000) && !part.contains(&200_000), "{part:?}");
         assert!(around.flights.iter().any(|flight| flight.ended == 50_000));
+    }
+
+    #[test]
+    fn trim_keeps_100_000_events_for_a_cursor_and_all_changes_of_replicas() {
+        let mut scene = Scene::new(["n1".to_owned()]);
+        let mut replicas = Replicas::new([("n1".to_owned(), String::new())]);
+        replicas.set(0, 0, super::super::Cell::Term, 7, "");
+        scene.replicas = Some(replicas);
+        (0..150_000).for_each(|at| scene.happened(at, "n1", "commit", "x", 0, (0, 0)));
+        scene.trim(None);
+        assert!(scene.whole_from > 0 && scene.happenings.len() >= 100_000);
+        assert_eq!(scene.replicas.unwrap().at(0)[0].1.len(), 1);
     }
 
     #[test]

@@ -40,7 +40,8 @@ function makeThings(data) {
   placeOperations(data, things);
   for (const thing of things) {
     thing.family = thing.form === 'fault' || thing.form === 'down' ? 'faults' : familyOf(data, thing.kind);
-    thing.words = `${thing.kind} ${thing.text}`.toLowerCase();
+    // The moment at which the cursor stops for it: that of its effect.
+    thing.at = scene.replicas && ['message', 'write', 'operation'].includes(thing.form) ? thing.end : thing.begin;
   }
   things.sort((left, right) => left.begin - right.begin || left.end - right.end);
   return things;
@@ -63,12 +64,17 @@ function placeOperations(data, things) {
 function stateAt(scene, lane, at) {
   const samples = scene.states[lane];
   if (!samples) return null;
+  return samples[countWhile(samples, ([since]) => since <= at) - 1]?.[1] ?? null;
+}
+
+// The number of items at the start of a sorted list for which `holds` is true, by bisection.
+function countWhile(list, holds) {
   let low = 0;
-  let high = samples.length;
+  let high = list.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (samples[middle][0] <= at) low = middle + 1;
+    if (holds(list[middle])) low = middle + 1;
     else high = middle;
   }
-  return low ? samples[low - 1][1] : null;
+  return low;
 }

@@ -3,6 +3,10 @@
 const GUTTER_MIN = 74;
 const HEAD = 26;
 const NODE_LANE = 92;
+// Lanes are lower where the state at the cursor needs the room.
+const LANES_HIGH_MAX = 340;
+const NODE_LANE_LOW = 68;
+const CLIENT_LANE_LOW = 32;
 const CLIENT_LANE = 40;
 const THREAD_LANE = 76;
 const BAND = 15;
@@ -10,11 +14,37 @@ const OPERATION_ROW = 13;
 // More messages in view than this fade, so that what is behind them shows.
 const MESSAGES_CLEAR = 100;
 const MESSAGES_LABELLED = 60;
+// Of more things in view than this, only those are drawn that differ in their place.
+const THINGS_ALL_DRAWN = 4000;
 const FAINTEST = 0.25;
 const NAME_FONT = '600 13px system-ui, "DejaVu Sans", sans-serif';
 
+// Clears a canvas and adapts it to its size on the screen, which it returns.
+function clearCanvas(canvas) {
+  const context = canvas.getContext('2d');
+  const ratio = window.devicePixelRatio || 1;
+  const [width, height] = [canvas.clientWidth, canvas.clientHeight];
+  if (canvas.width !== Math.round(width * ratio) || canvas.height !== Math.round(height * ratio)) {
+    canvas.width = Math.round(width * ratio);
+    canvas.height = Math.round(height * ratio);
+  }
+  context.setTransform(ratio, 0, 0, ratio, 0, 0);
+  context.clearRect(0, 0, width, height);
+  context.textBaseline = 'middle';
+  return [width, height];
+}
+
 function makePainter(data, canvas) {
   const { scene } = data;
+  const isLow = Boolean(scene.replicas) && data.isNode.reduce((height, isNode) => height + (isNode ? NODE_LANE : CLIENT_LANE), 0) > LANES_HIGH_MAX;
+  const [nodeLane, clientLane] = isLow ? [NODE_LANE_LOW, CLIENT_LANE_LOW] : [NODE_LANE, CLIENT_LANE];
+  const middle = nodeLane / 2;
+  // The distance of disk writes from the top of a node's lane.
+  const disk = Math.round(nodeLane * 0.72);
+  const isNewBand = ([, state], number, samples) => number === 0 || [data.role, ...data.band].some((column) => state[column] !== samples[number - 1][1][column]);
+  const bands = new Map(Object.entries(scene.states).map(([lane, samples]) => [Number(lane), samples.filter(isNewBand)]));
+  // What the filter lets through, and what is drawn in spite of it.
+  let [passed, downs, ends] = [[], [], []];
   const context = canvas.getContext('2d');
   const painter = { selected: null, hover: null, hits: [], visible: 0, bands: 0, gutter: GUTTER_MIN };
   let colours = {};
@@ -27,6 +57,11 @@ function makePainter(data, canvas) {
   painter.colour = (name) => colours[name];
 
   painter.layout = (filter, things) => {
+    passed = things.filter(filter.shows);
+    painter.passed = passed.length;
+    downs = things.filter((thing) => thing.form === 'down');
+    ends = things.filter((thing) => thing.kind === 'violation' || thing.kind === 'stall');
+    const threads = new Set(things.filter((thing) => thing.form === 'event' && ['switch', 'meanwhile'].includes(thing.kind)).map((thing) => thing.lane));
     const rows = new Map();
     things.filter((thing) => thing.form === 'operation').forEach((thing) => rows.set(thing.lane, Math.max(rows.get(thing.lane) ?? 1, thing.row + 1)));
     let top = HEAD;
@@ -35,8 +70,8 @@ function makePainter(data, canvas) {
     const ordered = [...scene.lanes.keys()].sort((left, right) => owner(left) - owner(right));
     painter.lanes = ordered.filter((lane) => filter.lanes.has(lane)).map((lane) => {
       const isNode = data.isNode[lane];
-      const isThread = !isNode && things.some((thing) => thing.form === 'event' && thing.lane === lane && ['switch', 'meanwhile'].includes(thing.kind));
-      const height = isNode ? NODE_LANE : Math.max(isThread ? THREAD_LANE : CLIENT_LANE, 18 + OPERATION_ROW * (rows.get(lane) ?? 1));
+      const isThread = !isNode && threads.has(lane);
+      const height = isNode ? nodeLane : Math.max(isThread ? THREAD_LANE : clientLane, 18 + OPERATION_ROW * (rows.get(lane) ?? 1));
       const place = { lane, isNode, isThread, top, height, name: scene.lanes[lane] };
       top += height;
       return place;
@@ -48,19 +83,27 @@ function makePainter(data, canvas) {
   };
 
   // Where messages leave and arrive: the line in the middle of a node's lane, the top of a client's.
-  const lineOf = (place, view) => place.top - view.top + (place.isNode ? 46 : 12);
+  const lineOf = (place, view) => place.top - view.top + (place.isNode ? middle : 12);
 
-  painter.draw = (things, filter, view, evidence) => {
-    const ratio = window.devicePixelRatio || 1;
-    const [width, height] = [canvas.clientWidth, canvas.clientHeight];
-    if (canvas.width !== Math.round(width * ratio) || canvas.height !== Math.round(height * ratio)) {
-      canvas.width = Math.round(width * ratio);
-      canvas.height = Math.round(height * ratio);
-    }
-    context.setTransform(ratio, 0, 0, ratio, 0, 0);
-    context.clearRect(0, 0, width, height);
+  // Leaves out things that would be drawn next to one of the same look. The selection and the evidence stay.
+  function thinned(things, x, numbers) {
+    if (things.length <= THINGS_ALL_DRAWN) return things;
+    const lastAt = new Map();
+    return things.filter((thing) => {
+      if (thing.family === 'faults' || thing.role || thing === painter.selected || numbers.has(thing.number)) return true;
+      const [left, right] = [x(thing.begin), x(thing.end)];
+      const gap = thing.form === 'message' ? scene.lanes.length : 3;
+      thing.look ??= `${thing.form} ${thing.family} ${thing.lanes} ${thing.row} ${thing.fate}`;
+      if (right - left < gap && left - lastAt.get(thing.look) < gap) return false;
+      lastAt.set(thing.look, left);
+      return true;
+    });
+  }
+
+  // `cursor` is the moment of the cursor, if there is one.
+  painter.draw = (view, evidence, cursor) => {
+    const [width, height] = clearCanvas(canvas);
     context.font = '12px system-ui, "DejaVu Sans", sans-serif';
-    context.textBaseline = 'middle';
     painter.hits = [];
     painter.visible = 0;
     painter.bands = 0;
@@ -68,11 +111,11 @@ function makePainter(data, canvas) {
     painter.x = x;
     const inView = (thing) => thing.end >= view.left && thing.begin <= view.right;
     drawLanes(width, height, view, x);
-    const shown = things.filter((thing) => inView(thing) && filter.shows(thing));
+    const numbers = new Map(evidence.map((number, place) => [number, place + 1]));
+    const shown = thinned(passed.filter(inView), x, numbers);
     const labels = new Map();
     for (const thing of shown) if (thing.form === 'fault' || thing.form === 'down') drawFault(thing, view, x, labels);
-    const downs = things.filter((thing) => thing.form === 'down');
-    for (const place of painter.lanes) if (place.isNode) drawBand(place, view, x, width, downs);
+    for (const place of painter.lanes) if (place.isNode) drawBand(place, view, x, width);
     for (const thing of shown) if (thing.form === 'write') drawWrite(thing, view, x);
     const messages = shown.filter((thing) => thing.form === 'message');
     context.globalAlpha = Math.max(FAINTEST, Math.min(1, MESSAGES_CLEAR / messages.length));
@@ -81,11 +124,11 @@ function makePainter(data, canvas) {
     if (data.labels_messages) drawMessageLabels(messages);
     for (const thing of shown) if (thing.form === 'operation') drawOperation(thing, view, x);
     if (data.labels_messages) drawCaptions(width);
+    for (const thing of ends) if (inView(thing)) drawEnd(thing, height, x);
+    if (cursor >= view.left && cursor <= view.right) drawCursor(x(cursor), height);
     for (const thing of shown) if (thing.form === 'event') drawEvent(thing, view, x);
     const marks = new Map();
-    const numbers = new Map(evidence.map((number, place) => [number, place + 1]));
     for (const thing of shown) if (thing.form === 'event' && numbers.has(thing.number)) drawNumber(thing, numbers.get(thing.number), view, x, marks);
-    for (const thing of things) if ((thing.kind === 'violation' || thing.kind === 'stall') && inView(thing)) drawEnd(thing, height, x);
     drawSelected(view, x);
     drawAxis(width, height, view, x);
     drawNames(height, view);
@@ -112,7 +155,7 @@ function makePainter(data, canvas) {
     context.font = NAME_FONT;
     context.fillStyle = colours.ink;
     for (const place of painter.lanes) {
-      const y = place.top - view.top + (place.isNode ? 46 : 14);
+      const y = place.top - view.top + (place.isNode ? middle : 14);
       if (y > HEAD) context.fillText(place.name, painter.gutter - 14, y);
     }
     context.textAlign = 'left';
@@ -147,10 +190,9 @@ function makePainter(data, canvas) {
     }
   }
 
-  function drawBand(place, view, x, width, downs) {
-    const samples = scene.states[place.lane] ?? [];
+  function drawBand(place, view, x, width) {
     const top = lineOf(place, view) - BAND / 2;
-    const changes = samples.filter(([, state], number) => number === 0 || [data.role, ...data.band].some((column) => state[column] !== samples[number - 1][1][column]));
+    const changes = bands.get(place.lane) ?? [];
     changes.forEach(([at, state], number) => {
       const until = changes[number + 1]?.[0] ?? scene.end;
       if (until < view.left || at > view.right) return;
@@ -219,7 +261,7 @@ function makePainter(data, canvas) {
         context.rect(...area);
         context.clip();
         const width = Math.min(area[2], context.measureText(thing.kind).width + 12);
-        const row = thing.form === 'down' ? 0 : rowFor(rows, lane, area[0], area[0] + width, 3);
+        const row = thing.form === 'down' ? 0 : rowFor(rows, lane, area[0], area[0] + width, isLow ? 2 : 3);
         context.fillText(thing.form === 'down' ? thing.text : thing.kind, area[0] + 5, area[1] + (thing.form === 'down' ? area[3] - 9 : 9 + 13 * row));
         context.restore();
       }
@@ -247,7 +289,7 @@ function makePainter(data, canvas) {
   function drawWrite(thing, view, x) {
     const place = painter.byLane.get(thing.lanes[0]);
     if (!place) return;
-    const area = box(thing, place, view, x, 66, 4);
+    const area = box(thing, place, view, x, disk, 4);
     context.fillStyle = colours.write;
     context.fillRect(...area);
     painter.hits.push({ thing, weight: 8, area: [area[0], area[1] - 4, area[2], 12] });
@@ -372,7 +414,7 @@ function makePainter(data, canvas) {
   function drawEvent(thing, view, x) {
     const place = painter.byLane.get(thing.lane);
     if (!place) return;
-    const y = thing.family === 'disk' ? place.top - view.top + 74 : place.top - view.top + (place.isNode ? 46 : 12);
+    const y = thing.family === 'disk' ? place.top - view.top + disk + 8 : lineOf(place, view);
     context.fillStyle = { log: colours.append, disk: colours.write, snapshots: colours.snapshot }[thing.family] ?? colours.ink;
     if (thing.kind === 'violation' || thing.kind === 'lost') context.fillStyle = colours.bad;
     context.strokeStyle = colours.panel;
@@ -389,7 +431,8 @@ function makePainter(data, canvas) {
     const place = painter.byLane.get(thing.lane);
     if (!place) return;
     const left = x(thing.begin);
-    const y = place.top - view.top + (place.isThread ? [64, 47] : [28, 11])[rowFor(rows, thing.lane, left - 8, left + 8, 2)];
+    const offsets = place.isThread ? [64, 47] : isLow && place.isNode ? [middle - 18, middle + 18] : [28, 11];
+    const y = place.top - view.top + offsets[rowFor(rows, thing.lane, left - 8, left + 8, 2)];
     context.fillStyle = thing.kind === 'violation' ? colours.bad : colours.focus;
     context.beginPath();
     context.arc(left, y, 8, 0, 7);
@@ -412,6 +455,16 @@ function makePainter(data, canvas) {
     context.stroke();
     context.setLineDash([]);
     context.lineWidth = 1;
+  }
+
+  function drawCursor(left, height) {
+    context.fillStyle = colours.focus;
+    context.fillRect(left - 0.75, HEAD, 1.5, height);
+    context.beginPath();
+    context.moveTo(left - 6, HEAD);
+    context.lineTo(left + 6, HEAD);
+    context.lineTo(left, HEAD + 9);
+    context.fill();
   }
 
   function drawSelected(view, x) {

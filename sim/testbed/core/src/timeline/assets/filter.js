@@ -49,6 +49,7 @@ function makeFilter(data, changed, show) {
   byId('search').addEventListener('input', () => { filter.setWords(byId('search').value); changed(); });
 
   const saysWords = (thing) => filter.words.every((word) => {
+    thing.words ??= `${thing.kind} ${thing.text}`.toLowerCase();
     // A word that ends in a digit is a whole name: k3 is not k30.
     const at = thing.words.indexOf(word);
     if (at < 0) return false;

@@ -17,14 +17,24 @@ async function start() {
   const view = { left: 0, right: scene.end, top: 0 };
   const redraw = once(paint);
   let piece = -1;
-  const filter = makeFilter(data, () => { painter.layout(filter, things); redraw(); }, show);
-  painter.layout(filter, things);
+  // The things that `step` visits, in order; `null` after a change of the filter.
+  let stops = null;
+  const filter = makeFilter(data, layout, show);
+  const cursor = makeCursor(data, step, cursorMoved);
+
+  function layout() {
+    stops = null;
+    painter.layout(filter, things);
+    // The state takes the room that the lanes leave.
+    if (cursor) canvas.style.height = `${painter.height + 10}px`;
+    redraw();
+  }
 
   function paint() {
     view.top = Math.min(Math.max(view.top, 0), Math.max(0, painter.height + 10 - canvas.clientHeight));
-    painter.draw(things, filter, view, data.evidence);
-    const found = filter.words.length ? things.filter(filter.shows).length : null;
-    byId('matches').textContent = found === null ? '' : `${found.toLocaleString('en')} found`;
+    painter.draw(view, data.evidence, cursor?.at);
+    if (data.trials.length) drawPlot(data.trials, painter);
+    byId('matches').textContent = filter.words.length ? `${painter.passed.toLocaleString('en')} found` : '';
     say('visible', painter.visible);
     say('view', `${Math.round(view.left)} ${Math.round(view.right)}`);
     say('lanes', painter.lanes.length);
@@ -58,6 +68,7 @@ async function start() {
     painter.selected = thing;
     const details = byId('selected');
     details.replaceChildren(...describe(data, thing));
+    cursor?.set(thing.at);
     if (isMoved) reveal(thing);
     say('selected', thing.form);
     say('chosen', `${scene.lanes[thing.lanes[0]]} ${thing.begin}`);
@@ -70,10 +81,7 @@ async function start() {
   // Moves the view so that a thing and its lanes are in it, past a filter of time.
   function reveal(thing) {
     if (thing.end < filter.from || thing.begin > filter.to) filter.setTime(0, scene.end);
-    if (thing.begin < view.left || thing.begin > view.right) {
-      const half = (view.right - view.left) / 2;
-      show(thing.begin - half, thing.begin + half);
-    }
+    revealMoment(thing.at);
     const places = thing.lanes.map((lane) => painter.byLane.get(lane)).filter(Boolean);
     const bottom = Math.max(...places.map((place) => place.top + place.height));
     const top = Math.min(...places.map((place) => place.top));
@@ -81,13 +89,32 @@ async function start() {
     if (top - HEAD < view.top) view.top = top - HEAD;
   }
 
+  function revealMoment(at) {
+    const half = (view.right - view.left) / 2;
+    if (at < view.left || at > view.right) show(at - half, at + half);
+  }
+
+  // The selection does not describe a moment that the cursor has left.
+  function cursorMoved(at) {
+    if (painter.selected && painter.selected.at !== at) {
+      painter.selected = null;
+      byId('selected').replaceChildren(hint);
+    }
+    revealMoment(at);
+    redraw();
+  }
+
   function step(by) {
-    const list = things.filter((thing) => filter.shows(thing) && thing.form !== 'fault' && thing.form !== 'down');
-    if (!list.length) return;
-    const at = list.indexOf(painter.selected);
-    const first = list.findIndex((thing) => thing.begin >= view.left);
-    const next = at < 0 ? Math.max(0, first) : Math.min(Math.max(at + by, 0), list.length - 1);
-    select(list[next], true);
+    // A message comes before the events that it causes at the same moment.
+    const rank = (thing) => (thing.form === 'event' ? 1 : 0);
+    stops ??= things.filter((thing) => filter.shows(thing) && thing.form !== 'fault' && thing.form !== 'down').sort((left, right) => left.at - right.at || rank(left) - rank(right));
+    if (!stops.length) return;
+    const selected = stops.indexOf(painter.selected);
+    const before = (at) => countWhile(stops, (thing) => thing.at < at);
+    let next = selected + by;
+    if (selected < 0 && cursor) next = by > 0 ? before(cursor.at + 1) : before(cursor.at) - 1;
+    else if (selected < 0) next = before(view.left);
+    select(stops[Math.min(Math.max(next, 0), stops.length - 1)], true);
   }
 
   function nextPiece() {
@@ -119,8 +146,9 @@ async function start() {
       select(stall, true);
       return;
     }
-    const last = things.find((thing) => thing.kind === 'violation');
-    const guilty = last ?? things.find((thing) => thing.role === 'unplaceable') ?? things.findLast((thing) => thing.role === 'conflict');
+    const unplaceable = things.find((thing) => thing.role === 'unplaceable');
+    const last = things.find((thing) => thing.kind === 'violation' && !(cursor && thing.begin === unplaceable?.end));
+    const guilty = last ?? unplaceable ?? things.findLast((thing) => thing.role === 'conflict');
     const span = scene.end > 2 * FIRST_SPAN ? FIRST_SPAN : scene.end;
     if (guilty && !last) {
       const near = things.filter((thing) => thing.role && Math.abs(thing.begin - guilty.begin) < span / 2);
@@ -152,13 +180,16 @@ async function start() {
     for (const kind of ['pointerdown', 'pointerup']) canvas.dispatchEvent(new PointerEvent(kind, { clientX: corner.left + left, clientY: corner.top + top, bubbles: true }));
   }
 
+  const hint = byId('selected').firstChild;
   fillPanels(data, things, select);
+  if (data.trials.length) fillTrials(data.trials);
   byId('in').addEventListener('click', () => zoom(0.5));
   byId('out').addEventListener('click', () => zoom(2));
   byId('fit').addEventListener('click', () => show(0, scene.end));
   byId('end').addEventListener('click', violation);
   byId('theme').addEventListener('click', theme);
-  new ResizeObserver(redraw).observe(canvas);
+  // Painting in the next frame would show a stretched diagram until then.
+  new ResizeObserver(paint).observe(canvas);
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => { painter.readColours(); redraw(); });
 
   const timeAt = (left) => view.left + ((left - painter.gutter) / Math.max(1, canvas.clientWidth - painter.gutter - 10)) * (view.right - view.left);
@@ -188,7 +219,7 @@ async function start() {
     if (thing) {
       tip.textContent = thing.text;
       tip.style.left = `${Math.min(event.offsetX + 14, Math.max(0, canvas.clientWidth - 300))}px`;
-      tip.style.top = `${event.offsetY + 16}px`;
+      tip.style.top = `${canvas.offsetTop + event.offsetY + 16}px`;
     }
     if (thing !== painter.hover) { painter.hover = thing; redraw(); }
   });
@@ -198,7 +229,11 @@ async function start() {
     drag = null;
     const thing = isClick && painter.at(event.offsetX, event.offsetY);
     if (thing) select(thing, false);
+    // A fault covers much of a lane, so a click on it means the moment too.
+    if (isClick && !thing) cursor?.move(timeAt(event.offsetX));
+    else if (thing && thing.family === 'faults' && thing.end > thing.begin) cursor?.set(timeAt(event.offsetX));
   });
+  byId('plot').addEventListener('click', (event) => cursor?.move(timeAt(event.offsetX)));
   canvas.addEventListener('pointerleave', () => { byId('tip').hidden = true; painter.hover = null; redraw(); });
 
   const keys = {
@@ -207,6 +242,7 @@ async function start() {
     ArrowUp: () => { view.top -= 40; redraw(); }, ArrowDown: () => { view.top += 40; redraw(); },
     '/': () => byId('search').focus(), Escape: () => (closeMenus() ?? canvas).focus(),
   };
+  if (cursor) Object.assign(keys, { ']': () => cursor.toChange(1), '[': () => cursor.toChange(-1), Home: () => cursor.move(0), End: () => cursor.move(scene.end) });
   // Closes the menus that `target` is not in, and returns the button of one that was open.
   function closeMenus(target = null) {
     const open = [...document.querySelectorAll('nav details[open]')].filter((menu) => !menu.contains(target));
@@ -216,7 +252,7 @@ async function start() {
   document.addEventListener('pointerdown', (event) => closeMenus(event.target));
   document.addEventListener('keydown', (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
-    const isTyping = event.target instanceof HTMLInputElement && event.key !== 'Escape';
+    const isTyping = event.target instanceof HTMLInputElement && event.target.type !== 'range' && event.key !== 'Escape';
     const act = isTyping ? null : keys[event.key];
     if (act) { event.preventDefault(); act(); }
   });
@@ -224,7 +260,7 @@ async function start() {
   const address = new URLSearchParams(location.hash.slice(1));
   if (address.has('kinds')) filter.setFamilies(address.get('kinds').split(','));
   if (address.has('search')) filter.setWords(address.get('search'));
-  painter.layout(filter, things);
+  layout();
   for (const id of ['from', 'to']) if (address.has(id)) byId(id).value = address.get(id);
   if (address.has('from') || address.has('to')) byId('to').dispatchEvent(new Event('change'));
   else if (address.has('left')) show(Number(address.get('left')), Number(address.get('right')));
@@ -232,6 +268,8 @@ async function start() {
     violation();
     if (data.opening) show(...data.opening);
   }
+  const at = parseFloat(address.get('at'));
+  if (Number.isFinite(at)) cursor?.move(at * 1e6);
   // Presses the mouse where the first thing of this form is drawn, so that a test clicks as people do.
   const clicked = address.get('click');
   if (clicked) setTimeout(() => clickOn(clicked), 300);

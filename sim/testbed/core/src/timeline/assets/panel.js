@@ -27,8 +27,17 @@ function fillLegend(data) {
   byId('legend').prepend(...roles, ...band, ...families);
 }
 
+function fillDiagnosis({ facts, generated_inputs: inputs }) {
+  const isRepeated = (place) => facts[place - 1]?.[0] === facts[place][0];
+  byId('facts').replaceChildren(...facts.flatMap(([label, text], place) => [...isRepeated(place) ? [] : [element('dt', label)], element('dd', text)]));
+  byId('diagnosis').hidden = facts.length === 0;
+  byId('inputs').replaceChildren(...inputs.map((input) => element('li', input)));
+  byId('generated').hidden = inputs.length === 0;
+}
+
 function fillPanels(data, things, select) {
   fillLegend(data);
+  fillDiagnosis(data);
   byId('story').replaceChildren(...data.story.map((sentence) => element('li', sentence)));
   byId('again').replaceChildren(...data.again.map((command) => element('li', command)));
   const link = (thing, text, className) => {
@@ -138,6 +147,8 @@ function describe(data, thing) {
     parts.push(element('p', thing.role === 'unplaceable' ? role : role ? `${role}; ${place}` : place));
     if (thing.state !== null) parts.push(element('code', `state after it: ${thing.state}`));
   }
+  // The state at the cursor says more, and the details of the violation need the room.
+  if (thing.kind === 'violation' && data.scene.replicas) return parts;
   const columns = thing.lanes.filter(isNode).slice(0, 3).flatMap((number) => [
     { title: `${lane(number)} before`, lane: number, at: thing.begin - 1 },
     { title: `${lane(number)} after`, lane: number, at: thing.begin, since: thing.begin - 1 },

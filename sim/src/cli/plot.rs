@@ -1,0 +1,89 @@
+//! `explain --seeds`, which plots the share of failing runs against the moment of reseeding.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use clap::Args;
+use eraft_testbed_core::timeline::Trials;
+use serde_json::json;
+
+use super::Failure;
+use super::recurrence::{parse_millis, parse_seeds, reseeded_fact};
+use crate::artifact::{Artifact, RunRequest};
+use crate::parallel;
+use crate::recurrence::{Ending, Trial, Variant};
+use crate::runner::{RunOptions, Simulate};
+
+/// Without `--from`, the moments divide the run into this many equal parts.
+const INTERVALS: u64 = 10;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Other seeds")]
+pub(super) struct Options {
+    /// Plot how often the failure recurs if the run continues with these seeds, such as 0..20, from each of several times on.
+    #[arg(long, value_name = "A..B", value_parser = parse_seeds, conflicts_with = "seed")]
+    seeds: Option<Range<u64>>,
+    /// The times at which the seed changes, such as 0s,1s,1.5s [default: 11 times from the start to the end of the run].
+    #[arg(long, value_name = "TIME", value_parser = parse_millis, value_delimiter = ',', requires = "seeds")]
+    from: Vec<u64>,
+    /// Number of parallel runs [default: the number of CPUs].
+    #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
+    jobs: Option<u16>,
+}
+
+/// The runs by their moment of reseeding, in milliseconds.
+#[derive(Default)]
+pub(super) struct Plot(BTreeMap<u64, Vec<Trial>>);
+
+impl Options {
+    pub fn is_requested(&self) -> bool {
+        self.seeds.is_some()
+    }
+
+    /// Runs each seed from each moment on. The plot is empty without `--seeds`.
+    pub fn run(
+        &self,
+        simulate: Simulate,
+        artifact: &Artifact,
+        request: &RunRequest,
+    ) -> Result<Plot, Failure> {
+        let end_ms = (artifact.sim_seconds * 1_000.0) as u64;
+        let moments: BTreeSet<u64> = match &self.from[..] {
+            [] => (0..=INTERVALS).map(|part| end_ms.saturating_mul(part) / INTERVALS).collect(),
+            moments => moments.iter().copied().collect(),
+        };
+        let seeds = self.seeds.clone().unwrap_or_default();
+        let runs: Vec<(u64, u64)> =
+            seeds.flat_map(|seed| moments.iter().map(move |from_ms| (seed, *from_ms))).collect();
+        let trials = parallel::map(runs.len(), super::jobs(self.jobs), |place| {
+            let (seed, from_ms) = runs[place];
+            let variant = Variant { seed: Some(seed), from_ms: Some(from_ms) };
+            let outcome = variant.run(simulate, request, &RunOptions::default());
+            outcome.map(|outcome| Trial::of_cluster(artifact, variant, &outcome))
+        });
+        let mut plot = Plot::default();
+        for ((_, from_ms), trial) in runs.iter().zip(trials) {
+            plot.0.entry(*from_ms).or_default().push(trial?);
+        }
+        Ok(plot)
+    }
+}
+
+impl Plot {
+    pub fn points(&self) -> Vec<Trials> {
+        let point = |(from_ms, trials): (&u64, &Vec<Trial>)| {
+            let failures: Vec<bool> = trials.iter().map(|trial| trial.ending == Ending::Recurs).collect();
+            Trials::new(from_ms.saturating_mul(1_000), &failures)
+        };
+        self.0.iter().map(point).collect()
+    }
+
+    pub fn json(&self) -> Vec<serde_json::Value> {
+        let object = |point: Trials| json!({ "from_ms": point.at / 1_000, "recurs": point.failed, "runs": point.runs });
+        self.points().into_iter().map(object).collect()
+    }
+
+    pub fn facts(&self) -> Vec<(&'static str, String)> {
+        self.0.iter().map(|(from_ms, trials)| reseeded_fact(*from_ms, trials.iter())).collect()
+    }
+}
