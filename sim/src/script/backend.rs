@@ -7,6 +7,7 @@ use std::time::Duration;
 use eraft::client::Outcome;
 use eraft::history::{Operation, OperationResult};
 use eraft::types::{GroupId, NodeId, ShardId, Term};
+use eraft_sim_pure::diagnosis::Statement;
 use tokio::task::JoinHandle;
 
 use super::{Interpreter, StepResult};
@@ -63,6 +64,12 @@ pub trait Backend: Sized {
     fn step_passed(&self) {}
     /// Runs a step that the interpreter does not implement.
     async fn step(script: &mut Interpreter<Self>, step: &Step) -> StepResult;
+
+    /// [`Self::step`], with the data of the failure.
+    #[doc(hidden)]
+    async fn check_step(script: &mut Interpreter<Self>, step: &Step) -> Result<(), Statement> {
+        Ok(Self::step(script, step).await?)
+    }
 
     /// Returns all nodes, including those that are down.
     fn nodes(&self) -> Vec<NodeId>;

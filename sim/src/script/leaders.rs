@@ -3,11 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft::types::{NodeId, Term};
+use eraft_sim_pure::statement;
 
-use super::{Backend, Deadline, Interpreter, StepResult};
+use super::{Backend, Checked, Deadline, Interpreter};
 
 impl<B: Backend> Interpreter<B> {
-    pub(super) async fn one_leader(&mut self, name: Option<&str>, within_ms: u64) -> StepResult {
+    fn not_isolated(&self) -> Vec<NodeId> {
+        self.backend.nodes().into_iter().filter(|node| !self.isolated.contains(node)).collect()
+    }
+
+    pub(super) async fn one_leader(&mut self, name: Option<&str>, within_ms: u64) -> Checked {
         let deadline = Deadline::new::<B>(within_ms);
         loop {
             let mut leaders: BTreeMap<Term, Vec<NodeId>> = BTreeMap::new();
@@ -17,7 +22,7 @@ impl<B: Backend> Interpreter<B> {
                 }
             }
             if let Some((term, several)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
-                return Err(format!("term {term} has {} leaders", several.len()));
+                return Err(statement!("{several} all lead term {term}", several, term));
             }
             if let Some((_, latest)) = leaders.last_key_value() {
                 if let Some(name) = name {
@@ -26,45 +31,64 @@ impl<B: Backend> Interpreter<B> {
                 return Ok(());
             }
             if !deadline.wait().await {
-                return Err(format!("no connected node leads within {} ms", deadline.ms()));
+                return Err(statement!(
+                    "no connected node leads within {ms} ms; the connected nodes are {nodes}",
+                    ms = deadline.ms().to_string(),
+                    nodes = self.not_isolated()
+                ));
             }
         }
     }
 
-    pub(super) async fn followed(&self, within_ms: u64) -> StepResult {
+    pub(super) async fn followed(&self, within_ms: u64) -> Checked {
         let deadline = Deadline::new::<B>(within_ms);
         while !self.backend.follow_one_leader(&self.isolated).await {
             if !deadline.wait().await {
-                return Err(format!(
-                    "not every connected node follows one leader within {} ms",
-                    deadline.ms()
+                return Err(statement!(
+                    "not every connected node follows one leader within {ms} ms; the connected nodes are \
+                     {nodes}",
+                    ms = deadline.ms().to_string(),
+                    nodes = self.not_isolated()
                 ));
             }
         }
         Ok(())
     }
 
-    pub(super) async fn no_leader(&self) -> StepResult {
+    pub(super) async fn no_leader(&self) -> Checked {
         let roles = self.backend.all_roles(&BTreeSet::new()).await?;
         match roles.iter().find(|(_, role)| role.is_leader) {
-            Some((node, role)) => Err(format!("{node} believes to lead term {}", role.term)),
+            Some((node, role)) => Err(statement!(
+                "{node} still considers itself the leader of term {term}",
+                node,
+                term = role.term
+            )),
             None => Ok(()),
         }
     }
 
-    pub(super) async fn same_term(&mut self, unchanged: bool) -> StepResult {
+    pub(super) async fn same_term(&mut self, unchanged: bool) -> Checked {
         let roles = self.backend.all_roles(&self.isolated).await?;
         let first = roles.values().next().map(|role| role.term).unwrap_or_default();
         if let Some((node, role)) = roles.iter().find(|(_, role)| role.term != first) {
-            return Err(format!("{node} is in term {}, another node in term {first}", role.term));
+            return Err(statement!(
+                "{node} is in term {actual}, but {other} is in term {expected}",
+                node,
+                actual = role.term,
+                other = roles.keys().next(),
+                expected = first
+            ));
         }
         if first == Term(0) {
-            return Err("no node has a term yet".to_owned());
+            return Err("no node has a term yet".into());
         }
         match self.term.replace(first) {
-            Some(before) if unchanged && before != first => {
-                Err(format!("the term went from {before} to {first} although nothing was wrong"))
-            }
+            Some(before) if unchanged && before != first => Err(statement!(
+                "the term of {nodes} went from {expected} to {actual} although nothing was wrong",
+                nodes = self.not_isolated(),
+                expected = before,
+                actual = first
+            )),
             _ => Ok(()),
         }
     }

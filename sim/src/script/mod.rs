@@ -17,6 +17,8 @@ use std::iter::once;
 use std::time::Duration;
 
 use eraft::types::{NodeId, Term};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use tokio::time::{Instant, sleep};
 
 use crate::scenario::{Names, Step};
@@ -26,6 +28,9 @@ use clients::Clients;
 
 /// The result of a step. The error describes the assertion that failed.
 pub type StepResult<T = ()> = Result<T, String>;
+
+/// Like [`StepResult`], with the data of the failure.
+pub(crate) type Checked<T = ()> = Result<T, Statement>;
 
 /// A running script.
 pub struct Interpreter<B: Backend> {
@@ -60,19 +65,26 @@ impl<B: Backend> Interpreter<B> {
 
     /// Runs `steps` in order and stops at the first one that fails.
     pub async fn run(&mut self, steps: &[Step]) -> StepResult {
+        self.check(steps).await.map_err(|why| why.to_string())
+    }
+
+    /// [`Self::run`], with the data of the failure.
+    pub(crate) async fn check(&mut self, steps: &[Step]) -> Checked {
         for (path, step) in unrolled(steps, String::new()) {
             if !B::supports(step) {
                 self.has_skipped = true;
                 continue;
             }
             self.backend.step_started(&path, step);
-            self.step(step).await.map_err(|why| format!("step {path}, `{}`: {why}", step.word()))?;
+            self.step(step)
+                .await
+                .map_err(|why| statement!("step {path}, `{word}`: {why}", word = step.word(), why))?;
             self.backend.step_passed();
         }
         Ok(())
     }
 
-    async fn step(&mut self, step: &Step) -> StepResult {
+    async fn step(&mut self, step: &Step) -> Checked {
         match step {
             Step::Wait { ms } => sleep(Duration::from_millis(*ms)).await,
             Step::Pick { name, of, not, in_turn } => self.names.pick(name, of, not.as_ref(), *in_turn)?,
@@ -112,7 +124,7 @@ impl<B: Backend> Interpreter<B> {
             Step::TakesDeletes { within_ms } => self.takes_deletes(*within_ms).await?,
             Step::TakesAll { within_ms } => self.takes_all(*within_ms).await?,
 
-            _ => B::step(self, step).await?,
+            _ => B::check_step(self, step).await?,
         }
         Ok(())
     }

@@ -2,9 +2,12 @@
 
 use eraft::client::{ErrorCode, Outcome};
 use eraft::history::{Operation, OperationResult};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use tokio::time::sleep;
 
-use super::{Backend, Deadline, Interpreter, StepResult};
+use super::clients::ending;
+use super::{Backend, Checked, Deadline, Interpreter};
 
 /// The name of the client that fills the group.
 const FILLER: &str = "filler";
@@ -15,22 +18,29 @@ const WRITE_MS: u64 = 10_000;
 
 impl<B: Backend> Interpreter<B> {
     /// Writes new keys until the group rejects one, and then checks that a delete succeeds.
-    pub(super) async fn takes_deletes(&mut self, within_ms: u64) -> StepResult {
+    pub(super) async fn takes_deletes(&mut self, within_ms: u64) -> Checked {
         let deadline = Deadline::new::<B>(within_ms);
         while self.put_filler().await?.is_none() {
             if !deadline.wait().await {
-                return Err(format!("the group still takes new keys after {} ms", deadline.ms()));
+                return Err(statement!(
+                    "the group still accepts new keys after {ms} ms, but must be out of space",
+                    ms = deadline.ms().to_string()
+                ));
             }
         }
         self.delete_filler().await
     }
 
     /// Deletes keys until the group accepts a new one.
-    pub(super) async fn takes_all(&mut self, within_ms: u64) -> StepResult {
+    pub(super) async fn takes_all(&mut self, within_ms: u64) -> Checked {
         let deadline = Deadline::new::<B>(within_ms);
         while let Some(why) = self.put_filler().await? {
             if deadline.has_passed() {
-                return Err(format!("the group takes no new keys after {} ms: {why}", deadline.ms()));
+                return Err(statement!(
+                    "the group still rejects new keys {ms} ms after space began to be freed: {why}",
+                    ms = deadline.ms().to_string(),
+                    why
+                ));
             }
             self.delete_filler().await?;
             sleep(B::POLL_INTERVAL).await;
@@ -43,35 +53,47 @@ impl<B: Backend> Interpreter<B> {
         &mut self,
         description: &str,
         operation: Operation,
-    ) -> StepResult<Outcome<OperationResult>> {
+    ) -> Checked<Outcome<OperationResult>> {
         self.execute(FILLER, description, operation, WRITE_MS).await
     }
 
-    /// Writes a new key. Returns the error message if the group rejects it for lack of space.
-    async fn put_filler(&mut self) -> StepResult<Option<String>> {
+    /// Describes a [`Self::write`] and its outcome.
+    pub(crate) fn written(&self, operation: &Operation, outcome: &Outcome<OperationResult>) -> Statement {
+        statement!("{call} {ending}", call = self.call_name(FILLER, operation), ending = ending(outcome))
+    }
+
+    /// Writes a new key. Describes the error if the group rejects it for lack of space.
+    async fn put_filler(&mut self) -> Checked<Option<Statement>> {
         let key = format!("filler {}", self.fillers.len());
         let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
-        match self.write(&format!("put of {key}"), put).await? {
+        let outcome = self.write(&format!("put of {key}"), put.clone()).await?;
+        match &outcome {
             Outcome::Ok(_) => {
                 self.fillers.push(key);
                 Ok(None)
             }
-            Outcome::Refused(refused) if is_out_of_space(&refused.detail) => Ok(Some(refused.detail)),
+            Outcome::Refused(refused) if is_out_of_space(&refused.detail) => {
+                Ok(Some(self.written(&put, &outcome)))
+            }
             // The outcome is unknown because the first attempt went to a leader that has crashed.
-            Outcome::Unknown(detail) if is_out_of_space(&detail) => Ok(Some(detail)),
-            other => Err(format!(
-                "the put of {key} neither succeeded nor failed because of the quota or disk space: {other:?}"
+            Outcome::Unknown(detail) if is_out_of_space(detail) => Ok(Some(self.written(&put, &outcome))),
+            _ => Err(statement!(
+                "a put may fail only because of the quota or disk space, but {what}",
+                what = self.written(&put, &outcome)
             )),
         }
     }
 
     /// Deletes the last key that was written, or a nonexistent key if none is left.
-    async fn delete_filler(&mut self) -> StepResult {
+    async fn delete_filler(&mut self) -> Checked {
         let key = self.fillers.pop().unwrap_or_else(|| "filler".to_owned());
         let delete = Operation::Delete { key: key.clone().into() };
-        match self.write(&format!("delete of {key}"), delete).await? {
+        match self.write(&format!("delete of {key}"), delete.clone()).await? {
             Outcome::Ok(_) => Ok(()),
-            other => Err(format!("a delete was not taken: {other:?}")),
+            other => Err(statement!(
+                "a group that is out of space must accept deletes, but {what}",
+                what = self.written(&delete, &other)
+            )),
         }
     }
 }

@@ -7,6 +7,7 @@ mod hints;
 mod injection;
 mod judge;
 mod lost;
+mod panics;
 mod phases;
 pub(crate) mod scale;
 mod script;
@@ -23,6 +24,7 @@ use eraft_base::limits::Lowered;
 pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
+use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_workloads::Clients;
 #[doc(inline)]
 pub use eraft_sim_workloads::workload;
@@ -34,7 +36,7 @@ use crate::disk::DiskSim;
 use crate::drills;
 use crate::net::madsim_config;
 use crate::observer::Watcher;
-use crate::outcome::{Hit, Outcome, Violation};
+use crate::outcome::{Hit, Outcome};
 use crate::runner::{self, RunError, RunOptions};
 use crate::scenario::FaultKind;
 use crate::trace::{Recorder, Sink};
@@ -88,6 +90,7 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
     let directory = backup_directory(&request.plan)?;
     let backups = directory.as_ref().map(|directory| directory.path().to_owned());
     let ran = runner::catch(|| {
+        panics::watch();
         runtime.block_on(async move {
             let (exits, exited) = mpsc::unbounded_channel();
             let stage = crate::diagnosis::drawn_stage(options);
@@ -109,13 +112,9 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
             return Err(RunError::Internal(format!("{} at {}", panic.message, panic.location)));
         }
         Err(panic) => {
-            let (oracle, what) = match panic.message.contains("all tasks will block forever") {
-                true => ("sim.no_lost_wakeup", "every task waits for ever".to_owned()),
-                false => ("sim.panic", format!("a node panicked at {}: {}", panic.location, panic.message)),
-            };
             // A violation even if the scenario does not check this oracle: the run is over, and nothing later was
             // checked.
-            run.world.watcher.violate(Violation::new(oracle, what));
+            run.world.watcher.report(panics::breach(&panic));
             None
         }
     };
@@ -137,7 +136,7 @@ fn run_drills(request: &RunRequest, remains: &mut Remains) -> Result<(), RunErro
         };
         let oracles = kind.oracles(&request.plan.configuration.cluster);
         if let Some(message) = drills::run(module, request)? {
-            remains.watcher.violate(Violation::new(oracles[0], message));
+            remains.watcher.report(Breach::new(oracles[0], message));
         }
         *remains.delivered.entry(kind).or_default() += 1;
         remains.judged.extend(oracles.iter().map(|oracle| (*oracle, 1)));

@@ -7,6 +7,8 @@ use std::time::Duration;
 use eraft::env::buggify::Point;
 use eraft::env::link::Party;
 use eraft::types::{Index, NodeId};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
@@ -16,7 +18,7 @@ use tokio::sync::mpsc;
 use super::script;
 use crate::net::{LinkConfig, Partition};
 use crate::observer::Watcher;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{FaultKind, Heal};
 use crate::timing::Spread;
@@ -132,7 +134,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     settle(&run).await;
     if run.clients.has_transactions() {
         let calls = run.clients.check_transactions(&healthy.concat()).await;
-        run.checks().check_serializable(&calls);
+        run.checks().check_serializable(&calls, |number| run.clients.transaction_name(number));
     }
     run.clients.check_gateways(&healthy.concat()).await;
     run.clients.check_guards(&healthy.concat()).await;
@@ -233,16 +235,15 @@ async fn leader(world: &World, begun: Duration, healthy: &[NodeId]) -> Option<Du
         }
         if waited > Duration::from_millis(bound_ms) {
             if world.watcher.checks("sim.liveness") {
-                world.watcher.violate(Violation {
-                    oracle: "sim.liveness".to_owned(),
-                    fingerprint: "sim.liveness: no leader".to_owned(),
-                    message: format!(
-                        "no leader{} within {} election timeouts ({bound_ms} ms) after the faults had stopped{}",
-                        whose(healthy),
-                        configuration.phases.leader_timeouts,
-                        who_is_apart(&world.watcher, voters.as_deref().unwrap_or(healthy))
-                    ),
-                });
+                let nodes = voters.as_deref().unwrap_or(healthy);
+                let message = statement!(
+                    "{group} has no leader that its healthy voters follow, {bound_ms} ms ({timeouts} \
+                     election timeouts) after the faults had stopped: {who}",
+                    group = wording::group(healthy.first().map_or(Place::Alone, |node| Place::of(*node))),
+                    timeouts = configuration.phases.leader_timeouts,
+                    who = who_is_apart(&world.watcher, nodes)
+                );
+                world.watcher.report(Breach::of_kind("sim.liveness", "no leader", message));
             }
             return None;
         }
@@ -261,13 +262,11 @@ async fn settle(run: &Run) {
     if let Err(why) = run.checks().settled(Duration::from_millis(within_ms)).await
         && world.watcher.checks("sim.liveness")
     {
-        world.watcher.violate(Violation {
-            oracle: "sim.liveness".to_owned(),
-            fingerprint: "sim.liveness: not every shard is served".to_owned(),
-            message: format!(
-                "not every shard is served where it belongs within {within_ms} ms after the faults had stopped: {why}"
-            ),
-        });
+        let message = statement!(
+            "shard migration has not finished {within_ms} ms after the faults had stopped: {why}",
+            why
+        );
+        world.watcher.report(Breach::of_kind("sim.liveness", "not every shard is served", message));
     }
 }
 
@@ -286,39 +285,35 @@ async fn no_leak(run: &Run, healthy: &[NodeId]) {
     if let Err(why) = run.checks().clean(&members).await
         && world.watcher.checks("shard.no_leak")
     {
-        world.watcher.violate(Violation {
-            oracle: "shard.no_leak".to_owned(),
-            fingerprint: "shard.no_leak".to_owned(),
-            message: why,
-        });
+        world.watcher.report(wording::breach("shard.no_leak", why));
     }
 }
 
-/// Names the group of `nodes` in a message, if there are several groups.
-fn whose(nodes: &[NodeId]) -> String {
-    match nodes.first().map(|node| Place::of(*node)) {
-        None | Some(Place::Alone) => String::new(),
-        Some(place) => format!(" of {place}"),
-    }
-}
-
-/// For a message: the leader, and the healthy nodes that do not follow it; empty if there is no leader.
-fn who_is_apart(watcher: &Watcher, healthy: &[NodeId]) -> String {
+/// For a message: the `healthy` nodes that do not follow their leader, with the state of each node as evidence.
+fn who_is_apart(watcher: &Watcher, healthy: &[NodeId]) -> Statement {
     let views = watcher.views();
-    let Some(leader) = healthy.iter().find(|id| views.get(id).is_some_and(|view| view.is_leader)) else {
-        return String::new();
-    };
-    let follows = |id: &&NodeId| views.get(id).is_some_and(|view| view.leader == Some(*leader));
-    let apart: Vec<String> =
-        healthy.iter().filter(|id| *id != leader && !follows(id)).map(|id| places::name(*id)).collect();
-    format!(
-        ": {} leads, and {} not follow it",
-        places::name(*leader),
-        match apart.as_slice() {
-            [one] => format!("{one} does"),
-            several => format!("{} do", several.join(", ")),
+    let view = |id: &NodeId| views.get(id).copied().unwrap_or_default();
+    let who = match healthy.iter().find(|id| view(id).is_leader) {
+        None => statement!("none of {healthy} has won an election", healthy),
+        Some(leader) => {
+            let is_apart = |id: &&NodeId| *id != leader && view(id).leader != Some(*leader);
+            let apart: Vec<_> = healthy.iter().filter(is_apart).collect();
+            statement!(
+                "{leader} leads term {term}, but is not followed by {apart}",
+                apart,
+                leader,
+                term = view(leader).term
+            )
         }
-    )
+    };
+    let state = |id: &NodeId| match view(id) {
+        view if view.is_up => format!(
+            "{id} is in term {}, its log ends at entry {}, and it has applied entry {}.",
+            view.term, view.last, view.applied
+        ),
+        _ => format!("{id} has not started its Raft core."),
+    };
+    who.evidence(healthy.iter().map(state))
 }
 
 /// The last entry that the leader among the `healthy` nodes of a group has applied.
@@ -345,12 +340,15 @@ async fn caught_up(world: &World, healthy: &[NodeId], index: Index) {
             return;
         };
         if world.time.elapsed() > deadline {
-            let name = places::name(node);
-            let applied = view.applied;
-            let message = format!(
-                "{name} follows its leader, but has applied only {applied} of {index} entries {within_ms} ms after the faults had stopped"
+            let message = statement!(
+                "{node} follows its leader {leader}, but has applied only {actual} of {expected} entries \
+                 {within_ms} ms after the faults had stopped",
+                node,
+                leader = view.leader,
+                actual = view.applied,
+                expected = index
             );
-            return world.watcher.violate(Violation::new("sim.liveness", message));
+            return world.fail("sim.liveness", message);
         }
         sleep(LOOK_EVERY).await;
     }

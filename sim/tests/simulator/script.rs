@@ -174,7 +174,7 @@ fn every_claim_can_fail() {
             "",
             "not every connected node follows",
         ),
-        (r#"LED, { do = "no_leader" }"#, "", "believes to lead"),
+        (r#"LED, { do = "no_leader" }"#, "", "considers itself the leader"),
         (r#"{ do = "same_term" }"#, "", "no node has a term"),
         (
             r#"LED, { do = "wait", ms = 100 }, { do = "same_term" }, { do = "cut", nodes = "a" }, LED,
@@ -191,7 +191,7 @@ fn every_claim_can_fail() {
         (
             r#"{ do = "agree" }, { do = "crash", nodes = "n3" }, { do = "agree", on = 3, at_first = true }"#,
             "",
-            "nothing came of it",
+            "did not apply it within",
         ),
         (
             r#"LED, { do = "agree" }, { do = "cut", nodes = "a" }, { do = "propose", at = "a", commands = 2 },
@@ -209,9 +209,9 @@ fn every_claim_can_fail() {
             r#"{ do = "agree" }, LED, { do = "propose", at = "a" }, { do = "agree" }, { do = "propose", at = "a",
                ahead = [5, 9] }"#,
             "",
-            "not 5 to 9 after",
+            "not 5 to 9 after index",
         ),
-        (r#"{ do = "figure_eight", iterations = 400, by = "cut", chance = 0.0 }"#, "", "nothing to see"),
+        (r#"{ do = "figure_eight", iterations = 400, by = "cut", chance = 0.0 }"#, "", "has tested nothing"),
         // Counts and sizes.
         (r#"LED, { do = "wait", ms = 1000 }, { do = "calls", at_most = 10 }"#, "", "at most 10 are allowed"),
         (r#"LED, { do = "calls", at_least = 999, at_most = 9999 }"#, "", "at least 999 are expected"),
@@ -237,12 +237,12 @@ fn every_claim_can_fail() {
         (
             r#"{ do = "put", key = "k", value = "v" }, { do = "get", key = "k", value = "w" }"#,
             "",
-            "read Some(\"v\"), not \"w\"",
+            "the get of \"k\" by c200 returned \"v\" instead of \"w\"",
         ),
         (
             r#"LED, { do = "get", key = "k", in_background = true }, { do = "pending", for_ms = 1000 }"#,
             "",
-            "`get of k by client` ended",
+            "by c200 must still be pending",
         ),
         (
             r#"{ do = "crash", nodes = ["n1", "n2"] }, { do = "put", key = "k", value = "v", in_background = true },
@@ -257,22 +257,22 @@ fn every_claim_can_fail() {
             "did not end within 3000 ms",
         ),
         // Room, and states that differ.
-        (r#"{ do = "takes_deletes", within_ms = 300 }"#, "", "still takes new keys after 300 ms"),
+        (r#"{ do = "takes_deletes", within_ms = 300 }"#, "", "still accepts new keys after 300 ms"),
         (
             r#"LED, { do = "no_room", nodes = "all" }, { do = "takes_deletes" }, { do = "takes_all", within_ms = 300 }"#,
             "",
-            "takes no new keys after 300 ms",
+            "still rejects new keys 300 ms after",
         ),
         (r#"{ do = "crash", nodes = "n1" }, { do = "room", nodes = "n1" }"#, "", "n1 does not run"),
         (
             r#"LED, { do = "compare", nodes = "n2", within_ms = 500 }"#,
             "",
-            "none gave up their states, and it should",
+            "their state are none, but the corrupt ones are n2",
         ),
         (
             r#"LED, { do = "turn_bit", nodes = "n2" }, { do = "compare" }"#,
             "",
-            "n2 gave up their states, and it should",
+            "their state are n2, but the corrupt ones are none",
         ),
         // The script as a whole.
         (
@@ -310,30 +310,30 @@ fn every_claim_about_a_sharded_store_can_fail() {
         ),
         (
             r#"{ do = "operate", commands = "join g100" }, { do = "placement", groups = ["g100"], moved = 9 }"#,
-            "10 shards changed their group, 9 have to",
+            "10 shards changed their group in config 1, instead of 9",
         ),
         (
             r#"{ do = "operate", commands = "join g100" }, { do = "placement", groups = ["g100"], configs = 2 }"#,
-            "config 1 followed on config 0",
+            "the latest config is 1 instead of 2",
         ),
         (
             r#"JOINED, { do = "operate", commands = ["move 0 g101; move 1 g101; move 2 g101; move 3 g101",
                "move 4 g101; move 5 g101; move 6 g101"] }, { do = "placement", groups = ["g100", "g101"] }"#,
-            "the shares are",
+            "does not balance the shards: g100 has",
         ),
         (
             r#"{ do = "operate", commands = "join g100" }, { do = "placed", shard = [0, 9], group = "g101" }"#,
-            "shard 0 is at",
+            "shard 0 is g100 instead of g101",
         ),
         // Shards and their data.
         (
             r#"JOINED, { do = "crash", nodes = "g101" }, { do = "operate", commands = "leave g101" },
                { do = "settled", within_ms = 3000 }"#,
-            "g100 does not serve shard",
+            "it is pulling it from g101",
         ),
         (
             r#"JOINED, { do = "get", by_shard = true, key = "k", value = "w{n}", count = 10, of = "g101" }"#,
-            ", not \"w",
+            " instead of \"w",
         ),
         (
             r#"JOINED, { do = "crash", nodes = "g101" },
@@ -349,7 +349,7 @@ fn every_claim_about_a_sharded_store_can_fail() {
             r#"JOINED, { do = "crash", nodes = "g101" },
                { do = "get", by_shard = true, key = "k", count = 10, in_background = true },
                { do = "ended", exactly = 6, for_ms = 2000 }"#,
-            "5 of 10 ended in 2000 ms, 6 have to",
+            "5 of 10 background operations ended in 2000 ms, instead of 6",
         ),
         // Every node has the ten keys, or its half of them.
         (
@@ -400,14 +400,9 @@ fn scripts_show_planted_bugs() {
 fn sharded_scripts_show_planted_bugs() {
     for (file, mutant, oracle, said) in [
         ("TestBasic.toml", "ctrler.moves_too_many", "sim.script", "shards changed their group"),
-        ("TestMulti.toml", "ctrler.old_query_gets_latest", "sim.script", "was asked for, and config"),
-        ("TestChallenge1Delete.toml", "shardkv.never_deletes", "sim.script", "of shard 0 from several times"),
-        (
-            "TestChallenge1Delete.toml",
-            "shardkv.never_deletes",
-            "shard.no_leak",
-            "of shard 0 from several times",
-        ),
+        ("TestMulti.toml", "ctrler.old_query_gets_latest", "sim.script", "answer a query for config"),
+        ("TestChallenge1Delete.toml", "shardkv.never_deletes", "sim.script", "an old copy of shard 0"),
+        ("TestChallenge1Delete.toml", "shardkv.never_deletes", "shard.no_leak", "an old copy of shard 0"),
         (
             "TestChallenge2Unaffected.toml",
             "shardkv.unaffected_blocked",

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eraft::proto::raft::HardState;
 use eraft::types::NodeId;
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::Checks;
 use crate::disk::Inventory;
 use crate::observer::applies_to;
-use crate::outcome::Violation;
 use crate::scenario::oracles::RESOURCE_DISK;
-use crate::scenario::places;
 use eraft_sim_cluster::world::lock;
 
 /// A node has a few small files, such as its identity and the pointer to its state store.
@@ -31,10 +30,7 @@ impl Checks<'_> {
             // A partial snapshot is kept for a while, so that its transfer can resume.
             let found = obsolete_files(&self.world.disk.inventory(node), &self.world.state_store(node), true);
             if let Some(what) = found.or_else(|| compacted_entries(&log)) {
-                return self
-                    .world
-                    .watcher
-                    .violate(Violation::new(RESOURCE_DISK, format!("{} {what}", places::name(node))));
+                return self.world.fail(RESOURCE_DISK, statement!("{node} {what}", node));
             }
         }
     }
@@ -64,10 +60,14 @@ pub(crate) fn obsolete_files(
         *store == "log" || *store == current || (allows_partial_snapshot && is_partial(store))
     };
     if let Some(store) = inventory.stores.iter().find(|store| !is_needed(store)) {
-        return Some(format!("keeps the store {store}, although its state is in {current}"));
+        return Some(format!(
+            "has not deleted the obsolete store {store}, although its state is now in {current}"
+        ));
     }
     let (files, bytes) = (inventory.files.len(), inventory.files.values().sum::<usize>());
-    (files > FILES_MAX || bytes > FILE_BYTES_MAX).then(|| format!("keeps {files} files with {bytes} bytes"))
+    (files > FILES_MAX || bytes > FILE_BYTES_MAX).then(|| {
+        format!("keeps {files} files with {bytes} bytes; the limits are {FILES_MAX} and {FILE_BYTES_MAX}")
+    })
 }
 
 /// Describes the entries in a log store that precede the base of the log.
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(check(&["log", "state.2", "state.3"], true), None);
         assert!(check(&["log", "state.2", "state.3"], false).is_some());
         let found = check(&["log", "state.1", "state.2"], true).expect("resource.disk is violated");
-        assert_eq!(found, "keeps the store state.1, although its state is in state.2");
+        assert_eq!(found, "has not deleted the obsolete store state.1, although its state is now in state.2");
     }
 
     #[test]

@@ -13,6 +13,8 @@ use eraft::machine::session::SESSION_PREFIX;
 use eraft::proto::kv::Session;
 use eraft::replica::Options;
 use eraft::types::NodeId;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use prost::Message as _;
 
@@ -21,7 +23,6 @@ use super::disk_usage::obsolete_files;
 use crate::invariants::shards::DataKey;
 use crate::net::HeldStream;
 use crate::observer::{NodeView, applies_to};
-use crate::outcome::Violation;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::RESOURCE_IDLE;
 use crate::scenario::places::{self, Place};
@@ -43,16 +44,24 @@ const FIRST_ATTEMPTS_MAX: u64 = 12;
 
 /// A quantity, and the most that an idle cluster may have of it.
 struct Gauge {
-    owner: String,
+    /// `None` for the whole cluster.
+    owner: Option<NodeId>,
     what: &'static str,
     value: u64,
     limit: u64,
 }
 
-/// Describes the first gauge that exceeds its limit.
-fn excess(gauges: &[Gauge]) -> Option<String> {
+/// Describes the first gauge that exceeds its limit. The cluster consists of `nodes`.
+fn excess(gauges: &[Gauge], nodes: &[NodeId]) -> Option<Statement> {
     let Gauge { owner, what, value, limit } = gauges.iter().find(|gauge| gauge.value > gauge.limit)?;
-    Some(format!("{owner} has {value} {what}; the limit is {limit}"))
+    let owner =
+        owner.map_or_else(|| statement!("the cluster of {nodes}", nodes), |node| statement!("{node}", node));
+    Some(statement!(
+        "{owner} has {actual} {what}; the limit is {expected}",
+        owner,
+        actual = value,
+        expected = limit
+    ))
 }
 
 /// The counters of the whole cluster at one time.
@@ -79,8 +88,12 @@ impl Checks<'_> {
             let Some(found) = self.busy(healthy, &before) else { break };
             let waited = self.world.time.elapsed() - started;
             if waited > Duration::from_millis(patience_ms) {
-                let message = format!("{} s after the last operation, {found}", waited.as_secs());
-                return self.world.watcher.violate(Violation::new(RESOURCE_IDLE, message));
+                let message = statement!(
+                    "{seconds} s after the last operation, {found}",
+                    seconds = waited.as_secs(),
+                    found
+                );
+                return self.world.fail(RESOURCE_IDLE, message);
             }
         }
         self.world.judged(RESOURCE_IDLE, 1);
@@ -104,13 +117,15 @@ impl Checks<'_> {
         sleep(Duration::from_millis(WINDOW_MS)).await;
         let attempts = self.world.net.connection_attempts() - before;
         if attempts > FIRST_ATTEMPTS_MAX && self.world.leader_of(&group) == Some(leader) {
-            let message = format!(
-                "{} made {attempts} connection attempts in the {WINDOW_MS} ms after {} was killed; the limit is \
-                 {FIRST_ATTEMPTS_MAX}",
-                places::name(leader),
-                places::name(follower)
+            let message = statement!(
+                "{leader} made {actual} connection attempts in the {WINDOW_MS} ms after {follower} was \
+                 killed; with backoff, the limit is {expected}",
+                leader,
+                actual = attempts,
+                follower,
+                expected = FIRST_ATTEMPTS_MAX
             );
-            self.world.watcher.violate(Violation::new(RESOURCE_IDLE, message));
+            self.world.fail(RESOURCE_IDLE, message);
         }
     }
 
@@ -130,7 +145,7 @@ impl Checks<'_> {
     }
 
     /// Describes a resource that is not within its bound in the window that began with the counters `before`.
-    fn busy(&self, healthy: &[NodeId], before: &Counters) -> Option<String> {
+    fn busy(&self, healthy: &[NodeId], before: &Counters) -> Option<Statement> {
         let (views, after) = (self.world.watcher.views(), self.counters());
         let (tasks, streams) =
             (self.world.handle.metrics().num_tasks_by_node(), self.world.net.held_streams());
@@ -146,14 +161,14 @@ impl Checks<'_> {
                 limits.extend(self.replica_limits(node, view, &views, healthy));
                 limits.extend(self.state_limits(node));
             }
-            let gauge = |(what, value, limit)| Gauge { owner: owner.clone(), what, value, limit };
+            let gauge = |(what, value, limit)| Gauge { owner: Some(node), what, value, limit };
             gauges.extend(limits.into_iter().map(gauge));
         }
         for node in views.keys().copied().filter(|node| self.has_cleaned_up(*node)) {
             if let Some(what) =
                 obsolete_files(&self.world.disk.inventory(node), &self.world.state_store(node), false)
             {
-                return Some(format!("{} {what}", places::name(node)));
+                return Some(statement!("{node} {what}", node));
             }
         }
 
@@ -163,14 +178,14 @@ impl Checks<'_> {
                 as u64;
         let attempts = after.connection_attempts - before.connection_attempts;
         let messages_max = nodes.iter().map(|node| self.steps_max(*node)).sum::<u64>() / 2;
-        let gauge = |what, value, limit| Gauge { owner: "the cluster".to_owned(), what, value, limit };
+        let gauge = |what, value, limit| Gauge { owner: None, what, value, limit };
         gauges.push(gauge(
             "connection attempts per window",
             attempts,
             if self.is_whole(healthy) { 0 } else { links * ATTEMPTS_PER_LINK },
         ));
         gauges.push(gauge("messages per window", after.messages - before.messages, messages_max));
-        excess(&gauges)
+        excess(&gauges, &nodes)
     }
 
     /// The inputs that a leader processes in a window: a timeout and a reply from each follower per heartbeat, and the
@@ -297,9 +312,10 @@ mod tests {
 
     #[test]
     fn excess_names_the_first_gauge_above_its_limit() {
-        let gauge = |what, value| Gauge { owner: "n1".to_owned(), what, value, limit: 9 };
-        assert_eq!(excess(&[gauge("tasks", 9)]), None);
-        let found = excess(&[gauge("sessions", 9), gauge("tasks", 10)]).expect("resource.idle is violated");
-        assert_eq!(found, "n1 has 10 tasks; the limit is 9");
+        let gauge = |what, value| Gauge { owner: Some(NodeId(1)), what, value, limit: 9 };
+        assert_eq!(excess(&[gauge("tasks", 9)], &[]), None);
+        let found =
+            excess(&[gauge("sessions", 9), gauge("tasks", 10)], &[]).expect("resource.idle is violated");
+        assert_eq!(found.text(), "n1 has 10 tasks; the limit is 9");
     }
 }

@@ -2,28 +2,50 @@
 
 use eraft_checker::Options;
 use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Report, Verdict};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use eraft_sim_workloads::{ListCall, ListOp};
 
 use super::Checks;
-use crate::observer::calls::violation;
+
+use crate::observer::wording;
 use crate::scenario::oracles::{TXN_SERIALIZABLE, TXN_UNPROVED};
 
 impl Checks<'_> {
-    pub(crate) fn check_serializable(&self, calls: &[ListCall]) {
+    /// `name` describes the call with a number.
+    pub(crate) fn check_serializable(&self, calls: &[ListCall], name: impl Fn(usize) -> Statement) {
         if self.world.watcher.checks(TXN_SERIALIZABLE) {
             self.world
                 .judged(TXN_SERIALIZABLE, calls.iter().filter(|it| !it.operations.is_empty()).count() as u64);
             let report = check(calls);
             if report.verdict == Verdict::Violation {
-                let message =
-                    format!("{report} (the process is the number of the call){}", report.explanation());
-                self.world.watcher.violate(violation(TXN_SERIALIZABLE, message));
+                self.world.watcher.report(wording::breach(TXN_SERIALIZABLE, describe(&report, name)));
             } else if !report.unproved.is_empty() {
                 // If few transactions commit, none depends on another. Such a run passes, and the summary counts it.
                 self.world.judged(TXN_UNPROVED, 1);
             }
         }
     }
+}
+
+/// The number of calls that a message names, and of the lines of the checker's explanation that it keeps.
+const SHOWN_CALLS_MAX: usize = 3;
+const SHOWN_LINES_MAX: usize = 24;
+
+fn describe(report: &Report, name: impl Fn(usize) -> Statement) -> Statement {
+    let first = report.anomalies.first();
+    let members = first.into_iter().flat_map(|finding| &finding.transactions).take(SHOWN_CALLS_MAX);
+    let calls: Vec<_> = members.map(|member| name(member.process as usize)).collect();
+    let anomaly =
+        first.map_or_else(|| report.reason.clone(), |it| format!("{} ({})", it.anomaly, it.definition));
+    let explanation = report.explanation();
+    let lines = explanation.lines().map(str::trim).filter(|line| !line.is_empty()).take(SHOWN_LINES_MAX);
+    statement!(
+        "the transactions are not strictly serializable: the anomaly {anomaly} involves {calls}",
+        calls
+    )
+    .evidence(["The isolation checker writes the number of a call as its process.".to_owned()])
+    .evidence(lines.map(str::to_owned))
 }
 
 fn check(calls: &[ListCall]) -> Report {

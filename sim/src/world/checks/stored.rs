@@ -8,11 +8,12 @@ use bytes::Bytes;
 use eraft::machine::{Content, DRIVER_PREFIX};
 use eraft::proto::raft::AppliedState;
 use eraft::replica::APPLIED_KEY;
+use eraft::types::Index;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::Checks;
-use crate::outcome::Violation;
-use crate::scenario::places;
 
 const ORACLE: &str = "kv.replicas_equal";
 
@@ -32,25 +33,33 @@ impl Checks<'_> {
             };
             self.world.judged(ORACLE, 1);
             if let Some(why) = contradiction(&store) {
-                let message = format!("{}, {name}: {why}", places::name(id));
-                return self.world.watcher.violate(Violation::new(ORACLE, message));
+                return self
+                    .world
+                    .fail(ORACLE, statement!("the store {name} on the disk of {id} {why}", id, why));
             }
         }
     }
 }
 
 /// Describes how a store's pairs differ from its own record.
-fn contradiction(store: &BTreeMap<Bytes, Bytes>) -> Option<String> {
+fn contradiction(store: &BTreeMap<Bytes, Bytes>) -> Option<Statement> {
     let recorded = store
         .get(APPLIED_KEY)
         .map_or_else(|| Ok(AppliedState::default()), |record| AppliedState::decode(record.clone()));
-    let Ok(recorded) = recorded else { return Some("the record of the state cannot be read".to_owned()) };
+    let Ok(recorded) = recorded else { return Some("has a corrupt record of its applied state".into()) };
     let pairs = store.range(Bytes::from_static(&[DRIVER_PREFIX + 1])..);
     let held = pairs.fold(Content::default(), |held, (key, value)| held.with(key, value));
     let said = Content { hash: recorded.replica_hash, keys: recorded.keys, bytes: recorded.bytes };
     (held != said).then(|| {
         let index = recorded.applied.unwrap_or_default().index;
-        format!("{} keys do not add up to the record of {} at index {index}", held.keys, said.keys)
+        let shown =
+            |it: Content| format!("{} keys, {} bytes and the hash {:016x}", it.keys, it.bytes, it.hash);
+        statement!(
+            "has {actual}, but its own record for applied index {index} says {expected}",
+            actual = shown(held),
+            index = Index(index),
+            expected = shown(said)
+        )
     })
 }
 

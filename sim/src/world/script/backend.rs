@@ -19,7 +19,7 @@ use crate::observer::NodeView;
 use crate::partition::Partition;
 use crate::scenario::{Action, Direction, Shape, Step, Target};
 use crate::schedule::{FaultEvent, Plan};
-use crate::script::{Backend, OutcomeSlot, Role, StepResult};
+use crate::script::{Backend, Checked, OutcomeSlot, Role, StepResult};
 use crate::world::Run;
 use eraft_sim_cluster::world::{World, is_led};
 
@@ -132,6 +132,10 @@ impl Backend for Simulation {
     }
 
     async fn step(script: &mut Script, step: &Step) -> StepResult {
+        Self::check_step(script, step).await.map_err(|why| why.to_string())
+    }
+
+    async fn check_step(script: &mut Script, step: &Step) -> Checked {
         let this = &mut script.backend;
         match step {
             Step::Agree { .. }
@@ -167,7 +171,7 @@ impl Backend for Simulation {
             Step::NoRoom { .. } | Step::Room { .. } | Step::TurnBit { .. } | Step::Compare { .. } => {
                 script.upkeep_step(step).await
             }
-            _ => Err("the simulator does not implement this step".to_owned()),
+            _ => Err("the simulator does not implement this step".into()),
         }
     }
 

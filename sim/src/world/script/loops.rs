@@ -8,7 +8,7 @@ use eraft::types::NodeId;
 use madsim::time::sleep;
 
 use super::probe::Probe;
-use super::{Script, StepResult};
+use super::{Checked, Script};
 use crate::scenario::Loss;
 use eraft_sim_cluster::world::World;
 
@@ -20,7 +20,7 @@ const CHURN_PAUSE: Duration = Duration::from_millis(700);
 const CHURN_LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
 
 impl Script {
-    pub(super) async fn figure_eight(&mut self, iterations: u64, by: Loss, chance: f64) -> StepResult {
+    pub(super) async fn figure_eight(&mut self, iterations: u64, by: Loss, chance: f64) -> Checked {
         self.open_session().await?;
         let mut taken_away = 0;
         for _ in 0..iterations {
@@ -51,12 +51,12 @@ impl Script {
             }
         }
         if taken_away == 0 {
-            return Err("no leader was taken away: there was nothing to see".to_owned());
+            return Err("no leader was crashed or partitioned, so the step has tested nothing".into());
         }
         Ok(())
     }
 
-    pub(super) async fn churn(&mut self, proposers: u64, iterations: u64) -> StepResult {
+    pub(super) async fn churn(&mut self, proposers: u64, iterations: u64) -> Checked {
         self.open_session().await?;
         let is_over = Arc::new(AtomicBool::new(false));
         let propose = |proposer| {

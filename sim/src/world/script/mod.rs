@@ -18,13 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft::env::random::Draws;
+use eraft_sim_pure::diagnosis::Client;
+use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};
 use madsim::time::sleep;
 
-use crate::outcome::Violation;
 use crate::scenario::oracles::SCRIPT;
 use crate::scenario::{Names, Step};
-use crate::script::{Interpreter, StepResult};
+use crate::script::{Checked, Interpreter};
 
 use crate::world::Run;
 use backend::Simulation;
@@ -45,21 +46,24 @@ pub(crate) async fn run(run: &Arc<Run>) {
     let running = Box::pin(script.run_and_verify(&world.plan.steps));
     let result = match select(running, Box::pin(sleep(SCRIPT_TIME_MAX))).await {
         Either::Left((result, _)) => result,
-        Either::Right(_) => Err(format!("the script is not over after {} s", SCRIPT_TIME_MAX.as_secs())),
+        Either::Right(_) => {
+            Err(statement!("because it is not over after {seconds} s", seconds = SCRIPT_TIME_MAX.as_secs()))
+        }
     };
     if let Err(why) = result
         && world.watcher.checks(SCRIPT)
     {
-        world.watcher.violate(Violation::new(SCRIPT, why));
+        // The script has a lane of its own, which is used if `why` names no node or client.
+        world.fail(SCRIPT, statement!("the {script} fails {why}", why, script = Client("script")));
         std::future::pending::<()>().await;
     }
 }
 
 impl Script {
     /// Runs `steps`, and then the implicit final assertion.
-    async fn run_and_verify(&mut self, steps: &[Step]) -> StepResult {
-        self.run(steps).await?;
-        self.kept().await.map_err(|why| format!("after the last step: {why}"))
+    async fn run_and_verify(&mut self, steps: &[Step]) -> Checked {
+        self.check(steps).await.map_err(|why| statement!("at {why}", why))?;
+        self.kept().await.map_err(|why| statement!("after its last step: {why}", why))
     }
 }
 

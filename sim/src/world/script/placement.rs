@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use eraft::machine::ctrler::Config;
 use eraft::types::{ConfigNum, GroupId, ShardId};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use madsim::runtime::NodeHandle;
 use madsim::time::timeout;
 
-use super::StepResult;
+use super::Checked;
 use super::backend::Simulation;
 use crate::scenario::{CommandKind, Step, places};
 use eraft_sim_operators::{Answer, Operator, Operators};
@@ -40,7 +42,7 @@ pub(super) struct Placements {
 }
 
 impl Simulation {
-    pub(super) async fn placement_step(&mut self, step: &Step) -> StepResult {
+    pub(super) async fn placement_step(&mut self, step: &Step) -> Checked {
         match step {
             Step::Operate { commands, at_once, refused, within_ms } => {
                 let mut desks = Vec::new();
@@ -68,13 +70,20 @@ impl Simulation {
                     let owners = latest.shards.iter().zip(&before.shards);
                     let found = owners.filter(|(now, then)| now.owner != then.owner).count() as u64;
                     if found != *wanted {
-                        return Err(format!("{found} shards changed their group, {wanted} have to"));
+                        return Err(statement!(
+                            "{actual} shards changed their group in config {config}, instead of {expected}",
+                            actual = found,
+                            config = latest.num,
+                            expected = wanted
+                        ));
                     }
                 }
                 match configs {
-                    Some(wanted) if latest.num.0 - before.num.0 != *wanted => {
-                        Err(format!("config {} followed on config {}", latest.num, before.num))
-                    }
+                    Some(wanted) if latest.num.0 - before.num.0 != *wanted => Err(statement!(
+                        "the latest config is {actual} instead of {expected}",
+                        actual = latest.num,
+                        expected = ConfigNum(before.num.0 + wanted)
+                    )),
                     _ => Ok(()),
                 }
             }
@@ -83,7 +92,12 @@ impl Simulation {
                 for shard in *first..=*last {
                     let owner = latest.placement(ShardId(shard)).and_then(|placement| placement.owner);
                     if owner != Some(*group) {
-                        return Err(format!("shard {shard} is at {owner:?}"));
+                        return Err(statement!(
+                            "the owner of shard {shard} is {actual} instead of {expected}",
+                            shard = ShardId(shard),
+                            actual = owner,
+                            expected = group
+                        ));
                     }
                 }
                 Ok(())
@@ -93,16 +107,28 @@ impl Simulation {
                 for num in 0..=latest.num.0 {
                     let config = self.query(Some(num)).await?;
                     if config.num != ConfigNum(num) {
-                        return Err(format!("config {num} was asked for, and config {} came", config.num));
+                        return Err(statement!(
+                            "the controllers answer a query for config {expected} with config {actual}",
+                            expected = ConfigNum(num),
+                            actual = config.num
+                        ));
                     }
                     let before = self.placements.seen.entry(config.num).or_insert_with(|| config.clone());
                     if *before != config {
-                        return Err(format!("config {num} was {before:?} and is {config:?}"));
+                        let owners =
+                            |it: &Config| it.shards.iter().map(|shard| shard.owner).collect::<Vec<_>>();
+                        return Err(statement!(
+                            "two queries for config {num} got different answers; the owners of its shards \
+                             were {expected}, and are now {actual}",
+                            num = config.num,
+                            expected = owners(before),
+                            actual = owners(&config)
+                        ));
                     }
                 }
                 Ok(())
             }
-            _ => Err("is about no placement".to_owned()),
+            _ => Err("this is not a step about placement".into()),
         }
     }
 
@@ -112,15 +138,20 @@ impl Simulation {
         placement.is_some_and(|placement| placement.owner == Some(group))
     }
 
-    async fn latest(&mut self) -> Result<Config, String> {
+    async fn latest(&mut self) -> Result<Config, Statement> {
         self.query(None).await
     }
 
-    async fn query(&mut self, number: Option<u64>) -> Result<Config, String> {
+    async fn query(&mut self, number: Option<u64>) -> Result<Config, Statement> {
         let (operators, desk) = (self.run.operators.clone(), self.desk(0).await);
         match ask(operators, desk, CommandKind::Query(number), ANSWER_WITHIN_MS).await? {
-            Answer::Found(found) => found.config.ok_or_else(|| format!("config {number:?} is not there")),
-            other => Err(format!("a question was answered with {other:?}")),
+            Answer::Found(found) => found.config.ok_or_else(|| {
+                statement!(
+                    "the controllers do not have config {config}",
+                    config = number.map_or(found.latest, ConfigNum)
+                )
+            }),
+            other => Err(statement!("a query {answer}", answer = answered(&other))),
         }
     }
 
@@ -135,19 +166,29 @@ impl Simulation {
     }
 }
 
+/// How a command has ended, as the predicate of a sentence.
+fn answered(answer: &Answer) -> Statement {
+    match answer {
+        Answer::Made(num) => statement!("created config {num}", num),
+        Answer::Refused(why) => statement!("was rejected: {why}"),
+        Answer::Found(_) => "was answered".into(),
+        Answer::Unknown(why) => statement!("has an unknown outcome: {why}"),
+    }
+}
+
 /// One command of one operator.
 async fn ask(
     operators: Arc<Operators>,
     desk: Desk,
     command: CommandKind,
     within_ms: u64,
-) -> Result<Answer, String> {
+) -> Result<Answer, Statement> {
     let words = command.to_string();
     let asking = desk.node.spawn(async move { operators.command(&desk.operator, &command).await });
     match timeout(Duration::from_millis(within_ms), asking).await {
         Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(error)) => Err(format!("`{words}`: {error}")),
-        Err(_) => Err(format!("`{words}` was not answered within {within_ms} ms")),
+        Ok(Err(error)) => Err(statement!("`{words}`: {error}")),
+        Err(_) => Err(statement!("`{words}` was not answered within {within_ms} ms")),
     }
 }
 
@@ -158,16 +199,16 @@ async fn obeyed(
     commands: Vec<CommandKind>,
     refused: bool,
     within_ms: u64,
-) -> StepResult {
+) -> Checked {
     for command in commands {
         let words = command.to_string();
         match (ask(operators.clone(), desk.clone(), command, within_ms).await?, refused) {
             (Answer::Made(_) | Answer::Found(_), false) | (Answer::Refused(_), true) => {}
             (Answer::Made(num), true) => {
-                return Err(format!("`{words}` was not refused; it made config {num}"));
+                return Err(statement!("`{words}` was not refused; it made config {num}", num));
             }
-            (Answer::Refused(why), false) => return Err(format!("`{words}` was refused: {why}")),
-            (other, _) => return Err(format!("`{words}` has no outcome: {other:?}")),
+            (Answer::Refused(why), false) => return Err(statement!("`{words}` was refused: {why}")),
+            (other, _) => return Err(statement!("`{words}` {answer}", answer = answered(&other))),
         }
     }
     Ok(())
@@ -175,14 +216,25 @@ async fn obeyed(
 
 /// Checks that the config has these groups with their addresses, and that no group has two shards more than another
 /// one, apart from pins.
-fn check(operators: &Operators, config: &Config, groups: &BTreeSet<GroupId>) -> StepResult {
+fn check(operators: &Operators, config: &Config, groups: &BTreeSet<GroupId>) -> Checked {
     let found: BTreeSet<GroupId> = config.groups.keys().copied().collect();
     if found != *groups {
-        return Err(format!("config {} has the groups {found:?}", config.num));
+        return Err(statement!(
+            "config {num} has the groups {actual} instead of {expected}",
+            num = config.num,
+            actual = found,
+            expected = groups
+        ));
     }
     for (group, addresses) in &config.groups {
         if addresses.as_slice() != operators.addresses_of(*group) {
-            return Err(format!("config {} has g{group} at {addresses:?}", config.num));
+            return Err(statement!(
+                "config {num} lists {group} at {actual} instead of {expected}",
+                num = config.num,
+                group,
+                actual = addresses.to_string(),
+                expected = operators.addresses_of(*group).join(",")
+            ));
         }
     }
     let mut shares: BTreeMap<GroupId, usize> = groups.iter().map(|group| (*group, 0)).collect();
@@ -191,12 +243,23 @@ fn check(operators: &Operators, config: &Config, groups: &BTreeSet<GroupId>) -> 
         match share {
             Some(share) => *share += 1,
             None if groups.is_empty() && placement.owner.is_none() => {}
-            None => return Err(format!("shard {shard} is at {:?}", placement.owner)),
+            None => {
+                return Err(statement!(
+                    "the owner of shard {shard} is {actual}, which is not a group of config {num}",
+                    shard,
+                    actual = placement.owner,
+                    num = config.num
+                ));
+            }
         }
     }
     let (least, most) = (shares.values().min(), shares.values().max());
     match least.zip(most) {
-        Some((least, most)) if most > &(least + 1) => Err(format!("the shares are {shares:?}")),
+        Some((least, most)) if most > &(least + 1) => {
+            let shares: Vec<_> =
+                shares.iter().map(|(group, count)| statement!("{group} has {count}", group)).collect();
+            Err(statement!("config {num} does not balance the shards: {shares}", num = config.num, shares))
+        }
         _ => Ok(()),
     }
 }

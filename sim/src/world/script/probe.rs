@@ -16,11 +16,14 @@ use eraft::proto::kv::{
 };
 use eraft::replica::Decision;
 use eraft::types::{Index, NodeId};
+use eraft_sim_pure::diagnosis::{Statement, Value};
+use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 use prost::Message as _;
 
-use super::{POLL_INTERVAL, Script, StepResult, until};
+use super::{Checked, POLL_INTERVAL, Script, until};
+use crate::observer::wording;
 use crate::scenario::Step;
 use eraft_sim_cluster::world::World;
 
@@ -132,11 +135,14 @@ impl Probe {
 
 impl Script {
     /// Opens the probe's session, before its first command.
-    pub(super) async fn open_session(&mut self) -> StepResult {
+    pub(super) async fn open_session(&mut self) -> Checked {
         let started = self.backend.world.time.elapsed();
         while !self.backend.proposed.is_open {
             if self.backend.world.time.elapsed() - started >= OPEN_WITHIN {
-                return Err(format!("no session within {} ms", OPEN_WITHIN.as_millis()));
+                return Err(statement!(
+                    "no leader has opened a session within {time}",
+                    time = wording::ms(OPEN_WITHIN)
+                ));
             }
             let replica = self.leader().and_then(|leader| self.backend.world.replica(leader));
             let Some(replica) = replica else {
@@ -152,7 +158,7 @@ impl Script {
         Ok(())
     }
 
-    pub(super) async fn log_step(&mut self, step: &Step) -> StepResult {
+    pub(super) async fn log_step(&mut self, step: &Step) -> Checked {
         self.open_session().await?;
         match step {
             Step::Agree { commands, on, bytes, at_once, at_first, in_order, within_ms } => {
@@ -177,7 +183,7 @@ impl Script {
                 match until(Duration::from_millis(*within_ms), is_committed).await {
                     true => Ok(()),
                     false => {
-                        Err(format!("not all commands were applied by {on} nodes within {within_ms} ms"))
+                        Err(statement!("not all commands were applied by {on} nodes within {within_ms} ms"))
                     }
                 }
             }
@@ -190,43 +196,52 @@ impl Script {
                     .iter()
                     .map(|asked| self.backend.world.watcher.fate(&asked.command));
                 match fates.filter_map(|fate| fate.applied).next() {
-                    Some(index) => Err(format!("index {index} was applied without a majority")),
+                    Some(index) => Err(statement!("index {index} was applied without a majority", index)),
                     None => Ok(()),
                 }
             }
-            _ => Err("is about no command".to_owned()),
+            _ => Err("this is not a step about the log".into()),
         }
     }
 
     /// Has one command applied by a number of nodes.
-    pub(super) async fn agree(&mut self, terms: Terms) -> StepResult {
+    pub(super) async fn agree(&mut self, terms: Terms) -> Checked {
         let asked = self.backend.probe.command(terms.bytes);
         self.pursue(&asked, terms).await
     }
 
-    async fn agree_at_once(&mut self, commands: u64, terms: Terms) -> StepResult {
+    async fn agree_at_once(&mut self, commands: u64, terms: Terms) -> Checked {
         let commands: Vec<Asked> = (0..commands).map(|_| self.backend.probe.command(terms.bytes)).collect();
         let all = join_all(commands.iter().map(|asked| self.pursue(asked, terms))).await;
         all.into_iter().collect()
     }
 
-    async fn agree_in_order(&mut self, terms: Terms) -> StepResult {
-        let leader = self.leader().ok_or("nobody leads")?;
+    async fn agree_in_order(&mut self, terms: Terms) -> Checked {
+        let leader = self.leader().ok_or("no connected node leads")?;
         let views = self.backend.world.watcher.views();
         let next = views.get(&leader).map(|view| view.last).unwrap_or_default().next();
         if let Some((node, _)) = views.iter().find(|(_, view)| view.applied >= next) {
-            return Err(format!("{node} has applied index {next} before anything was proposed there"));
+            return Err(statement!(
+                "{node} has applied index {next} before anything was proposed there",
+                node,
+                next
+            ));
         }
         let asked = self.backend.probe.command(terms.bytes);
         self.pursue(&asked, terms).await?;
         match self.backend.world.watcher.fate(&asked.command).applied {
             Some(index) if index == next => Ok(()),
-            index => Err(format!("a command landed at {}, not at {next}", index.unwrap_or_default())),
+            index => Err(statement!(
+                "{leader} committed a command at index {actual} instead of {expected}",
+                leader,
+                actual = index,
+                expected = next
+            )),
         }
     }
 
     /// Proposes a command repeatedly until enough nodes have applied it.
-    async fn pursue(&self, asked: &Asked, terms: Terms) -> StepResult {
+    async fn pursue(&self, asked: &Asked, terms: Terms) -> Checked {
         let started = self.backend.world.time.elapsed();
         let left = || terms.within.saturating_sub(self.backend.world.time.elapsed() - started);
         let enough = || is_applied(&self.backend.world, asked, terms.on);
@@ -243,23 +258,28 @@ impl Script {
                 return Ok(());
             }
             if terms.at_first {
-                return Err(format!(
-                    "{leader} took a command, and nothing came of it in {} ms",
-                    attempt.as_millis()
+                return Err(statement!(
+                    "{leader} accepted a command, but {on} nodes did not apply it within {time}",
+                    leader,
+                    on = terms.on,
+                    time = wording::ms(attempt)
                 ));
             }
         }
         let (on, within) = (terms.on, terms.within.as_millis());
-        Err(format!("{on} nodes did not agree on a command within {within} ms"))
+        Err(statement!(
+            "{on} nodes did not agree on a command within {within} ms; the leader is {leader}",
+            leader = self.leader()
+        ))
     }
 
-    async fn propose(&mut self, at: NodeId, commands: u64, ahead: Option<(u64, u64)>) -> StepResult {
+    async fn propose(&mut self, at: NodeId, commands: u64, ahead: Option<(u64, u64)>) -> Checked {
         if !self.backend.world.watcher.views().get(&at).is_some_and(|view| view.is_leader) {
-            return Err(format!("{at} does not lead"));
+            return Err(statement!("{at} does not lead", at));
         }
         let commands: Vec<Asked> = (0..commands).map(|_| self.backend.probe.command(0)).collect();
         if !commands.iter().all(|asked| self.backend.probe.submit(at, asked)) {
-            return Err(format!("{at} takes no command"));
+            return Err(statement!("{at} does not run", at));
         }
         let watcher = self.backend.world.watcher.clone();
         let placed = || -> Option<Vec<Index>> {
@@ -267,13 +287,18 @@ impl Script {
         };
         until(PLACED_WITHIN, || placed().is_some()).await;
         let Some(places) = placed() else {
-            return Err(format!("{at} did not take all commands into its log"));
+            return Err(statement!("{at} did not append all commands to its log", at));
         };
         let first = places.iter().min().copied().unwrap_or_default();
         if let (Some((least, most)), Some(before)) = (ahead, self.backend.proposed.last)
             && !(before.0 + least..=before.0 + most).contains(&first.0)
         {
-            return Err(format!("a command landed at {first}, not {least} to {most} after {before}"));
+            return Err(statement!(
+                "{at} appended a command at index {actual}, not {least} to {most} after index {before}",
+                at,
+                actual = first,
+                before
+            ));
         }
         self.backend.proposed.last = places.iter().max().copied();
         self.backend.proposed.commands = commands;
@@ -281,7 +306,7 @@ impl Script {
     }
 
     /// Checks at the end that every acknowledged command is in every replica's state exactly once.
-    pub(super) async fn kept(&mut self) -> StepResult {
+    pub(super) async fn kept(&mut self) -> Checked {
         if !self.backend.proposed.is_open {
             return Ok(());
         }
@@ -297,14 +322,21 @@ impl Script {
             let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
             numbers.iter().for_each(|number| *counts.entry(*number).or_default() += 1);
             if let Some((number, _)) = counts.iter().find(|(_, count)| **count > 1) {
-                return Err(format!("command {number} took effect more than once on {node}"));
+                return Err(statement!("command {number} took effect more than once on {node}", node));
             }
             if let Some(lost) = acknowledged.iter().find(|number| !counts.contains_key(number)) {
-                return Err(format!("command {lost} was acknowledged and is not in the state of {node}"));
+                return Err(statement!(
+                    "command {lost} was acknowledged and is not in the state of {node}",
+                    node
+                ));
             }
             let (one, before) = first.get_or_insert_with(|| (node, numbers.clone()));
             if *before != numbers {
-                return Err(format!("{one} and {node} hold the commands in different orders"));
+                return Err(statement!(
+                    "{one} and {node} hold the commands in different orders",
+                    node,
+                    one = *one
+                ));
             }
         }
         self.backend.world.watcher.claim();
@@ -312,18 +344,26 @@ impl Script {
     }
 
     /// The commands in the state of `node`, in order.
-    async fn numbers(&self, node: NodeId) -> Result<Vec<u64>, String> {
-        let replica = self.backend.world.replica(node).ok_or_else(|| format!("{node} does not run"))?;
+    async fn numbers(&self, node: NodeId) -> Result<Vec<u64>, Statement> {
+        let replica =
+            self.backend.world.replica(node).ok_or_else(|| statement!("{node} does not run", node))?;
         let query = KvQuery::Get { key: Bytes::from_static(KEY) };
         match replica.query(query, true, never()).await {
             Decision::Done(KvAnswer::Value { value }, _) => {
                 let text = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
                 let pieces = text.split(',').filter(|piece| !piece.is_empty());
-                let number =
-                    |piece: &str| piece.trim_end_matches('.').parse::<u64>().map_err(|why| why.to_string());
+                let number = |piece: &str| {
+                    piece.trim_end_matches('.').parse::<u64>().map_err(|_| {
+                        statement!(
+                            "the state of {node} has {piece} instead of the number of a command",
+                            node,
+                            piece = Value(Some(piece))
+                        )
+                    })
+                };
                 pieces.map(number).collect()
             }
-            other => Err(format!("{node} does not answer a read of its own state: {other:?}")),
+            _ => Err(statement!("{node} does not answer a stale read of its own state", node)),
         }
     }
 }

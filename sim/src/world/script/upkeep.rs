@@ -7,10 +7,11 @@ use std::time::Duration;
 use eraft::client::Outcome;
 use eraft::history::{Operation, OperationResult};
 use eraft::types::{Index, NodeId};
+use eraft_sim_pure::statement;
 use madsim::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, Script, StepResult};
-use crate::scenario::{Step, places};
+use super::{Checked, POLL_INTERVAL, Script};
+use crate::scenario::Step;
 
 /// The key whose value `turn_bit` corrupts. No other client reads it.
 const TURNED: &str = "a bit of this turns";
@@ -18,7 +19,7 @@ const TURNED: &str = "a bit of this turns";
 const CALM: Duration = Duration::from_millis(500);
 
 impl Script {
-    pub(super) async fn upkeep_step(&mut self, step: &Step) -> StepResult {
+    pub(super) async fn upkeep_step(&mut self, step: &Step) -> Checked {
         match step {
             Step::NoRoom { nodes } => {
                 let nodes = self.names.resolve(nodes)?;
@@ -36,37 +37,39 @@ impl Script {
                 let different = self.names.resolve(nodes)?;
                 self.compare(&different, *within_ms).await
             }
-            _ => Err("is about no upkeep".to_owned()),
+            _ => Err("this is not a step about disk space or consistency checks".into()),
         }
     }
 
-    fn tell_of_room(&self, nodes: &[NodeId], is_short: bool) -> StepResult {
+    fn tell_of_room(&self, nodes: &[NodeId], is_short: bool) -> Checked {
         match nodes.iter().find(|node| !self.backend.world.tell_of_room(**node, is_short)) {
-            Some(node) => Err(format!("{} does not run", places::name(*node))),
+            Some(node) => Err(statement!("{node} does not run", node)),
             None => Ok(()),
         }
     }
 
-    async fn turn_bit(&mut self, nodes: &[NodeId]) -> StepResult {
+    async fn turn_bit(&mut self, nodes: &[NodeId]) -> Checked {
         let put = Operation::Put { key: TURNED.into(), value: "it does".into() };
-        let outcome = self.write("put of what turns", put).await?;
+        let outcome = self.write("put of what turns", put.clone()).await?;
         if !matches!(outcome, Outcome::Ok(OperationResult::Done)) {
-            return Err(format!("the value was not written: {outcome:?}"));
+            return Err(self.written(&put, &outcome));
         }
         sleep(CALM).await;
         match nodes.iter().find(|node| !self.backend.world.turn_bit(**node, TURNED)) {
-            Some(node) => Err(format!("the value is not on the disk of {}", places::name(*node))),
+            Some(node) => Err(statement!("the value to corrupt is not on the disk of {node}", node)),
             None => Ok(()),
         }
     }
 
-    async fn compare(&mut self, different: &[NodeId], within_ms: u64) -> StepResult {
-        let leader = self.leader().ok_or("nobody leads")?;
-        let index = self.backend.world.compare(leader).await.ok_or("the comparison did not begin")?;
-        let names = |nodes: &BTreeSet<NodeId>| match nodes.is_empty() {
-            true => "none".to_owned(),
-            false => nodes.iter().map(|node| places::name(*node)).collect::<Vec<_>>().join(", "),
-        };
+    async fn compare(&mut self, different: &[NodeId], within_ms: u64) -> Checked {
+        let leader = self.leader().ok_or("no connected node leads")?;
+        let index = self
+            .backend
+            .world
+            .compare(leader)
+            .await
+            .ok_or_else(|| statement!("the leader {leader} did not begin a consistency check", leader))?;
+
         let (begun, different) = (Instant::now(), different.iter().copied().collect::<BTreeSet<_>>());
         loop {
             let (judged, given_up) = self.given_up(index).await;
@@ -76,10 +79,13 @@ impl Script {
                 let (_, given_up) = self.given_up(index).await;
                 return match given_up == different {
                     true => Ok(()),
-                    false => Err(format!(
-                        "{} gave up their states, and it should have been {}",
-                        names(&given_up),
-                        names(&different)
+                    false => Err(statement!(
+                        "after the consistency check at entry {index}, the replicas that discarded their \
+                         state are {actual}, but the corrupt ones are {expected}; the leader is {leader}",
+                        index,
+                        actual = given_up,
+                        expected = different,
+                        leader
                     )),
                 };
             }

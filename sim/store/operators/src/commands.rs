@@ -9,12 +9,14 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_client::{Client, ClientOptions, ErrorCode, Found, Outcome, Which};
 use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::ctrler::{Change, Create, Group, GroupIds, Groups, Move};
+use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 
 use super::Operators;
 use crate::invariants::configs::{Asked, Told};
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Command, CommandKind};
 use crate::world::{AGAIN, Phase};
@@ -120,15 +122,14 @@ impl Operators {
             let Answer::Unknown(why) = self.command(operator, command).await else { return };
             let waited = self.world.time.elapsed() - begun;
             if waited >= acknowledge {
-                let message = format!(
-                    "{}: `{command}` was not answered within {} ms after the faults had stopped: {why}",
-                    places::client_name(operator.party),
-                    waited.as_millis()
+                let message = statement!(
+                    "{operator} got no answer to `{command}` from the controllers within {time} after the \
+                     faults had stopped: {why}",
+                    operator = wording::client(operator.party),
+                    time = wording::ms(waited)
                 );
                 if self.world.watcher.checks("sim.liveness") {
-                    let (oracle, fingerprint) = ("sim.liveness", "sim.liveness: not answered");
-                    let (oracle, fingerprint) = (oracle.to_owned(), fingerprint.to_owned());
-                    self.world.watcher.violate(Violation { oracle, fingerprint, message });
+                    self.world.watcher.report(Breach::of_kind("sim.liveness", "not answered", message));
                 }
                 return;
             }

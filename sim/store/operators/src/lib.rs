@@ -15,7 +15,7 @@ pub use commands::{Answer, Operator};
 use eraft_sim_cluster::{disk, world};
 use eraft_sim_oracles::observer;
 use eraft_sim_plan::{scenario, scene, schedule};
-use eraft_sim_pure::{invariants, outcome};
+use eraft_sim_pure::invariants;
 
 /// The clients of the controllers, and the operators that change members.
 pub struct Operators {

@@ -13,6 +13,7 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_env::random::Draw;
 use eraft_node::replica::members::Change;
 use eraft_proto::admin::Status;
+use eraft_sim_pure::statement;
 
 use super::Operators;
 use crate::scenario::FaultKind;
@@ -135,16 +136,14 @@ impl Operators {
         let voters = &with_role("voter") | &with_role("joining");
         let is_in_progress = with_role("leaving") == change.remove && with_role("joining") == change.promote;
         if is_in_progress && *change != Change::default() && 2 * (&voters - &stopped).len() <= voters.len() {
-            let names = |nodes: &BTreeSet<NodeId>| {
-                nodes.iter().copied().map(places::name).collect::<Vec<_>>().join(", ")
-            };
-            let message = format!(
-                "{} accepted a change to the voters {}, which costs the quorum, because {} had already stopped",
-                places::name(leader),
-                names(&voters),
-                names(&(&voters & &stopped))
+            let message = statement!(
+                "the leader {leader} accepted a membership change to the voters {voters}, which cannot \
+                 form a majority because {stopped} had already stopped",
+                leader,
+                voters,
+                stopped = &voters & &stopped
             );
-            self.world.report("sim.liveness", message);
+            self.world.fail("sim.liveness", message);
         }
     }
 

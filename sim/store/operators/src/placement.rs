@@ -11,10 +11,12 @@ use eraft_base::types::{ConfigNum, GroupId};
 use eraft_env::buggify::Point;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::Config;
+use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 
 use super::Operators;
 use super::commands::{Answer, Operator};
+use crate::scenario::places::Place;
 use crate::scenario::{CommandKind, FaultKind, places};
 use crate::schedule::{FaultEvent, Placed};
 use crate::world::{AGAIN, lock};
@@ -94,12 +96,15 @@ impl Operators {
             };
             if world.time.elapsed() >= deadline {
                 let voters = self.addresses_of(*group).join(",");
-                return world.report(
-                    "sim.liveness",
-                    format!(
-                        "the controllers still list g{group} at {listed}, but its voters are at {voters}"
-                    ),
+                let message = statement!(
+                    "the members of {group} have changed, but config {config} still lists it at {actual} \
+                     instead of its voters' addresses {expected}",
+                    group = world.group_with_leader(Place::Group(*group)),
+                    config = config.num,
+                    actual = listed.to_string(),
+                    expected = voters
                 );
+                return world.fail("sim.liveness", message);
             }
             madsim::time::sleep(AGAIN).await;
         }

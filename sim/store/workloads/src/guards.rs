@@ -15,10 +15,12 @@ use eraft_proto::kv::{self as pb, RefusedReason, mutation, reply, request::Opera
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_proto::shardkv::{ConfirmRequest, Pull, TenureId};
 use eraft_proto::txn::{self, step::Kind};
+use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
 use crate::net::Partition;
+use crate::observer::wording;
 use crate::scenario::oracles::FENCING_GUARDS;
 use crate::scenario::places::{self, Place};
 use crate::world::{End, World};
@@ -116,8 +118,9 @@ async fn expect_refusals(
             outcome => outcome.is_none(),
         };
         let whose = role.map(|role| format!(" from a caller with only the {role} role")).unwrap_or_default();
-        let violation = format!("{} did not refuse {what}{whose}", places::name(node));
-        world.check(FENCING_GUARDS, (!is_refused).then_some(violation));
+        let violation =
+            || statement!("{node} did not reject {what}{whose}", node).about(wording::client(NUMBER));
+        world.verify(FENCING_GUARDS, (!is_refused).then(violation));
     }
 }
 

@@ -13,10 +13,13 @@ use eraft_client::{Client, ClientOptions};
 use eraft_env::Surroundings;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
+use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Clients;
 use crate::net::LinkConfig;
+use crate::observer::wording;
 use crate::scenario::{FaultKind, places};
 use crate::schedule::FaultEvent;
 use crate::world::{Phase, World};
@@ -96,11 +99,14 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
         return;
     }
     let violation = outcome.into_result().err().map(|why| {
-        format!(
-            "{client_name} cannot read {name} {situation}, although new clients could all the time: {why}"
+        statement!(
+            "{client} cannot read {key} {situation}, although newly started clients could read it all the \
+             time: {why}",
+            client = wording::client(number),
+            key = Key(&key)
         )
     });
-    world.check("sim.liveness", violation);
+    world.verify("sim.liveness", violation);
 }
 
 /// Creates a client without buggify points, which would excuse its failure.

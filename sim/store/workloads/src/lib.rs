@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex};
 use eraft_sim_cluster::{net, world};
 use eraft_sim_oracles::observer;
 use eraft_sim_plan::{scenario, scene, schedule};
-use eraft_sim_pure::{outcome, reference};
+use eraft_sim_pure::reference;
 pub use transactions::{ListCall, ListOp};
 
 /// All clients of a run.

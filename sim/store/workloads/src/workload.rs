@@ -8,6 +8,8 @@ use std::time::Duration;
 use eraft_client::history::Operation as Asked;
 use eraft_client::{Client, Outcome};
 use eraft_env::link::Party;
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 use madsim::time::TimeHandle;
 use tokio::sync::Notify;
 
@@ -15,7 +17,7 @@ use super::gateway::Switch;
 use crate::net::SimNet;
 use crate::observer::Via;
 use crate::observer::Watcher;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::schedule::{Leak, Memory, Operation, OperationKind};
 use crate::world::{AGAIN, Outstanding};
 pub use crate::world::{Phase, Phases};
@@ -152,18 +154,14 @@ impl Work {
             let Err(why) = self.once(operation).await else { return };
             let waited = self.time.elapsed() - begun;
             if waited >= self.acknowledge {
-                let message = format!(
-                    "c{}: `{}` was not acknowledged within {} ms after the faults had stopped: {why}",
-                    self.number,
-                    operation,
-                    waited.as_millis()
+                let message = statement!(
+                    "{client} got no acknowledgement within {time} after the faults had stopped: {why}",
+                    client = wording::client(self.number),
+                    time = wording::ms(waited),
+                    why
                 );
                 if self.watcher.checks("sim.liveness") {
-                    self.watcher.violate(Violation {
-                        oracle: "sim.liveness".to_owned(),
-                        fingerprint: "sim.liveness: not acknowledged".to_owned(),
-                        message,
-                    });
+                    self.watcher.report(Breach::of_kind("sim.liveness", "not acknowledged", message));
                 }
                 return;
             }
@@ -172,7 +170,7 @@ impl Work {
     }
 
     /// Runs one operation. The error says why it was not acknowledged.
-    async fn once(&self, operation: &Operation) -> Result<(), String> {
+    async fn once(&self, operation: &Operation) -> Result<(), Statement> {
         self.net.gate_of(Party::Client(self.number)).await;
         if let Some(clients) = self.progress.api.get() {
             self.begun.fetch_add(1, Ordering::Relaxed);
@@ -189,7 +187,12 @@ impl Work {
             _ => (&self.patient, self.acknowledge),
         };
         let what = format!("{} k{}", asked.name(), operation.key);
-        let entry = self.outstanding.begin(self.number, what, self.time.elapsed() + deadline);
+        let entry = self.outstanding.begin_on(
+            self.number,
+            what,
+            Some(asked.key().clone()),
+            self.time.elapsed() + deadline,
+        );
         let outcome = match self.progress.gateway.get() {
             Some(application) => Box::pin(application.execute(asked.clone(), deadline)).await,
             None => {
@@ -206,16 +209,21 @@ impl Work {
         };
         drop(entry);
         self.progress.memory.remember(&asked, &outcome);
-        let (word, result) = match outcome {
-            Outcome::Ok(_) => {
-                self.acknowledged.fetch_add(1, Ordering::Relaxed);
-                ("ok", Ok(()))
-            }
-            Outcome::Refused(refused) => ("refused", Err(refused.detail)),
-            Outcome::Unknown(detail) => ("unknown", Err(detail)),
+        let word = match outcome {
+            Outcome::Ok(_) => "ok",
+            Outcome::Refused(_) => "refused",
+            Outcome::Unknown(_) => "unknown",
         };
         self.watcher.note(&node, "client.return", &format!("{} k{} {word}", asked.name(), operation.key));
-        result
+        if !matches!(outcome, Outcome::Ok(_)) {
+            return Err(statement!(
+                "{call} {outcome}",
+                call = wording::call(&asked),
+                outcome = wording::outcome(&outcome)
+            ));
+        }
+        self.acknowledged.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 
     fn question(&self, operation: &Operation) -> Asked {

@@ -15,6 +15,8 @@ use eraft_env::random::Draw;
 use eraft_node::replica::Identity;
 use eraft_node::replica::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_raft::Input;
+use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
 use futures_util::StreamExt as _;
 
@@ -24,7 +26,6 @@ use super::{End, World, lock};
 use crate::disk::DirectoryCopy;
 use crate::net::SimNet;
 use crate::observer::Watcher;
-use crate::outcome::Violation;
 use crate::scenario::places::{self, Place};
 
 /// The share of restarts with a list of nodes that lacks a member.
@@ -336,9 +337,13 @@ impl Observer for Apart {
         if let Event::Stepped { input: Some(Input::Message { from, .. }), .. } = event
             && self.0.checks(ORACLE)
         {
-            let message =
-                format!("{node} is the only member of its group, and listens to {from} of another one");
-            self.0.violate(Violation::new(ORACLE, message));
+            let message = statement!(
+                "{node} accepts a Raft message from {from}, although it is the only member of a different \
+                 group with the same name",
+                node,
+                from
+            );
+            self.0.report(Breach::new(ORACLE, message));
         }
     }
 

@@ -8,6 +8,7 @@ mod disks;
 pub mod faultless;
 pub mod limits;
 mod mistakes;
+mod naming;
 mod nodes;
 mod other_cluster;
 mod outsiders;

@@ -25,6 +25,7 @@ use eraft_node::service::recovery::force_new_group;
 use eraft_node::service::shardkv::{self, GroupOptions, MigrationOptions};
 use eraft_proto::admin::Status;
 use eraft_raft as raft;
+use eraft_sim_pure::statement;
 use tokio::sync::{mpsc, oneshot};
 
 use super::mistakes::Mistake;
@@ -33,7 +34,6 @@ use super::recovery::RECOVERED_NAME;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::observer::logs::with_node_log;
-use crate::outcome::Violation;
 use crate::scenario::places::{self, Place};
 
 /// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and
@@ -457,10 +457,13 @@ impl World {
         let failures = |counters: &DiskCounters| {
             counters.write_errors + counters.read_errors + counters.full + counters.rotten
         };
-        if failures(&now) == failures(&met) && self.watcher.checks("sim.exit") {
-            let message =
-                format!("{} stopped although its disk had not failed: {}", places::name(exit.node), exit.why);
-            self.watcher.violate(Violation::new("sim.exit", message));
+        if failures(&now) == failures(&met) {
+            let message = statement!(
+                "{node} exits although its disk has not failed: {why}",
+                node = exit.node,
+                why = exit.why
+            );
+            self.fail("sim.exit", message);
         }
         self.stop(exit.node, End::Process, None);
         if self.has_bad_log(exit.node) {

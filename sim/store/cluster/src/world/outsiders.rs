@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Weak;
 
 use bytes::Bytes;
-use eraft_base::types::{NodeId, Term};
+use eraft_base::types::{NodeId, ShardId, Term};
 use eraft_env::frames::Joiner;
 use eraft_env::link::{Channel, Frames, Hook, Party, Route};
 use eraft_env::observe::{Event, Observer};
@@ -17,6 +17,8 @@ use eraft_proto::kv::{Request, request};
 use eraft_proto::shardkv::Command;
 use eraft_proto::shardkv::command::Operation;
 use eraft_raft::{Input, Payload};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
 use futures_util::StreamExt as _;
 use prost::Message as _;
@@ -24,7 +26,7 @@ use prost::Message as _;
 use super::World;
 use crate::net::SimNet;
 use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 
 /// Why a node is outside the cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,11 +95,12 @@ impl Hook for OutsiderNet {
         let check = move |frame: &Result<Bytes, String>| {
             let operation = frame.as_ref().ok().and_then(operation_on_shard);
             if let (Some(request::Operation::Step(_)), Some(world)) = (operation, world.upgrade()) {
-                let message = format!(
-                    "{} is a second force-recovered copy of its group, but ends the cluster's transactions or leases",
-                    places::name(from)
+                let message = statement!(
+                    "{from} ends transactions or leases of the cluster, although it is a second \
+                     force-recovered copy of its group that the controllers have not recorded",
+                    from
                 );
-                world.check(FENCING_SUPERSEDED, Some(message));
+                world.verify(FENCING_SUPERSEDED, Some(message));
             }
         };
         self.net.outbound(route, frames.inspect(check).boxed())
@@ -148,13 +151,14 @@ impl Observer for OutsiderObserver {
             (Outsider::Foreign, Event::Stepped { input, .. }) => {
                 // Its group has no other running member.
                 let sender = if let Some(Input::Message { from, .. }) = input { Some(*from) } else { None };
-                world.check(
+                world.verify(
                     FENCING_FOREIGN,
                     sender.map(|from| {
-                        format!(
-                            "{}, a member of another cluster, accepted a message from {}",
-                            places::name(node),
-                            places::name(from)
+                        statement!(
+                            "{node} accepts a Raft message from {from}, although the two belong to \
+                             different clusters that only share a name and node IDs",
+                            node,
+                            from
                         )
                     }),
                 );
@@ -163,12 +167,15 @@ impl Observer for OutsiderObserver {
                 if entry.term > last_term && matches!(Place::of(node), Place::Group(_)) =>
             {
                 let step = handover_step(&entry.payload).filter(|_| !batch.writes.is_empty());
-                world.check(
+                world.verify(
                     FENCING_HANDOVER,
                     step.map(|step| {
-                        format!(
-                            "{} {step}, although the controllers record another epoch for its group",
-                            places::name(node)
+                        statement!(
+                            "{node} {step} with entry {index}, although the controllers record another \
+                             epoch for its group since a forced recovery",
+                            node,
+                            step,
+                            index = entry.index
                         )
                     }),
                 );
@@ -183,13 +190,21 @@ impl Observer for OutsiderObserver {
 }
 
 /// Describes the step of a shard's handover that an entry holds, if it is one that involves another group.
-fn handover_step(payload: &Payload) -> Option<String> {
+fn handover_step(payload: &Payload) -> Option<Statement> {
     let Payload::Command(command) = payload else { return None };
     match Command::decode(command.clone()).ok()?.operation? {
-        Operation::Freeze(freeze) => Some(format!("began to hand over shard {}", freeze.shard)),
-        Operation::Track(track) => Some(format!("began to send shard {}", track.shard)),
-        Operation::Insert(insert) => Some(format!("received data of shard {}", insert.shard)),
-        Operation::Confirm(confirm) => Some(format!("confirmed the handover of shard {}", confirm.shard)),
+        Operation::Freeze(freeze) => {
+            Some(statement!("began to hand over shard {shard}", shard = ShardId(freeze.shard)))
+        }
+        Operation::Track(track) => {
+            Some(statement!("began to send shard {shard}", shard = ShardId(track.shard)))
+        }
+        Operation::Insert(insert) => {
+            Some(statement!("received data of shard {shard}", shard = ShardId(insert.shard)))
+        }
+        Operation::Confirm(confirm) => {
+            Some(statement!("confirmed the handover of shard {shard}", shard = ShardId(confirm.shard)))
+        }
         _ => None,
     }
 }

@@ -14,6 +14,7 @@ use eraft_env::link::{Channel, Party};
 use eraft_node::replica::APPLIED_KEY;
 use eraft_proto::ctrler::{Registration, Registry};
 use eraft_proto::raft::{AppliedState, Entry, GroupIdentity, GroupRecord, HardState, Identities};
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use prost::Message;
 
@@ -289,9 +290,12 @@ impl World {
     pub fn check_nobody_is_fenced(self: &Arc<Self>) {
         for id in self.node_ids().into_iter().filter(|id| self.superseded(*id).is_none()) {
             if let Some(by) = self.record_of(id).fenced_by {
-                let message =
-                    format!("{} was fenced by {by}, which does not supersede its group", places::name(id));
-                self.check(FENCING_FOREIGN, Some(message));
+                let message = statement!(
+                    "{id} was fenced by {by}, which belongs to an unrelated cluster and does not \
+                     supersede its group",
+                    id
+                );
+                self.verify(FENCING_FOREIGN, Some(message));
             }
         }
     }
@@ -333,9 +337,13 @@ impl World {
             while !is_fenced().await && self.time.elapsed() < deadline {
                 sleep(POLL_EVERY).await;
             }
-            let violation =
-                format!("{} is not fenced, although its group was recovered and it {why}", places::name(id));
-            self.check(FENCING_SUPERSEDED, (!is_fenced().await).then_some(violation));
+            let violation = || {
+                statement!(
+                    "{id} is not fenced, although a forced recovery has replaced its group and it {why}",
+                    id
+                )
+            };
+            self.verify(FENCING_SUPERSEDED, (!is_fenced().await).then(violation));
         }
     }
 }

@@ -11,9 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
+
 use super::{Phase, World};
-use crate::outcome::Violation;
-use crate::scenario::places;
+use crate::observer::wording;
 
 /// An operation that is open for this long after its deadline was not woken.
 const LATE: Duration = Duration::from_secs(10);
@@ -25,7 +28,20 @@ const SILENCE: Duration = Duration::from_secs(20);
 struct Open {
     client: u64,
     what: String,
+    /// The operation's key, if it has one.
+    key: Option<Bytes>,
     due: Duration,
+}
+
+impl Open {
+    fn waiting(&self) -> Statement {
+        let waiting = statement!(
+            "{client} still waits for `{what}`",
+            client = wording::client(self.client),
+            what = self.what
+        );
+        self.key.iter().map(Key).fold(waiting, Statement::about)
+    }
 }
 
 /// The in-flight operations.
@@ -55,10 +71,16 @@ impl Drop for Entry<'_> {
 impl Outstanding {
     /// Notes that `client` begins `what`, with the deadline `due`.
     pub fn begin(&self, client: u64, what: String, due: Duration) -> Entry<'_> {
+        self.begin_on(client, what, None, due)
+    }
+
+    /// Like [`Self::begin`], for an operation that may have a key.
+    #[doc(hidden)]
+    pub fn begin_on(&self, client: u64, what: String, key: Option<Bytes>, due: Duration) -> Entry<'_> {
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table.next += 1;
         let number = table.next;
-        table.open.insert(number, Open { client, what, due });
+        table.open.insert(number, Open { client, what, key, due });
         Entry { table: self, number }
     }
 
@@ -72,19 +94,19 @@ impl Outstanding {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).ended
     }
 
-    fn is_empty(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).open.is_empty()
+    /// Describes the oldest operation in flight.
+    fn oldest(&self) -> Option<Statement> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).open.values().next().map(Open::waiting)
     }
 
     /// Describes an operation that should have ended by `now`, if there is one.
-    fn late(&self, now: Duration) -> Option<String> {
+    fn late(&self, now: Duration) -> Option<Statement> {
         let table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let late = table.open.values().find(|open| now > open.due + LATE)?;
         let after_ms = (now - late.due).as_millis();
-        Some(format!(
-            "{} still waits for `{}`, {after_ms} ms after its deadline",
-            places::client_name(late.client),
-            late.what
+        Some(statement!(
+            "{waiting}, {after_ms} ms after its deadline; no timer has ended the wait",
+            waiting = late.waiting()
         ))
     }
 }
@@ -99,16 +121,22 @@ pub struct Pulse {
 
 impl Pulse {
     /// Describes what waits for ever, if anything does. `events` is the number of events on nodes up to `now`.
-    fn waits_for_ever(&mut self, now: Duration, events: u64, outstanding: &Outstanding) -> Option<String> {
+    fn waits_for_ever(&mut self, now: Duration, events: u64, outstanding: &Outstanding) -> Option<Statement> {
         let healed_at = *self.healed_at.get_or_insert(now);
         if events != self.events || self.since < healed_at {
             (self.events, self.since) = (events, now);
         }
         // An operation may be late because of a pause that has just ended, so it is only checked some time after that.
         let late = outstanding.late(now).filter(|_| now - healed_at > LATE);
-        let silent = now - self.since > SILENCE && !outstanding.is_empty();
-        let ms = (now - self.since).as_millis();
-        late.or_else(|| silent.then(|| format!("no node has done anything for {ms} ms while clients wait")))
+        let silence = now - self.since;
+        late.or_else(|| {
+            let waiting = (silence > SILENCE).then(|| outstanding.oldest())??;
+            Some(statement!(
+                "no node has done anything for {time}, while {waiting}",
+                time = wording::ms(silence),
+                waiting
+            ))
+        })
     }
 }
 
@@ -120,7 +148,7 @@ impl World {
         }
         let (now, events) = (self.time.elapsed(), self.watcher.events());
         if let Some(what) = pulse.waits_for_ever(now, events, &self.outstanding) {
-            self.watcher.violate(Violation::new("sim.no_lost_wakeup", what));
+            self.fail("sim.no_lost_wakeup", what);
         }
     }
 }
@@ -133,14 +161,19 @@ mod tests {
     fn an_operation_is_late_well_after_its_deadline_unless_it_has_ended_or_its_process_has() {
         let outstanding = Outstanding::default();
         let at = Duration::from_secs;
-        let first = outstanding.begin(1, "get k1".to_owned(), at(5));
+        let first = outstanding.begin_on(1, "get k1".to_owned(), Some("k1".into()), at(5));
         let second = outstanding.begin(2, "put k2".to_owned(), at(6));
         assert_eq!(outstanding.late(at(15)), None);
         let late = outstanding.late(at(16)).unwrap();
-        assert_eq!(late, "c1 still waits for `get k1`, 11000 ms after its deadline");
+        assert_eq!(
+            late.text(),
+            "c1 still waits for `get k1`, 11000 ms after its deadline; no timer has ended the wait"
+        );
+        assert_eq!(late.diagnosis().clients, ["c1"]);
+        assert_eq!(late.diagnosis().keys, ["k1"]);
         drop(first);
         assert_eq!((outstanding.late(at(16)), outstanding.ended()), (None, 1));
-        assert!(outstanding.late(at(17)).unwrap().starts_with("c2 "));
+        assert!(outstanding.late(at(17)).unwrap().text().starts_with("c2 "));
         outstanding.forget(2);
         drop(second);
         assert_eq!((outstanding.late(at(99)), outstanding.ended()), (None, 1));
@@ -155,7 +188,7 @@ mod tests {
         assert_eq!(pulse.waits_for_ever(at(130), 7, &outstanding), None, "nobody waits");
         let _open = outstanding.begin(1, "get k1".to_owned(), at(900));
         let found = pulse.waits_for_ever(at(132), 7, &outstanding).unwrap();
-        assert_eq!(found, "no node has done anything for 32000 ms while clients wait");
+        assert_eq!(found.text(), "no node has done anything for 32000 ms, while c1 still waits for `get k1`");
         assert_eq!(pulse.waits_for_ever(at(134), 8, &outstanding), None, "one did something");
         assert_eq!(pulse.waits_for_ever(at(154), 8, &outstanding), None);
         assert!(pulse.waits_for_ever(at(155), 8, &outstanding).is_some());
@@ -169,6 +202,6 @@ mod tests {
         let _open = outstanding.begin(1, "get k1".to_owned(), at(5));
         assert_eq!(pulse.waits_for_ever(at(100), 1, &outstanding), None);
         assert_eq!(pulse.waits_for_ever(at(110), 2, &outstanding), None);
-        assert!(pulse.waits_for_ever(at(111), 3, &outstanding).unwrap().starts_with("c1 still waits"));
+        assert!(pulse.waits_for_ever(at(111), 3, &outstanding).unwrap().text().starts_with("c1 still waits"));
     }
 }

@@ -20,11 +20,13 @@ use eraft_ops::rebalance::{
     Action, Decision, GroupCommand, Metric, Plan, RebalanceOptions, ScaleOptions, Scaler, apply, measure,
 };
 use eraft_proto::shardkv::tenure::Stage;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use madsim::task::JoinHandle;
 use madsim::time::{Instant, sleep, sleep_until};
 
-use super::{Admin, Order, ensure};
+use super::{Admin, Order, ensure, while_operator};
 use crate::scenario::FaultKind::{OpsAutoscale, OpsDataLost, OpsLeave, OpsRecover, OpsRollback};
 use crate::scenario::oracles::ADMIN_AUTOSCALE;
 use crate::scenario::places::{self, Place};
@@ -58,7 +60,7 @@ pub(super) struct State {
 }
 
 /// The latest config, and whether its migrations had finished, at the moment when an operator's checks passed.
-type Checked = Arc<Mutex<Option<(ConfigNum, Result<(), String>)>>>;
+type Checked = Arc<Mutex<Option<(ConfigNum, Result<(), Statement>)>>>;
 
 impl Admin {
     /// Kills one of the scalers or the rebalancer if it is running, and starts it.
@@ -86,12 +88,18 @@ impl Admin {
         };
         if !lock(&self.autoscaling).scalers.is_empty() {
             self.eventually(STARTS_WITHIN, || check().is_ok()).await;
-            self.world.check(
-                ADMIN_AUTOSCALE,
-                check().err().map(|why| format!("after the faults had ended, {why}")),
+            self.verify_scaling(
+                check().err().map(|why| {
+                    statement!("{why}, and no scaler restarts it after the faults have ended", why)
+                }),
             );
         }
         self.pause_autoscaling();
+    }
+
+    /// Counts a check of admin.autoscale, and reports its `violation`.
+    fn verify_scaling(&self, violation: Option<Statement>) {
+        self.world.verify(ADMIN_AUTOSCALE, violation.map(|what| while_operator("runs the autoscaler", what)));
     }
 
     /// Ends the scalers and their load, and starts the stopped groups, which the checks of the run need.
@@ -200,7 +208,7 @@ impl Admin {
     }
 
     /// Checks that each shard has arrived at its owner.
-    fn check_arrived(&self, config: &Config) -> Result<(), String> {
+    fn check_arrived(&self, config: &Config) -> Result<(), Statement> {
         let known = self.world.watcher.shards();
         config.placements().try_for_each(|(shard, placement)| {
             let tenures = placement.owner.and_then(|owner| known.get(&owner)?.tenures.get(&shard));
@@ -208,7 +216,13 @@ impl Admin {
                 .into_iter()
                 .flatten()
                 .any(|it| it.next.is_none() && matches!(it.stage, Some(Stage::Here(_))));
-            ensure(has_arrived, || format!("shards were moved while shard {shard} was still migrating"))
+            ensure(has_arrived, || {
+                statement!(
+                    "shards are moved although shard {shard} is still migrating under config {config}",
+                    shard,
+                    config = config.num
+                )
+            })
         })
     }
 
@@ -217,7 +231,9 @@ impl Admin {
         self.check_change(decision.config, applied, checked, || match (decision.action, decision.group) {
             (Action::Join, Some(group)) => {
                 let generation = lock(&self.autoscaling).generations.get(&group).copied();
-                ensure(generation.is_some(), || format!("g{group} has joined without a start command"))
+                ensure(generation.is_some(), || {
+                    statement!("{group} has joined without a start command", group)
+                })
             }
             _ => check_leaves(
                 &[decision.config, applied]
@@ -237,9 +253,13 @@ impl Admin {
             self.world.nodes_of(Place::Group(*group)).into_iter().all(|id| self.world.has_been_low(id, begun))
         };
         let violation = receivers.find(is_low).map(|group| {
-            format!("config {} gives shards to g{group}, whose disks have reached their reserve", config.num)
+            statement!(
+                "config {config} gives shards to {group}, whose disks have reached their reserve",
+                config = config.num,
+                group
+            )
         });
-        self.world.check(ADMIN_AUTOSCALE, violation);
+        self.verify_scaling(violation);
     }
 
     /// Checks the config `applied`, which an operator has planned under the config `planned`. `own` checks the action itself.
@@ -248,17 +268,23 @@ impl Admin {
         planned: ConfigNum,
         applied: ConfigNum,
         checked: &Checked,
-        own: impl FnOnce() -> Result<(), String>,
+        own: impl FnOnce() -> Result<(), Statement>,
     ) {
         let mut result = ensure(applied == planned.next(), || {
-            format!("a change that was planned for config {planned} has made config {applied}")
+            statement!(
+                "a change that was planned under config {planned} creates config {actual} instead of \
+                 {expected}; it must be rejected once another change has come first",
+                planned,
+                actual = applied,
+                expected = planned.next()
+            )
         });
         // After a loss, the operator and the oracles may know different configs and shards.
         if !self.has_recovered_a_group() && !self.has_lost_a_group() {
             let arrived = lock(checked).clone().filter(|(config, _)| *config == planned);
             result = result.and(arrived.map_or(Ok(()), |(_, arrived)| arrived)).and_then(|()| own());
         }
-        self.world.check(ADMIN_AUTOSCALE, result.err());
+        self.verify_scaling(result.err());
     }
 
     /// Reads from all shards in turn, without waiting for replies. `phase` returns the next load, in groups, and its duration.
@@ -321,7 +347,10 @@ impl Admin {
         if starts {
             self.start_group(group);
         } else {
-            self.world.check(ADMIN_AUTOSCALE, self.check_unneeded(group).err());
+            let needed = self.check_unneeded(group).err();
+            self.verify_scaling(
+                needed.map(|why| statement!("{why}; no later command has superseded that stop", why)),
+            );
             self.stop_group(group);
         }
         sleep(delay()).await;
@@ -348,18 +377,27 @@ impl Admin {
     }
 
     /// Checks that `group` is not joined and holds nothing, and that no other group waits for it.
-    fn check_unneeded(&self, group: GroupId) -> Result<(), String> {
+    fn check_unneeded(&self, group: GroupId) -> Result<(), Statement> {
         let is_joined =
             self.world.watcher.latest_config().is_some_and(|config| config.groups.contains_key(&group));
-        ensure(!is_joined, || format!("g{group} is stopped although it has joined"))?;
+        ensure(!is_joined, || {
+            statement!("{group} is stopped although it is part of the latest config", group)
+        })?;
         for (holder, known) in self.world.watcher.shards() {
             for (shard, tenures) in known.tenures.iter().filter(|(_, tenures)| !tenures.is_empty()) {
-                ensure(holder != group, || format!("g{group} is stopped although it holds shard {shard}"))?;
+                ensure(holder != group, || {
+                    statement!("{group} is stopped although it holds shard {shard}", group, shard)
+                })?;
                 let waits = tenures
                     .iter()
                     .any(|it| !it.source_told && it.source.is_some_and(|from| from.group == group.0));
                 ensure(!waits, || {
-                    format!("g{group} is stopped although g{holder} needs it for shard {shard}")
+                    statement!(
+                        "{group} is stopped although {holder} needs it for shard {shard}",
+                        group,
+                        holder,
+                        shard
+                    )
                 })?;
             }
         }
@@ -378,16 +416,16 @@ impl Admin {
         }
         // The other clients of a combined scenario would make the load unsteady.
         if self.is_about_autoscaling() && healthy.len() == self.world.node_ids().len() {
-            self.world.check(ADMIN_AUTOSCALE, self.scale_steadily().await.err());
+            self.verify_scaling(self.scale_steadily().await.err());
             self.pause_autoscaling();
             for (_, members) in self.world.places() {
-                self.world.check(ADMIN_AUTOSCALE, self.settle_group(&members).await.err());
+                self.verify_scaling(self.settle_group(&members).await.err());
             }
         }
-        self.world.check(ADMIN_AUTOSCALE, check_leaves(&self.configs_from(ConfigNum(1))).err());
+        self.verify_scaling(check_leaves(&self.configs_from(ConfigNum(1))).err());
     }
 
-    async fn scale_steadily(self: &Arc<Self>) -> Result<(), String> {
+    async fn scale_steadily(self: &Arc<Self>) -> Result<(), Statement> {
         let (mut draw, groups) =
             (self.world.draws.draw("steady load", 0, 0), self.world.plan.configuration.cluster.groups);
         let load = draw.between(10, groups * 100) as f64 / 100.0;
@@ -413,23 +451,22 @@ impl Admin {
             let fits = configs.last().map_or(Ok(()), |config| check_size(config, load));
             if fits.is_ok() || self.world.time.elapsed() - begun >= SETTLES_WITHIN {
                 down.inspect(|id| _ = self.world.start(*id));
-                return fits.and(ensure(latest() == before, || {
-                    "a steady load keeps changing the config".to_owned()
-                }));
+                return fits.and(ensure(latest() == before, || "a steady load keeps changing the config"));
             }
         }
     }
 }
 
 /// Checks that neither the first group nor a group with pinned shards has left.
-fn check_leaves(configs: &[Config]) -> Result<(), String> {
+fn check_leaves(configs: &[Config]) -> Result<(), Statement> {
     for (before, after) in configs.iter().zip(configs.iter().skip(1)) {
         for group in before.groups.keys().filter(|group| !after.groups.contains_key(group)) {
             let has_pins = before.shards.iter().any(|it| it.pinned && it.owner == Some(*group));
             ensure(*group != places::group(0) && !has_pins, || {
-                format!(
-                    "config {} removes g{group}, which has pinned shards or is not a standby group",
-                    after.num
+                statement!(
+                    "config {config} removes {group}, which has pinned shards or is not a standby group",
+                    config = after.num,
+                    group
                 )
             })?;
         }
@@ -438,18 +475,18 @@ fn check_leaves(configs: &[Config]) -> Result<(), String> {
 }
 
 /// Checks that the numbers of groups only rise or only fall.
-fn check_monotonic(sizes: &[usize]) -> Result<(), String> {
+fn check_monotonic(sizes: &[usize]) -> Result<(), Statement> {
     ensure(sizes.is_sorted() || sizes.iter().rev().is_sorted(), || {
-        format!("the number of groups oscillates under a steady load: {sizes:?}")
+        statement!("the number of groups oscillates under a steady load: {actual}", actual = sizes)
     })
 }
 
 /// Checks that the groups of `config` fit an even `load`. Pins may keep the cluster at any size.
-fn check_size(config: &Config, load: f64) -> Result<(), String> {
+fn check_size(config: &Config, load: f64) -> Result<(), Statement> {
     let groups = config.groups.len() as f64;
     let fits = load <= groups + MEASUREMENT_ERROR && load >= 0.7 * (groups - 1.0) - MEASUREMENT_ERROR;
     ensure(fits || config.shards.iter().any(|placement| placement.pinned), || {
-        format!("the cluster stays at {groups} groups under a steady load of {load} groups")
+        format!("the cluster stays at {groups} groups under a steady load that {load} groups would serve")
     })
 }
 

@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_base::types::{ConfigNum, GroupId};
+use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_env::random::Draw;
 use eraft_env::timers::Clock;
 use eraft_ops::backup::{self, PruneOptions, SaveOptions, Saved};
 use eraft_ops::{Error, ErrorKind, Event, Reporter};
+use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};
 use serde::Deserialize;
 use tempfile::TempDir;
@@ -22,8 +24,9 @@ use tokio::sync::{Mutex, Notify};
 
 use super::Admin;
 use super::journal::{Pairs, Stored, Write};
-use super::{Order, ensure};
+use super::{Order, ensure, while_operator};
 use crate::observer::transactions::check_whole_after_losses;
+use crate::observer::wording;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{ADMIN_BACKUP, ADMIN_COPIES, VERSION_RISES};
 use crate::scenario::places::Place;
@@ -72,8 +75,16 @@ impl Backups {
     }
 
     /// Removes the name of the temporary directory from a message, because a violation must be the same in every replay.
-    fn anonymized(&self, message: &str) -> String {
-        message.replace(&*self.root.to_string_lossy(), "DIR")
+    fn anonymized(&self, message: Statement) -> Statement {
+        Statement::new(
+            message.text().replace(&*self.root.to_string_lossy(), "DIR"),
+            message.diagnosis().clone(),
+        )
+    }
+
+    /// The operator's report of a backup that is wrong or has failed.
+    fn failure(&self, why: Statement) -> Statement {
+        while_operator("saves a backup and restores it into a new cluster", self.anonymized(why))
     }
 }
 
@@ -88,7 +99,7 @@ struct Part {
 }
 
 /// A save's result, unless it violates the oracle. The inner error says why the cluster was unavailable.
-type Attempt = Result<Result<Saved, Error>, String>;
+type Attempt = Result<Result<Saved, Error>, Statement>;
 
 impl Admin {
     /// Whether the cluster has keys.
@@ -100,10 +111,10 @@ impl Admin {
         self.can_back_up() && self.checked_backup(&mut order.draw).await.is_ok()
     }
 
-    pub(super) async fn backup_drill(self: &Arc<Self>) -> Result<(), String> {
+    pub(super) async fn backup_drill(self: &Arc<Self>) -> Result<(), Statement> {
         let draw = &mut self.world.draws.draw("backup drill", self.serial(), 0);
         if self.world.watcher.checks(VERSION_RISES) {
-            self.restore_first_backup(draw).await.map_err(|message| self.backups.anonymized(&message))?;
+            self.restore_first_backup(draw).await.map_err(|message| self.backups.failure(message))?;
         }
         match self.world.watcher.checks(ADMIN_COPIES) {
             true => self.copies_drill(draw).await,
@@ -112,7 +123,7 @@ impl Admin {
     }
 
     /// Saves a backup and reports any violation. Returns an error if no backup was saved.
-    pub(super) async fn checked_backup(self: &Arc<Self>, draw: &mut Draw) -> Result<(), String> {
+    pub(super) async fn checked_backup(self: &Arc<Self>, draw: &mut Draw) -> Result<(), Statement> {
         let backups = &self.backups;
         let attempt = match backups.latest.try_lock() {
             Ok(mut latest) => self.extend_directory(&mut latest, draw).await,
@@ -121,9 +132,9 @@ impl Admin {
                 self.save_and_restore(&file, &SaveOptions::default(), draw).await
             }
         };
-        let attempt = attempt.map_err(|message| backups.anonymized(&message));
-        self.world.check(ADMIN_BACKUP, attempt.as_ref().err().cloned());
-        attempt?.map(drop).map_err(|error| backups.anonymized(&error.message))
+        let attempt = attempt.map_err(|message| backups.failure(message));
+        self.world.verify(ADMIN_BACKUP, attempt.as_ref().err().cloned());
+        attempt?.map(drop).map_err(|error| backups.failure(error.message.into()))
     }
 
     async fn extend_directory(&self, latest: &mut Option<PathBuf>, draw: &mut Draw) -> Attempt {
@@ -145,7 +156,12 @@ impl Admin {
         let is_full = manifest.kind() == "full";
         let must_be_full = options.full || options.new_cluster || corrupted.is_some();
         ensure(is_full == must_be_full || (is_full && latest.is_none()), || {
-            format!("{} has the wrong kind: {}", path.display(), manifest.kind())
+            statement!(
+                "the backup {path} is {actual}, but must be {expected}",
+                path = path.display().to_string(),
+                actual = manifest.kind().to_string(),
+                expected = if must_be_full { "full" } else { "incremental" }
+            )
         })?;
         (*latest, *lock(&self.backups.begun)) = (Some(path.clone()), begun);
         if draw.chance(PRUNED_FRACTION) {
@@ -153,7 +169,7 @@ impl Admin {
         }
         let verified = backup::verify(&directory, &Reporter::default()).map_err(|error| error.message)?;
         ensure(verified.errors.is_empty(), || {
-            format!("intact backups fail verification: {:?}", verified.errors)
+            format!("intact backups fail verification: {}", verified.errors[0])
         })?;
         Ok(saved)
     }
@@ -181,7 +197,9 @@ impl Admin {
             Err(error) if self.is_excusable(&error) || self.world.had_other_history(begun) => {
                 return Ok(Err(error));
             }
-            Err(error) => return Err(format!("a save failed with {:?}: {error}", error.kind)),
+            Err(error) => {
+                return Err(statement!("the save fails for a reason that no fault explains: {error}"));
+            }
         };
         let (leased, expected): (Pairs, Pairs) =
             self.expected_contents(&saved, written)?.into_iter().partition(|(_, it)| it.record.lease != 0);
@@ -195,13 +213,17 @@ impl Admin {
             .applied(|applied| check_whole_after_losses(&values, applied))
             .map_err(|part| format!("the backup contains {part}"))?;
         ensure(saved.manifest.keys() == expected.len() as u64, || {
-            format!("the manifest counts {} keys instead of {}", saved.manifest.keys(), expected.len())
+            statement!(
+                "the manifest counts {actual} keys instead of {expected}",
+                actual = saved.manifest.keys(),
+                expected = expected.len()
+            )
         })?;
         ensure(saved.manifest.omitted_keys() == leased.len() as u64, || {
-            format!(
-                "the manifest counts {} omitted keys instead of {}",
-                saved.manifest.omitted_keys(),
-                leased.len()
+            statement!(
+                "the manifest counts {actual} omitted keys instead of {expected}",
+                actual = saved.manifest.omitted_keys(),
+                expected = leased.len()
             )
         })?;
         if saved.manifest.kind() == "full" && !self.backups.first().exists() {
@@ -254,7 +276,7 @@ impl Admin {
     }
 
     /// Returns the keys at the log indexes and the lease clocks in the manifest. `written` writes had been applied before the save.
-    fn expected_contents(&self, saved: &Saved, written: usize) -> Result<Pairs, String> {
+    fn expected_contents(&self, saved: &Saved, written: usize) -> Result<Pairs, Statement> {
         let parts =
             serde_json::to_value(&saved.manifest).and_then(|json| Vec::<Part>::deserialize(&json["parts"]));
         let (writes, mut expected) = (self.journal.writes(), Pairs::new());
@@ -262,14 +284,27 @@ impl Admin {
             parts.map_err(|error| format!("the manifest is malformed: {error}"))?
         {
             let place = group.map_or(Place::Alone, |group| Place::Group(GroupId(group)));
-            let read = format!("the backup read shard {shard} at entry {index} of {place}");
+            let read = || {
+                statement!(
+                    "the backup reads shard {shard} at entry {index} of {group}",
+                    shard = ShardId(shard),
+                    index = Index(index),
+                    group = wording::group(place)
+                )
+            };
             let applied = self.journal.applied(place, index);
-            let included = applied.ok_or_else(|| format!("{read}, which no replica has applied"))?.writes;
-            for (key, stored) in
-                replay(&writes, shard, included, written).map_err(|why| format!("{read}, {why}"))?
+            let included = applied
+                .ok_or_else(|| statement!("{read}, which no replica has applied", read = read()))?
+                .writes;
+            for (key, stored) in replay(&writes, shard, included, written)
+                .map_err(|why| statement!("{read}, {why}", read = read(), why))?
             {
                 ensure(stored.ttl_ms_at(clock_ms) <= stored.ttl_ms(), || {
-                    format!("{read} with a lease clock from before the write to {}", key.escape_ascii())
+                    statement!(
+                        "{read} with a lease clock from before the write to {key}",
+                        read = read(),
+                        key = Key(&key)
+                    )
                 })?;
                 expected.insert(key, Stored { clock_ms, ..stored });
             }
@@ -279,14 +314,14 @@ impl Admin {
 }
 
 /// Returns the contents of `shard` after the first `included` writes. Fails if that omits any of the first `required`.
-fn replay(writes: &[Write], shard: u64, included: usize, required: usize) -> Result<Pairs, String> {
+fn replay(writes: &[Write], shard: u64, included: usize, required: usize) -> Result<Pairs, Statement> {
     let mut pairs = Pairs::new();
     for (number, Write { key, value, .. }) in
         writes.iter().enumerate().filter(|(_, write)| write.shard == shard)
     {
         match value {
             _ if number >= included && number < required => {
-                return Err(format!("which lacks a write to {} from before the save", key.escape_ascii()));
+                return Err(statement!("which lacks a write to {key} from before the save", key = Key(key)));
             }
             _ if number >= included => break,
             Some(value) => pairs.insert(key.clone(), value.clone()),
@@ -296,27 +331,40 @@ fn replay(writes: &[Write], shard: u64, included: usize, required: usize) -> Res
     Ok(pairs)
 }
 
-fn check_contents(expected: &Pairs, restored: &Pairs) -> Result<(), String> {
+fn check_contents(expected: &Pairs, restored: &Pairs) -> Result<(), Statement> {
     let promised = |it: &Stored| (it.value.clone(), it.ttl_ms(), it.record.lease);
     let shown = |stored: Option<&Stored>| match stored {
-        Some(it) if it.ttl_ms() == 0 => format!("\"{:.60}\"", it.value.escape_ascii().to_string()),
-        Some(it) => format!("\"{:.60}\" for {} ms", it.value.escape_ascii().to_string(), it.ttl_ms()),
-        None => "no value".to_owned(),
+        Some(it) if it.ttl_ms() != 0 => statement!(
+            "{value} with a time to live of {ms} ms",
+            value = Value(Some(&it.value)),
+            ms = it.ttl_ms()
+        ),
+        _ => statement!("{value}", value = Value(stored.map(|it| &it.value))),
     };
     expected.keys().chain(restored.keys()).try_for_each(|key| {
-        let (is, was, key) = (restored.get(key), expected.get(key), key.escape_ascii());
+        let (is, was, key) = (restored.get(key), expected.get(key), Key(key));
         ensure(is.map(promised) == was.map(promised), || {
-            format!("the key {key} was restored with {}, but had {} when it was saved", shown(is), shown(was))
+            statement!(
+                "{key} is restored with {actual}, but had {expected} when it was saved",
+                key,
+                actual = shown(is),
+                expected = shown(was)
+            )
         })?;
         let [new, old] = [is, was].map(|stored| stored.map_or(0, |it| it.record.version));
         ensure(old == 0 || new > old, || {
-            format!("the key {key} had the version {old}, and was restored with {new}")
+            statement!(
+                "{key} had version {old}, and is restored with version {actual}; a restore must raise \
+                 every version",
+                key,
+                actual = new
+            )
         })
     })
 }
 
 /// Flips one bit of a backup file, which must then fail verification.
-fn corrupt(file: &Path, draw: &mut Draw) -> Result<(), String> {
+fn corrupt(file: &Path, draw: &mut Draw) -> Result<(), Statement> {
     let failed = |error: std::io::Error| format!("{}: {error}", file.display());
     let mut bytes = std::fs::read(file).map_err(failed)?;
     let offset = draw.below(bytes.len() as u64) as usize;
@@ -329,7 +377,7 @@ fn corrupt(file: &Path, draw: &mut Draw) -> Result<(), String> {
 }
 
 /// Prunes `directory`, which must keep its `latest` backup and all recent ones.
-fn prune(directory: &Path, latest: &Path) -> Result<(), String> {
+fn prune(directory: &Path, latest: &Path) -> Result<(), Statement> {
     let mut options = PruneOptions::default();
     options.keep = KEEP;
     let before = backup::list(directory).map_err(|error| error.message)?.backups;

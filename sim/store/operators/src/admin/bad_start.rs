@@ -11,6 +11,8 @@ use eraft_base::types::NodeId;
 use eraft_env::observe::NoObserver;
 use eraft_env::random::Draw;
 use eraft_node::replica::{APPLIED_KEY, Identity, Service};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::{CLUSTER_NAME, Order, ensure};
@@ -39,6 +41,26 @@ enum Defect {
     CorruptEntry,
     MissingState,
     CorruptStateRecord,
+}
+
+impl Defect {
+    fn description(self) -> &'static str {
+        match self {
+            Self::OtherClusterName => "another cluster name",
+            Self::OtherNodeId => "another node ID",
+            Self::OtherService => "another kind of service",
+            Self::MissingIdentityFile => "no identity file",
+            Self::EmptyIdentityFile => "an empty identity file",
+            Self::CorruptGroupFile => "a corrupt group file",
+            Self::CorruptStatePointer => "a corrupt pointer to the state store",
+            Self::MissingLog => "no log store",
+            Self::MissingHardState => "no record of the term and vote",
+            Self::MissingEntry => "a missing log entry",
+            Self::CorruptEntry => "a corrupt log entry",
+            Self::MissingState => "no state store",
+            Self::CorruptStateRecord => "a corrupt record of the applied state",
+        }
+    }
 }
 
 const DEFECTS: [Defect; 13] = [
@@ -92,7 +114,7 @@ impl Admin {
         };
         self.world.handle.kill(node.machine);
         self.world.disk.replace(disk);
-        self.world.check(ADMIN_BAD_START, check_start(id, defect, last, started_with).err());
+        self.world.verify(ADMIN_BAD_START, check_start(id, defect, last, started_with).err());
         true
     }
 
@@ -130,14 +152,20 @@ impl Admin {
 }
 
 /// Checks a start with `defect` on a log that ends at `last`. `started_with` is the end of the log if the node started.
-fn check_start(id: NodeId, defect: Defect, last: u64, started_with: Option<u64>) -> Result<(), String> {
+fn check_start(id: NodeId, defect: Defect, last: u64, started_with: Option<u64>) -> Result<(), Statement> {
     let expected = matches!(defect, Defect::MissingState | Defect::CorruptStateRecord).then_some(last);
     ensure(started_with == expected, || {
-        let outcome = started_with
-            .map_or("refuses to start".to_owned(), |index| format!("starts with a log up to entry {index}"));
-        format!(
-            "a copy of {} with a log up to entry {last} and the defect {defect:?} {outcome}",
-            places::name(id)
+        let outcome = |log: Option<u64>| {
+            log.map_or("a refusal to start".to_owned(), |index| {
+                format!("a start with a log up to entry {index}")
+            })
+        };
+        statement!(
+            "starting a copy of {id} with {defect} results in {actual} instead of {expected}",
+            id,
+            defect = defect.description(),
+            actual = outcome(started_with),
+            expected = outcome(expected)
         )
     })
 }

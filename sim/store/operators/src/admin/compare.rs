@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{Index, NodeId};
 use eraft_proto::admin::compare_reply::Outcome;
 use eraft_proto::admin::{CompareRequest, Compared};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Admin;
@@ -16,7 +18,7 @@ use super::drill::Settled;
 use super::{CLUSTER_NAME, Order, ensure};
 use crate::invariants::shards::DataKey;
 use crate::scenario::oracles::ADMIN_COMPARE;
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 use crate::world::lock;
 
 /// The time in which healthy replicas compute and exchange their checksums, besides an election timeout.
@@ -54,12 +56,12 @@ impl Admin {
             let may_be_corrupt = lock(&self.world.rotten).contains(&id);
             let result =
                 check_checksum(id, &compared, expected.map(|state| state.replica_hash), may_be_corrupt);
-            self.world.check(ADMIN_COMPARE, result.err());
+            self.world.verify(ADMIN_COMPARE, result.err());
         }
         Some(compared)
     }
 
-    pub(super) async fn compare_drill(self: &Arc<Self>, group: &Settled) -> Result<(), String> {
+    pub(super) async fn compare_drill(self: &Arc<Self>, group: &Settled) -> Result<(), Statement> {
         let (members, within) = (group.members(), COMPARED_WITHIN + self.election_timeout_max());
         let corrupted = self.corrupt_one(&members).await;
         let opened = |id: NodeId| self.journal.counts(id).opened;
@@ -73,16 +75,18 @@ impl Admin {
                 self.request_comparison(group.followers[0]).await;
             }
             let is_rebuilt = self.eventually(10 * within, || Some(opened(id)) > opened_before).await;
-            let message = format!(
-                "a bit flipped in the state of {}, and no consistency check repaired it",
-                places::name(id)
-            );
-            self.world.check(ADMIN_COMPARE, (!is_rebuilt).then_some(message));
+            let message =
+                || statement!("a bit flipped in the state of {id}, and no consistency check repaired it", id);
+            self.world.verify(ADMIN_COMPARE, (!is_rebuilt).then(message));
         }
         for id in members.into_iter().filter(|id| !lock(&self.world.rotten).contains(id)) {
             let reached = self.checked_checksum(id).await.map(|compared| compared.index);
             ensure(reached >= Some(index), || {
-                format!("{} has no checksum for the consistency check at entry {index}", places::name(id))
+                statement!(
+                    "{id} has no checksum for the consistency check at entry {index}",
+                    id,
+                    index = Index(index)
+                )
             })?;
         }
         Ok(())
@@ -121,15 +125,26 @@ fn check_checksum(
     compared: &Compared,
     expected: Option<u64>,
     may_be_corrupt: bool,
-) -> Result<(), String> {
-    let (name, index) = (places::name(id), compared.index);
+) -> Result<(), Statement> {
+    let index = Index(compared.index);
     if compared.damaged || compared.given_up {
         return ensure(may_be_corrupt, || {
-            format!("the consistency check at entry {index} found the intact state of {name} corrupt")
+            statement!(
+                "the consistency check at entry {index} found the intact state of {id} corrupt",
+                index,
+                id
+            )
         });
     }
     ensure(Some(compared.hash) == expected, || {
-        format!("{name} reports a checksum for entry {index} that is not the hash of the state at that entry")
+        statement!(
+            "{id} reports the checksum {actual} for the consistency check at entry {index}, but the hash \
+             of the state at that entry is {expected}",
+            id,
+            actual = format!("{:016x}", compared.hash),
+            index,
+            expected = expected.map(|hash| format!("{hash:016x}"))
+        )
     })
 }
 

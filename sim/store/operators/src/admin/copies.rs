@@ -17,10 +17,12 @@ use eraft_ops::Reporter;
 use eraft_ops::backup::{Restore, RestoreOptions};
 use eraft_proto::kv::Put;
 use eraft_proto::kv::mutation::Operation;
+use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::journal::Pairs;
-use super::{Admin, ensure};
+use super::{Admin, ensure, while_operator};
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::ADMIN_COPIES;
 use crate::world::lock;
@@ -43,7 +45,7 @@ type Expiries = BTreeMap<Bytes, (u64, RangeInclusive<Duration>)>;
 
 impl Admin {
     /// Returns an error if no backup was saved, or if a time to live was too long, which an election can cause.
-    pub(super) async fn copies_drill(self: &Arc<Self>, draw: &mut Draw) -> Result<(), String> {
+    pub(super) async fn copies_drill(self: &Arc<Self>, draw: &mut Draw) -> Result<(), Statement> {
         let (store, mut expiries) = (Store::from(self.connect_to_cluster().client(None)), Expiries::new());
         for number in 0..KEYS {
             // A full group or one of an earlier release refuses these writes.
@@ -71,9 +73,15 @@ impl Admin {
             for (copy, left_ms) in copies {
                 let checked = check_ttl(left_ms.unwrap_or_default(), *ttl_ms, put, &read);
                 let checked = checked.map_err(|(is_certain, why)| {
-                    (is_certain, format!("{copy} has {} {why}", key.escape_ascii()))
+                    (
+                        is_certain,
+                        while_operator(
+                            "copies keys with a time to live",
+                            statement!("{copy} has {key} {why}", key = Key(key), why),
+                        ),
+                    )
                 });
-                self.world.check(
+                self.world.verify(
                     ADMIN_COPIES,
                     checked.clone().err().filter(|(is_certain, _)| *is_certain).map(|(_, why)| why),
                 );
@@ -89,7 +97,8 @@ impl Admin {
         }
         // The cluster may refuse it for the same reasons as a write.
         if let Ok(violation) = self.restore_into_existing(&store, &path, &saved, draw).await {
-            self.world.check(ADMIN_COPIES, violation);
+            let activity = "restores a backup into the running cluster";
+            self.world.verify(ADMIN_COPIES, violation.map(|what| while_operator(activity, what)));
         }
         Ok(())
     }
@@ -120,7 +129,7 @@ impl Admin {
     }
 
     /// Reads the drill's keys as `eraft export` does. Returns their values and their times to live.
-    async fn export(&self) -> Result<BTreeMap<Bytes, (Bytes, u64)>, String> {
+    async fn export(&self) -> Result<BTreeMap<Bytes, (Bytes, u64)>, Statement> {
         let (client, mut exported) = (self.connect_to_cluster().client(None), BTreeMap::new());
         for part in client.parts().await.into_result()? {
             let (items, _) =
@@ -137,7 +146,7 @@ impl Admin {
         path: &Path,
         saved: &Pairs,
         draw: &mut Draw,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<Statement>, Statement> {
         let keys: Vec<Bytes> = (0..=KEYS).map(|number| format!("{PREFIX}{number}").into()).collect();
         let puts =
             keys.iter().map(|key| Op::put(key.clone(), "later")).fold(Transaction::new(), Transaction::then);
@@ -157,9 +166,22 @@ impl Admin {
                 expected.map_or(("later".into(), false), |it| (it.value.clone(), it.ttl_ms() != 0));
             let found = exported.get(key).map(|(value, ttl_ms)| (value.clone(), *ttl_ms != 0));
             ensure(found.as_ref() == Some(&expected), || {
-                let (key, shards) = (key.escape_ascii(), &options.shards);
-                format!(
-                    "after a restore of the shards {shards:?} into the cluster, {key} has {found:?} instead of {expected:?} as its value and whether it expires"
+                let shown = |(value, expires): &(Bytes, bool)| {
+                    let ttl = if *expires { "with" } else { "without" };
+                    statement!("{value} {ttl} a time to live", value = Value(Some(value)))
+                };
+                let shards: Vec<_> = options.shards.iter().copied().collect();
+                let scope = if shards.is_empty() {
+                    "all shards".into()
+                } else {
+                    statement!("shard {shards}", shards)
+                };
+                statement!(
+                    "{key} has {actual} instead of {expected} after the restore of {scope}",
+                    key = Key(key),
+                    actual = found.as_ref().map(shown),
+                    expected = shown(&expected),
+                    scope
                 )
             })
         };
@@ -174,14 +196,21 @@ fn check_ttl(
     ttl_ms: u64,
     put: &RangeInclusive<Duration>,
     read: &RangeInclusive<Duration>,
-) -> Result<(), (bool, String)> {
+) -> Result<(), (bool, Statement)> {
     let after =
         |from: &Duration, to: &Duration| ttl_ms.saturating_sub(to.saturating_sub(*from).as_millis() as u64);
     let (least, most) =
         (after(put.start(), read.end()) - ROUNDING_MS, after(put.end(), read.start()) + FIRST_TICK_MS);
     match (least..=most).contains(&left_ms) {
         true => Ok(()),
-        false => Err((left_ms < least, format!("with {left_ms} ms left, but it had {least} to {most} ms"))),
+        false => Err((
+            left_ms < least,
+            statement!(
+                "with {actual} left, but it had {expected}",
+                actual = format!("{left_ms} ms"),
+                expected = format!("{least} to {most} ms")
+            ),
+        )),
     }
 }
 

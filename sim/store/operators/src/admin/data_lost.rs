@@ -7,16 +7,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft_base::types::{GroupId, NodeId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_client::history::Operation;
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
 use eraft_proto::shardkv::{Tenure, tenure::Stage};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::OPERATOR;
 use crate::invariants::shards::is_deleting;
-use crate::outcome::Violation;
 use crate::scenario::FaultKind::{ClientGateway, ClientTransactions, OpsBackup};
 use crate::scenario::oracles::ADMIN_DATA_LOST;
 use crate::scenario::places::{self, Place};
@@ -113,16 +114,16 @@ impl Admin {
         let Some(loss) = lock(&self.loss).clone().filter(|loss| loss.fault == fault) else { return };
         let group = loss.group;
         // The ID of a group that has left may be reused by a new group.
-        let mut configs =
-            (loss.config..).map_while(|num| self.world.watcher.config(eraft_base::types::ConfigNum(num)));
+        let mut configs = (loss.config..).map_while(|num| self.world.watcher.config(ConfigNum(num)));
         if !loss.had_left
             && configs.all(|config| config.groups.contains_key(&group))
             && self.world.watcher.checks(ADMIN_DATA_LOST)
         {
             self.world.judged(ADMIN_DATA_LOST, 1);
             let adopted = self.world.watcher.shards().get(&group).map_or(0, |known| known.adopted.0);
-            if let Err(message) = check_waited(group, adopted) {
-                self.world.watcher.violate(Violation::new(ADMIN_DATA_LOST, message));
+            if let Err(message) = check_waited(adopted) {
+                let group = self.world.group_with_leader(Place::Group(group));
+                self.world.fail(ADMIN_DATA_LOST, statement!("{group} {message}", group, message));
             }
         }
         *lock(&self.loss) = Some(Loss { has_flag: true, ..loss });
@@ -153,10 +154,11 @@ fn lost_shards(tenures: &BTreeMap<ShardId, Vec<Tenure>>) -> Option<BTreeSet<Shar
 }
 
 /// admin.data_lost: checks the config that an emptied group has `adopted` without the flag.
-fn check_waited(group: GroupId, adopted: u64) -> Result<(), String> {
+fn check_waited(adopted: u64) -> Result<(), Statement> {
     super::ensure(adopted == 0, || {
-        format!(
-            "g{group} lost its disks and adopted config {adopted}, although no operator has declared its data lost"
+        statement!(
+            "lost its disks and adopted config {config}, although no operator has declared its data lost",
+            config = ConfigNum(adopted)
         )
     })
 }
@@ -167,8 +169,8 @@ mod tests {
 
     #[test]
     fn check_waited_rejects_a_group_that_starts_without_the_flag() {
-        assert_eq!(check_waited(GroupId(100), 0), Ok(()));
-        assert!(check_waited(GroupId(100), 1).is_err());
+        assert_eq!(check_waited(0), Ok(()));
+        assert!(check_waited(1).is_err());
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_ops::members::{ChangeOptions, Changed, replace};
 use eraft_ops::{Error, Reporter};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::future::select;
 use madsim::time::timeout;
 
@@ -107,14 +109,27 @@ impl Admin {
     }
 
     /// Runs `eraft member replace` for a member that has caught up, which must complete without a change.
-    pub(super) async fn replace_drill(&self, group: &Settled) -> Result<(), String> {
+    pub(super) async fn replace_drill(&self, group: &Settled) -> Result<(), Statement> {
         let id = group.followers[0];
         let result = timeout(REQUEST_TIMEOUT, self.replace_member(id)).await.ok();
         let voters = self.world.nodes_of(Place::of(id));
         let is_unchanged =
             matches!(&result, Some(Ok((member, changed))) if *member == id && changed.voters == voters);
         ensure(is_unchanged, || {
-            format!("replacing the healthy member {} resulted in {result:?}", places::name(id))
+            let outcome = match &result {
+                None => "timed out".into(),
+                Some(Err(error)) => statement!("failed: {error}"),
+                Some(Ok((member, changed))) => statement!(
+                    "resulted in the member {member} and the voters {actual}",
+                    member,
+                    actual = changed.voters
+                ),
+            };
+            statement!(
+                "`eraft member replace` must change nothing for the healthy member {id}, but it {outcome}",
+                id,
+                outcome
+            )
         })
     }
 }

@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_ops::members::{drain, transfer_leadership, undrain};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::{sleep, timeout};
 
 use super::Admin;
 use super::drill::Settled;
 use super::{Order, ensure};
-use crate::scenario::places::{self, Place};
+use crate::observer::wording;
+use crate::scenario::places::Place;
 
 /// A drained node notices within this time that it has been elected.
 const NOTICES_WITHIN: Duration = Duration::from_millis(1_100);
@@ -40,7 +43,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn drain_drill(&self, group: &Settled) -> Result<(), String> {
+    pub(super) async fn drain_drill(&self, group: &Settled) -> Result<(), Statement> {
         let mut result = self.drain_leader(group).await;
         if result.is_ok() && self.world.draws.draw("certificate", 0, 0).chance(EXPIRY_FRACTION) {
             result = self.expire_certificate(group).await;
@@ -52,10 +55,12 @@ impl Admin {
         result
     }
 
-    async fn drain_leader(&self, group: &Settled) -> Result<(), String> {
-        let (node, name, members) = (group.leader, places::name(group.leader), group.members());
+    async fn drain_leader(&self, group: &Settled) -> Result<(), Statement> {
+        let node = group.leader;
+        let members = group.members();
         let connection = self.connect_to(Place::of(node));
-        let failed = |error: eraft_ops::Error| format!("an operation on the leader {name} failed: {error}");
+        let failed =
+            |error: eraft_ops::Error| statement!("an operation on the leader {node} failed: {error}", node);
         let mut draw = self.world.draws.draw("closed", 0, 0);
         let closed = *draw.pick(&group.followers).expect("the group has followers");
         self.any_replica(closed).inspect(|replica| replica.mark_closed(true));
@@ -75,35 +80,40 @@ impl Admin {
         sleep(NOTICES_WITHIN).await;
         let has_moved_again = transfer_leadership(&connection, node).await.map_err(failed)?;
         ensure(has_moved && !has_moved_again && self.world.leader_of(&members) == Some(node), || {
-            format!("{name} was returned to service and given the leadership, but did not keep it")
+            statement!("{node} was returned to service and given the leadership, but did not keep it", node)
         })
     }
 
-    async fn expire_certificate(&self, group: &Settled) -> Result<(), String> {
-        let (name, members) = (places::name(group.leader), group.members());
-        let replica = self.any_replica(group.leader).ok_or_else(|| format!("{name} is down"))?;
+    async fn expire_certificate(&self, group: &Settled) -> Result<(), Statement> {
+        let node = group.leader;
+        let members = group.members();
+        let replica = self.any_replica(group.leader).ok_or_else(|| statement!("{node} is down", node))?;
         let (mut expired, (early, late)) = (replica.run_with_expired_certificate(), EXPIRED_HANDOVER);
         let _ = timeout(early, &mut expired).await;
         let has_waited = self.world.leader_of(&members) == Some(group.leader);
         let _ = timeout(late - early, &mut expired).await;
         ensure(has_waited && self.world.leader_of(&group.followers).is_some(), || {
-            format!(
-                "the certificate of {name} expired, and it did not hand over between {early:?} and {late:?} later"
+            statement!(
+                "the certificate of {node} expired, and it did not transfer leadership between {early} \
+                 and {late} later",
+                node,
+                early = wording::ms(early),
+                late = wording::ms(late)
             )
         })
     }
 }
 
 /// Checks the leader that follows the drained node. Clients cannot connect to the member `closed`.
-fn check_successor(drained: NodeId, closed: NodeId, leader: Option<NodeId>) -> Result<(), String> {
-    let name = places::name(drained);
+fn check_successor(drained: NodeId, closed: NodeId, leader: Option<NodeId>) -> Result<(), Statement> {
     ensure(leader.is_some_and(|leader| leader != drained), || {
-        format!("{name} is drained, but no other member has taken over")
+        statement!("{drained} is drained, but no other member has taken over as leader", drained)
     })?;
     ensure(leader != Some(closed), || {
-        format!(
-            "{name} is drained and handed over to {}, which clients cannot connect to",
-            places::name(closed)
+        statement!(
+            "{drained} is drained and transferred leadership to {closed}, which clients cannot connect to",
+            drained,
+            closed
         )
     })
 }

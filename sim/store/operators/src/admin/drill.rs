@@ -8,16 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::Admin;
-use super::ensure;
+use super::{ensure, while_operator};
 use crate::observer::NodeView;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
     ADMIN_BACKUP, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DRAIN, ADMIN_LOAD, ADMIN_SETTINGS, ADMIN_SHUTDOWN,
     ADMIN_STATUS,
 };
-use crate::scenario::places;
 use crate::world::{is_led, lock};
 
 const ATTEMPTS: u64 = 3;
@@ -109,7 +110,7 @@ impl Admin {
                         break;
                     }
                 }
-                self.world.check(oracle, failure.map(|why| format!("after the faults had ended, {why}")));
+                self.world.verify(oracle, failure.map(after_faults));
             }
         }
         if self.world.plans(FaultKind::OpsAutoscale) && self.world.watcher.checks(ADMIN_LOAD) {
@@ -117,7 +118,7 @@ impl Admin {
         }
     }
 
-    async fn drill(self: &Arc<Self>, kind: FaultKind, members: &[NodeId]) -> Result<(), String> {
+    async fn drill(self: &Arc<Self>, kind: FaultKind, members: &[NodeId]) -> Result<(), Statement> {
         if kind == FaultKind::OpsBackup {
             return self.backup_drill().await;
         }
@@ -141,10 +142,10 @@ impl Admin {
     }
 
     /// Waits until `members` follow one leader and have applied its whole log.
-    pub(super) async fn settle_group(&self, members: &[NodeId]) -> Result<Settled, String> {
+    pub(super) async fn settle_group(&self, members: &[NodeId]) -> Result<Settled, Statement> {
         let look = || {
             let leader = self.world.leader_of(members).filter(|_| is_led(&self.world.watcher, members));
-            let leader = leader.ok_or("the members do not follow one leader")?;
+            let leader = leader.ok_or_else(|| statement!("{members} do not follow one leader", members))?;
             check_caught_up(&self.world.watcher.views(), leader, members)?;
             Ok(Settled { leader, followers: members.iter().copied().filter(|id| *id != leader).collect() })
         };
@@ -154,17 +155,31 @@ impl Admin {
     }
 }
 
+/// Describes the failure of all attempts at a drill. It concerns the operator unless `why` names a party.
+fn after_faults(why: Statement) -> Statement {
+    let has_party = why.diagnosis().parties().next().is_some();
+    let why = if has_party { why } else { while_operator("repeats its operation", why) };
+    statement!("after the faults had ended, {why}", why)
+}
+
 /// admin.catch_up: checks that all `members` have applied the whole log of `leader`.
 fn check_caught_up(
     views: &BTreeMap<NodeId, NodeView>,
     leader: NodeId,
     members: &[NodeId],
-) -> Result<(), String> {
+) -> Result<(), Statement> {
     let view = |id: NodeId| views.get(&id).copied().unwrap_or_default();
     members.iter().try_for_each(|id| {
         let (applied, last) = (view(*id).applied, view(leader).last);
         ensure(applied >= last, || {
-            format!("{} does not catch up: it has applied entry {applied} of {last}", places::name(*id))
+            statement!(
+                "{id} does not catch up with its leader {leader}: it has applied entry {actual} of \
+                 {expected}",
+                id,
+                leader,
+                actual = applied,
+                expected = last
+            )
         })
     })
 }
@@ -184,6 +199,9 @@ mod tests {
             check_caught_up(&members.into_iter().zip([9, 9, third].map(view)).collect(), members[0], &members)
         };
         assert_eq!(check(9), Ok(()));
-        assert_eq!(check(4).unwrap_err(), "n3 does not catch up: it has applied entry 4 of 9");
+        assert_eq!(
+            check(4).unwrap_err().text(),
+            "n3 does not catch up with its leader n1: it has applied entry 4 of 9"
+        );
     }
 }

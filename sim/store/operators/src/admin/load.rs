@@ -8,10 +8,12 @@ use eraft_ops::Connection;
 use eraft_ops::rebalance::{Plan, RebalanceOptions, measure};
 use eraft_proto::api::PutRequest;
 use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
-use super::{Admin, ensure};
+use super::{Admin, ensure, while_operator};
 use crate::scenario::FaultKind::{ClientApi, ClientGateway, ClientTransactions};
 use crate::scenario::oracles::ADMIN_LOAD;
 use crate::scenario::places::{self, Place};
@@ -42,6 +44,24 @@ enum Kind {
     Watch,
 }
 
+impl Kind {
+    fn description(self) -> &'static str {
+        match self {
+            Get => "gets",
+            StaleGet => "stale gets",
+            Put => "puts",
+            Scan => "scans",
+            Gateway => "puts through a gateway",
+            Transaction => "transactions",
+            ReadingTransaction => "read-only transactions",
+            TimeToLive => "puts with a time to live",
+            Lease => "grants, renewals and revocations of leases",
+            Lock => "locks and unlocks",
+            Watch => "watches",
+        }
+    }
+}
+
 use Kind::*;
 const KINDS: [Kind; 11] =
     [Get, StaleGet, Put, Scan, Gateway, Transaction, ReadingTransaction, TimeToLive, Lease, Lock, Watch];
@@ -59,13 +79,14 @@ impl Admin {
                 }
             }
             if let Some(result) = result {
-                self.world.check(ADMIN_LOAD, result.err());
+                self.world
+                    .verify(ADMIN_LOAD, result.err().map(|what| while_operator("measures the load", what)));
             }
         }
     }
 
     /// Returns `None` if the load cannot be measured, or if a call has failed.
-    async fn compare_load(&self, kind: Kind) -> Option<Result<(), String>> {
+    async fn compare_load(&self, kind: Kind) -> Option<Result<(), Statement>> {
         let connection = &self.connect_to_cluster();
         // One store would combine concurrent renewals into one request.
         let stores = [(); CLIENTS].map(|()| Store::from(connection.client(None)));
@@ -126,10 +147,15 @@ impl Admin {
 }
 
 /// Checks that the number of measured requests, which is within `measured`, fits calls that count as at least `least`.
-fn check_load(kind: Kind, least: u64, is_alone: bool, measured: [f64; 2]) -> Result<(), String> {
+fn check_load(kind: Kind, least: u64, is_alone: bool, measured: [f64; 2]) -> Result<(), Statement> {
     let [low, high] = measured.map(|requests| requests.round() as u64);
     ensure(high >= least && (!is_alone || low <= EXCESS_MAX * least), || {
-        format!("clients of the kind {kind:?} made {least} requests, but the autoscaler measured {low}")
+        statement!(
+            "clients make {expected} requests for {calls}, but the autoscaler measures {actual}",
+            expected = least,
+            calls = kind.description(),
+            actual = low
+        )
     })
 }
 

@@ -38,11 +38,14 @@ use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_ops::{Cluster, Connection};
 use eraft_proto::admin::admin_client::AdminClient;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use madsim::time::{TimeHandle, sleep, timeout};
 use tonic::transport::Channel;
 
+use crate::observer::wording;
 use crate::scenario::FaultKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
@@ -230,7 +233,12 @@ impl Admin {
     }
 }
 
+/// Says that the operator has found `what` during an `activity`, such as `runs the autoscaler`.
+fn while_operator(activity: &str, what: Statement) -> Statement {
+    statement!("while {operator} {activity}, {what}", operator = wording::client(OPERATOR), what)
+}
+
 /// Returns an error with the given message unless `holds`.
-fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(message()) }
+fn ensure<S: Into<Statement>>(holds: bool, message: impl FnOnce() -> S) -> Result<(), Statement> {
+    if holds { Ok(()) } else { Err(message().into()) }
 }

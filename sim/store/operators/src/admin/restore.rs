@@ -15,12 +15,14 @@ use eraft_machine::kv::USER_PREFIX;
 use eraft_node::replica::{Identity, Service};
 use eraft_ops::backup::{Restore, RestoreOptions};
 use eraft_ops::{Cluster, Connection, ErrorKind, Reporter};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use eraft_storage::memory::MemoryVolume;
 use madsim::time::sleep;
 
 use super::Admin;
-use super::ensure;
 use super::journal::{Pairs, Stored};
+use super::{ensure, while_operator};
 use crate::observer::transactions::Applied;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::VERSION_RISES;
@@ -35,14 +37,14 @@ const INTERRUPTED_WITHIN_US: u64 = 20_000;
 
 impl Admin {
     /// Returns the keys of a cluster into which the backup at `path` has been restored.
-    pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, String> {
+    pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, Statement> {
         let has_versions = self.world.plans(FaultKind::ClientTransactions);
         let highest = has_versions.then(|| self.world.watcher.applied(Applied::highest_version));
         self.restored_above(highest, path, draw).await
     }
 
     /// Restores the run's first backup, after the cluster has been through all faults and has issued one more version.
-    pub(super) async fn restore_first_backup(&self, draw: &mut Draw) -> Result<(), String> {
+    pub(super) async fn restore_first_backup(&self, draw: &mut Draw) -> Result<(), Statement> {
         let path = self.backups.first();
         if !path.exists() {
             return Ok(());
@@ -59,7 +61,7 @@ impl Admin {
         highest: Option<u64>,
         path: &Path,
         draw: &mut Draw,
-    ) -> Result<Pairs, String> {
+    ) -> Result<Pairs, Statement> {
         let identity = Identity {
             cluster_id: CLUSTER.to_owned(),
             service: Service::Kv,
@@ -91,12 +93,19 @@ impl Admin {
             ..ClientOptions::new([(NodeId(1), address)].into())
         };
         let store = Store::from(Client::new(options, self.isolated_surroundings(), None));
-        let version = next_version(&store).await;
-        let violation = format!(
-            "the first write after a restore got the version {version:?}, but {highest} was used before"
+        let wrong = match next_version(&store).await {
+            Ok(version) if version > highest => None,
+            Ok(version) => Some(statement!(
+                "the first write there gets version {actual}, although the original cluster has already \
+                 issued version {highest}; a restore must not reuse versions",
+                actual = version
+            )),
+            Err(error) => Some(statement!("the first write there fails: {error}")),
+        };
+        self.world.verify(
+            VERSION_RISES,
+            wrong.map(|what| while_operator("restores a backup into a new cluster", what)),
         );
-        self.world
-            .check(VERSION_RISES, (!version.is_ok_and(|version| version > highest)).then_some(violation));
     }
 }
 
@@ -106,7 +115,7 @@ async fn next_version(store: &Store) -> Result<u64, eraft_client::Error> {
     Ok(written.results.pop().flatten().map_or(0, |item| item.version))
 }
 
-async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Result<(), String> {
+async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Result<(), Statement> {
     let (reporter, fresh) = (Reporter::default(), RestoreOptions::default());
     let failed = |error: &dyn std::fmt::Display| format!("the backup cannot be restored: {error}");
     let first =

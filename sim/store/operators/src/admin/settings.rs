@@ -9,14 +9,17 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_node::replica::Tuning;
 use eraft_proto::admin::{LogLevelRequest, ProfileRequest, Setting, SettingsRequest};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Admin;
 use super::drill::Settled;
 use super::process::Process;
 use super::{CLUSTER_NAME, Order, ensure};
+use crate::observer::wording;
 use crate::scenario::oracles::ADMIN_SETTINGS;
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 use crate::world::{Phase, lock};
 
 const HEARTBEAT: &str = "heartbeat-ms";
@@ -67,12 +70,16 @@ pub(super) fn changed(mut tuning: Tuning, name: &str, value: &str) -> Option<Tun
 }
 
 /// Checks a replica's answer to `tuning` against the rules in docs/reference/SETTINGS.md.
-fn check_answer(id: NodeId, tuning: &Tuning, is_accepted: bool) -> Result<(), String> {
+fn check_answer(id: NodeId, tuning: &Tuning, is_accepted: bool) -> Result<(), Statement> {
     let (low, high) = tuning.election_timeout_ms;
     let is_valid = low <= high && (1..=low / 2).contains(&tuning.heartbeat_ms);
     ensure(is_valid == is_accepted, || {
         let verdict = if is_accepted { "accepted the invalid" } else { "rejected the valid" };
-        format!("{} {verdict} settings {tuning:?}", places::name(id))
+        statement!(
+            "{id} {verdict} settings {HEARTBEAT}={heartbeat_ms} and {ELECTION_TIMEOUT}={low}-{high}",
+            id,
+            heartbeat_ms = tuning.heartbeat_ms
+        )
     })
 }
 
@@ -133,7 +140,7 @@ impl Admin {
         // A replica that has stopped or is fenced rejects every change.
         let serves = self.world.status(process.id).await.is_some_and(|status| status.fenced_by.is_none());
         if result.is_ok() || serves && self.is_running(process) {
-            self.world.check(ADMIN_SETTINGS, check_answer(process.id, &tuning, result.is_ok()).err());
+            self.world.verify(ADMIN_SETTINGS, check_answer(process.id, &tuning, result.is_ok()).err());
         }
         result
     }
@@ -143,28 +150,34 @@ impl Admin {
     }
 
     /// Changes a setting through the admin API. Returns whether the node accepted it, and whether it now reports it.
-    async fn set(&self, id: NodeId, name: &str, value: &str) -> Result<(bool, bool), String> {
+    async fn set(&self, id: NodeId, name: &str, value: &str) -> Result<(bool, bool), Statement> {
         let request = SettingsRequest {
             cluster_id: CLUSTER_NAME.to_owned(),
             name: name.to_owned(),
             value: value.to_owned(),
         };
         let reply = self.call(id, |mut node| async move { node.settings(request).await }).await;
-        let reply =
-            reply.map_err(|status| format!("{}: setting {name}: {}", places::name(id), status.message()))?;
+        let reply = reply.map_err(|status| {
+            statement!("the request to change {name} on {id} failed: {why}", id, why = status.message())
+        })?;
         let is_reported = |setting: &Setting| setting.name == name && setting.value.as_deref() == Some(value);
         Ok((reply.refused.is_empty(), reply.settings.iter().any(is_reported)))
     }
 
-    async fn expect_set(&self, id: NodeId, name: &str, value: &str, is_valid: bool) -> Result<(), String> {
+    async fn expect_set(&self, id: NodeId, name: &str, value: &str, is_valid: bool) -> Result<(), Statement> {
         let (is_accepted, is_reported) = self.set(id, name, value).await?;
         ensure(is_accepted == is_valid && is_reported == is_valid, || {
-            let node = places::name(id);
-            format!("{node} answered {name}={value} with accepted={is_accepted} and reported={is_reported}")
+            let verdict = if is_accepted { "accepted" } else { "rejected" };
+            let validity = if is_valid { "valid" } else { "invalid" };
+            let report = if is_reported { "reports" } else { "does not report" };
+            statement!(
+                "{id} {verdict} the {validity} setting {name}={value}, and {report} that value afterwards",
+                id
+            )
         })
     }
 
-    pub(super) async fn settings_drill(self: &Arc<Self>, group: &Settled) -> Result<(), String> {
+    pub(super) async fn settings_drill(self: &Arc<Self>, group: &Settled) -> Result<(), Statement> {
         let result = self.exercise_timers(group).await;
         for process in group.members().into_iter().filter_map(|id| self.process(id)) {
             self.reset_settings(&process).await;
@@ -174,7 +187,7 @@ impl Admin {
         self.exercise_log_limit(group).await
     }
 
-    async fn exercise_timers(&self, group: &Settled) -> Result<(), String> {
+    async fn exercise_timers(&self, group: &Settled) -> Result<(), Statement> {
         let (leader, journal) = (group.leader, &self.journal);
         for id in group.members() {
             self.expect_set(id, ELECTION_TIMEOUT, LONG_ELECTION_TIMEOUT, true).await?;
@@ -184,7 +197,11 @@ impl Admin {
         self.expect_set(leader, HEARTBEAT, &LONG_HEARTBEAT_MS.to_string(), true).await?;
         sleep(self.election_timeout_max()).await;
         ensure(timeouts() == before, || {
-            format!("an election timer fired, although {ELECTION_TIMEOUT} is {LONG_ELECTION_TIMEOUT}")
+            statement!(
+                "an election timer fired on one of {members}, although {ELECTION_TIMEOUT} is \
+                 {LONG_ELECTION_TIMEOUT}",
+                members = group.members()
+            )
         })?;
 
         // The timer of the long interval is still running, and must not delay the first heartbeat.
@@ -196,13 +213,19 @@ impl Admin {
         sleep(period).await;
         let beats = journal.counts(leader).heartbeat_timeouts - before;
         ensure(beats.abs_diff(MEASURED_HEARTBEATS) <= 2, || {
-            let name = places::name(leader);
-            format!("{name} sent {beats} heartbeats in {period:?}, although {HEARTBEAT} is {interval_ms}")
+            statement!(
+                "{leader} sent {actual} heartbeats in {time} instead of {expected}, although {HEARTBEAT} \
+                 is {interval_ms}",
+                leader,
+                actual = beats,
+                time = wording::ms(period),
+                expected = MEASURED_HEARTBEATS
+            )
         })
     }
 
     /// Lowers the limit of a follower's log, which must then be compacted at the next flush.
-    async fn exercise_log_limit(self: &Arc<Self>, group: &Settled) -> Result<(), String> {
+    async fn exercise_log_limit(self: &Arc<Self>, group: &Settled) -> Result<(), Statement> {
         let id = group.followers[0];
         self.expect_set(id, LOG_BYTES, &SMALL_LOG_BYTES.to_string(), true).await?;
         self.expect_set(id, APPLY_FLUSH, "1", true).await?;
@@ -222,29 +245,41 @@ impl Admin {
             self.reset_settings(&process).await;
         }
         ensure(is_compacted, || {
-            let name = places::name(id);
-            format!("the log of {name} has {} bytes, although {LOG_BYTES} is {SMALL_LOG_BYTES}", log_bytes())
+            statement!(
+                "the log of {id} has {actual} bytes, although {LOG_BYTES} is {expected}",
+                id,
+                actual = log_bytes(),
+                expected = SMALL_LOG_BYTES
+            )
         })
     }
 
     /// Sets a temporary log filter, reads it and reverts it, and requests a profile.
-    async fn exercise_diagnostics(&self, id: NodeId) -> Result<(), String> {
-        let (name, debug) = (places::name(id), "raft=debug");
+    async fn exercise_diagnostics(&self, id: NodeId) -> Result<(), Statement> {
+        let debug = "raft=debug";
         for (filter, revert, expected) in
             [(debug, false, (debug, 500)), ("", false, (debug, 500)), ("", true, ("", 0))]
         {
             let request =
                 LogLevelRequest { filter: filter.to_owned(), for_ms: 500, revert, ..Default::default() };
             let reply = self.call(id, |mut node| async move { node.log_level(request).await }).await;
-            let reply = reply.map_err(|status| format!("{name}: log level: {}", status.message()))?;
+            let reply = reply.map_err(|status| {
+                statement!("the request for the log level of {id} failed: {why}", id, why = status.message())
+            })?;
             ensure((&reply.filter[..], reply.left_ms) == expected, || {
-                format!("{name} reports the log level {reply:?} instead of {expected:?}")
+                let shown = |(filter, ms): (&str, u64)| format!("`{filter}` for {ms} ms");
+                statement!(
+                    "{id} reports the log filter {actual} instead of {expected}",
+                    id,
+                    actual = shown((&reply.filter, reply.left_ms)),
+                    expected = shown(expected)
+                )
             })?;
         }
         let reply =
             self.call(id, |mut node| async move { node.profile(ProfileRequest::default()).await }).await;
         ensure(reply.is_ok_and(|reply| !reply.refused.is_empty()), || {
-            format!("{name} does not pass on why it cannot record a profile")
+            statement!("{id} does not say why it cannot record a profile", id)
         })
     }
 }

@@ -9,16 +9,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft_base::types::NodeId;
+use eraft_base::types::{Index, NodeId};
 use eraft_node::replica::APPLIED_KEY;
 use eraft_proto::raft::AppliedState;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::Admin;
 use super::drill::Settled;
 use super::{Order, ensure};
+use crate::observer::wording;
 use crate::scenario::oracles::ADMIN_SHUTDOWN;
-use crate::scenario::places;
 use crate::world::End;
 
 /// The values of the setting `drain` that faults choose from, in milliseconds. The drill uses the last.
@@ -62,12 +64,15 @@ impl Admin {
         replica.prepare_to_stop(within).await;
         let took = self.world.time.elapsed() - begun;
         let is_in_time = ensure(took <= within + REDIRECTS_FOR_MAX, || {
-            format!(
-                "{} began to stop after {took:?}, but its transfer timeout is {within:?}",
-                places::name(id)
+            statement!(
+                "{id} began to stop {actual} after the request to shut down, but its leadership transfer \
+                 timeout is {expected}",
+                id,
+                actual = wording::ms(took),
+                expected = wording::ms(within)
             )
         });
-        self.world.check(ADMIN_SHUTDOWN, is_in_time.err());
+        self.world.verify(ADMIN_SHUTDOWN, is_in_time.err());
 
         process.stop.notify_one();
         let has_exited = || process.has_exited.load(Ordering::Relaxed);
@@ -83,37 +88,46 @@ impl Admin {
             let store = self.world.disk.durable(id, &self.world.state_store(id)).unwrap_or_default();
             let has_opened = self.journal.counts(id).opened > process.opened_before;
             let applied = if has_opened { self.journal.latest(id).applied } else { 0 };
-            self.world.check(ADMIN_SHUTDOWN, check_flushed(id, &store, applied).err());
+            self.world.verify(ADMIN_SHUTDOWN, check_flushed(id, &store, applied).err());
         }
         self.world.stop(id, End::Process, Some(owner));
         has_exited()
     }
 
-    pub(super) async fn shutdown_drill(self: &Arc<Self>, group: &Settled) -> Result<(), String> {
-        let (name, begun) = (places::name(group.leader), self.world.time.elapsed());
+    pub(super) async fn shutdown_drill(self: &Arc<Self>, group: &Settled) -> Result<(), Statement> {
+        let node = group.leader;
+        let begun = self.world.time.elapsed();
         let within = Duration::from_millis(TRANSFER_TIMEOUTS_MS[TRANSFER_TIMEOUTS_MS.len() - 1]);
         let has_exited = self.shut_down(group.leader, within, "drill").await;
         let (took, successor) = (self.world.time.elapsed() - begun, self.world.leader_of(&group.followers));
         self.world.start(group.leader);
-        ensure(has_exited, || format!("{name} did not complete its graceful shutdown"))?;
+        ensure(has_exited, || statement!("{node} did not complete its graceful shutdown", node))?;
         ensure(successor.is_some(), || {
-            format!("the leader {name} shut down without transferring leadership")
+            statement!("the leader {node} shut down without transferring leadership", node)
         })?;
         let bound = self.election_timeout_max() + REDIRECTS_FOR_MAX + HEALTHY_FLUSH_MAX;
         ensure(took <= bound, || {
-            format!("the graceful shutdown of {name} took {took:?}, more than {bound:?}")
+            statement!(
+                "the graceful shutdown of {node} took {actual}, more than {expected}",
+                node,
+                actual = wording::ms(took),
+                expected = wording::ms(bound)
+            )
         })
     }
 }
 
 /// Checks that the state `store` of a node that exited gracefully has every entry up to `applied`.
-fn check_flushed(id: NodeId, store: &BTreeMap<Bytes, Bytes>, applied: u64) -> Result<(), String> {
+fn check_flushed(id: NodeId, store: &BTreeMap<Bytes, Bytes>, applied: u64) -> Result<(), Statement> {
     let record = store.get(APPLIED_KEY).and_then(|record| AppliedState::decode(record.clone()).ok());
     let durable = record.and_then(|record| record.applied).unwrap_or_default().index;
     ensure(durable >= applied, || {
-        format!(
-            "{} had applied entry {applied} at its graceful shutdown, but its disk has only entry {durable}",
-            places::name(id)
+        statement!(
+            "{id} had applied entry {expected} at its graceful shutdown, but has flushed its state only \
+             up to entry {actual}",
+            id,
+            expected = Index(applied),
+            actual = Index(durable)
         )
     })
 }

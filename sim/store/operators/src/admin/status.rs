@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{Index, NodeId};
 use eraft_ops::inspect::{Finding, Inspection, Severity, inspect};
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{ErrorKind, Reporter};
@@ -15,11 +15,13 @@ use eraft_proto::admin::{
     ChangeRequest, CompareRequest, DrainRequest, Status, TransferRequest, change_reply, transfer_reply,
 };
 use eraft_proto::raft::GroupIdentity;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::Admin;
 use super::drill::Settled;
 use super::journal::ReplicaState;
-use super::{Order, ensure};
+use super::{Order, ensure, while_operator};
 use crate::scenario::oracles::ADMIN_STATUS;
 use crate::scenario::places::{self, Place};
 use crate::world::End;
@@ -46,14 +48,19 @@ impl Admin {
             if let Some(status) =
                 node.status().filter(|status| status.role != "waiting" && is_checked(NodeId(status.node_id)))
             {
-                self.world.check(ADMIN_STATUS, self.check_status(&node.address, status, begun).err());
+                self.world.verify(ADMIN_STATUS, self.check_status(&node.address, status, begun).err());
             }
         }
         let mut findings = inspection.verdict.findings.iter();
         let impossible = findings.find(|finding| !self.is_possible(finding, begun));
-        self.world.check(
+        self.world.verify(
             ADMIN_STATUS,
-            impossible.map(|finding| format!("inspect reports falsely: {}", finding.what)),
+            impossible.map(|finding| {
+                while_operator(
+                    "runs `eraft inspect`",
+                    statement!("it reports a problem that no fault explains: {what}", what = finding.what),
+                )
+            }),
         );
         inspection
     }
@@ -72,21 +79,26 @@ impl Admin {
             || (finding.check == "refused" && self.had_other_history_at(self.first_contact(), begun))
     }
 
-    fn check_status(&self, address: &str, status: &Status, begun: Duration) -> Result<(), String> {
+    fn check_status(&self, address: &str, status: &Status, begun: Duration) -> Result<(), Statement> {
         let id = NodeId(status.node_id);
-        let (name, place) = (places::name(id), Place::of(id));
+        let place = Place::of(id);
         ensure(places::address(id).to_string() == address, || {
-            format!("the node at {address} claims to be {name}")
+            statement!("the node at {address} claims to be {id}", id)
         })?;
         check_reported(status, &self.journal.states_since(id, begun))?;
         let applied = self.journal.applied(place, status.applied).unwrap_or_default();
         ensure(place != Place::Alone || status.keys == applied.user_keys, || {
-            let Status { keys, applied: index, .. } = status;
-            format!("{name} reports {keys} keys at entry {index}, but there are {}", applied.user_keys)
+            statement!(
+                "{id} reports {actual} keys at entry {index}, but there are {expected}",
+                id,
+                actual = status.keys,
+                index = Index(status.applied),
+                expected = applied.user_keys
+            )
         })
     }
 
-    pub(super) async fn status_drill(self: &Arc<Self>, group: &Settled) -> Result<(), String> {
+    pub(super) async fn status_drill(self: &Arc<Self>, group: &Settled) -> Result<(), Statement> {
         let place = Place::of(group.leader);
         self.reject_invalid_requests(group).await?;
         // The other groups of a sharded cluster may have unhealthy nodes, or may not have joined.
@@ -95,16 +107,21 @@ impl Admin {
         }
         let Inspection { status, verdict, .. } = self.checked_inspection(Duration::ZERO).await;
         ensure(status.leader() == Some(group.leader.0), || {
-            format!(
-                "the status names the leader {:?} instead of {}",
-                status.leader(),
-                places::name(group.leader)
+            statement!(
+                "`eraft status` names {actual} as the leader instead of {expected}",
+                actual = status.leader().map(NodeId),
+                expected = group.leader
             )
         })?;
         let critical = verdict.findings.iter().find(|finding| finding.severity == Severity::Critical);
         if place == Place::Alone {
             ensure(critical.is_none() && verdict.online == verdict.nodes, || {
-                format!("inspect reports a problem of a healthy group: {:?}", verdict.findings)
+                let message = statement!(
+                    "`eraft inspect` reports a problem in the healthy group of {leader}: {summary}",
+                    leader = group.leader,
+                    summary = verdict.summary
+                );
+                message.evidence(verdict.findings.iter().map(|finding| finding.what.clone()))
             })?;
         }
 
@@ -116,16 +133,21 @@ impl Admin {
         let is_offline = status.nodes.iter().any(|node| node.address == address && !node.online());
         let is_found = verdict.findings.iter().any(|finding| finding.check == "online");
         ensure(is_offline && is_found && !verdict.is_healthy(), || {
-            format!("{} is down, but inspect reports: {}", places::name(stopped), verdict.summary)
+            statement!(
+                "{stopped} is down, but `eraft inspect` reports: {summary}",
+                stopped,
+                summary = verdict.summary
+            )
         })
     }
 
     /// Sends requests that must change nothing.
-    async fn reject_invalid_requests(&self, group: &Settled) -> Result<(), String> {
+    async fn reject_invalid_requests(&self, group: &Settled) -> Result<(), Statement> {
         let (leader, follower) = (group.leader, group.followers[0]);
-        let (name, before) = (places::name(leader), self.journal.latest(leader));
-        let expect =
-            |what: &str, is_rejected: bool| ensure(is_rejected, || format!("{name} did not reject {what}"));
+        let before = self.journal.latest(leader);
+        let expect = |what: &str, is_rejected: bool| {
+            ensure(is_rejected, || statement!("{leader} did not reject {what}", leader))
+        };
 
         let own = self.world.identities_of(leader).of_group();
         let foreign = (own.id != 0).then(|| (String::new(), Some(GroupIdentity { id: own.id ^ 1, ..own })));
@@ -151,18 +173,23 @@ impl Admin {
 
         let everybody = group.members().iter().map(|id| id.0).collect();
         let add = |address: &str| ChangeRequest { add: address.to_owned(), ..Default::default() };
-        for change in [
-            add("no port"),
-            add("10.9.9.1:1,10.9.9.2:1"),
-            ChangeRequest { promote: vec![NOBODY], ..Default::default() },
-            ChangeRequest { remove: everybody, ..Default::default() },
-            ChangeRequest { disk_gone: follower.0, remove: vec![follower.0], ..Default::default() },
-            ChangeRequest { disk_gone: follower.0, ..Default::default() },
+        for (what, change) in [
+            ("a new member whose address has no port", add("no port")),
+            ("a new member with two addresses", add("10.9.9.1:1,10.9.9.2:1")),
+            ("the promotion of a non-member", ChangeRequest { promote: vec![NOBODY], ..Default::default() }),
+            ("the removal of all members", ChangeRequest { remove: everybody, ..Default::default() }),
+            (
+                "the removal of a member together with the replacement of its disk",
+                ChangeRequest { disk_gone: follower.0, remove: vec![follower.0], ..Default::default() },
+            ),
+            (
+                "the replacement of a healthy member's disk",
+                ChangeRequest { disk_gone: follower.0, ..Default::default() },
+            ),
         ] {
-            let what = format!("{change:?}");
             let reply = self.call(leader, |mut node| async move { node.change_members(change).await }).await;
             expect(
-                &what,
+                what,
                 !reply.is_ok_and(|reply| matches!(reply.outcome, Some(change_reply::Outcome::Begun(_)))),
             )?;
         }
@@ -182,12 +209,21 @@ impl Admin {
         let after = self.journal.latest(leader);
         ensure(
             after.is_leader && (after.term, after.peers.len()) == (before.term, before.peers.len()),
-            || format!("rejected requests changed the leader {name} from {before:?} to {after:?}"),
+            || {
+                statement!(
+                    "rejected requests changed the role, term or members of the leader {leader}",
+                    leader
+                )
+                .evidence([
+                    format!("Before them, it had {}.", state_words(&before)),
+                    format!("After them, it had {}.", state_words(&after)),
+                ])
+            },
         )
     }
 
     /// Checks that `follower` refers requests for the leader to `leader`.
-    async fn expect_redirects(&self, follower: NodeId, leader: NodeId) -> Result<(), String> {
+    async fn expect_redirects(&self, follower: NodeId, leader: NodeId) -> Result<(), Statement> {
         let address = places::address(leader).to_string();
         let change = ChangeRequest { promote: vec![NOBODY], ..Default::default() };
         let change = self.call(follower, |mut node| async move { node.change_members(change).await }).await;
@@ -202,11 +238,7 @@ impl Admin {
                 && reply.leader_address == address
         });
         ensure(is_redirected, || {
-            format!(
-                "{} does not refer operators to its leader {}",
-                places::name(follower),
-                places::name(leader)
-            )
+            statement!("{follower} does not redirect operators to its leader {leader}", follower, leader)
         })
     }
 }
@@ -220,8 +252,35 @@ fn is_about(what: &str, place: Place) -> bool {
     }
 }
 
+fn state_words(state: &ReplicaState) -> String {
+    let ReplicaState {
+        term,
+        commit,
+        applied,
+        durable_applied,
+        replica_hash,
+        log_first,
+        log_last,
+        log_bytes,
+        ..
+    } = state;
+    let role = match (state.is_leader, state.leader) {
+        (true, _) => "the role of leader".to_owned(),
+        (false, 0) => "no known leader".to_owned(),
+        (false, leader) => format!("the leader {}", NodeId(leader)),
+    };
+    let peers: Vec<_> =
+        state.peers.iter().map(|(id, matched)| format!("{} at {matched}", NodeId(*id))).collect();
+    format!(
+        "term {term}, {role}, commit index {commit}, applied index {applied} ({durable_applied} durable), \
+         state hash {replica_hash:016x}, entries {log_first} to {log_last} with {log_bytes} bytes, \
+         and the match indexes [{}]",
+        peers.join(", ")
+    )
+}
+
 /// admin.status: checks that `status` describes one of the `states` that its node was in during the request.
-fn check_reported(status: &Status, states: &[ReplicaState]) -> Result<(), String> {
+fn check_reported(status: &Status, states: &[ReplicaState]) -> Result<(), Statement> {
     let peers = status.members.iter().filter(|member| member.id != status.node_id);
     let reported = ReplicaState {
         term: status.term,
@@ -237,11 +296,12 @@ fn check_reported(status: &Status, states: &[ReplicaState]) -> Result<(), String
         peers: peers.map(|member| (member.id, member.matched)).collect(),
     };
     ensure(states.contains(&reported), || {
-        format!(
-            "{} reports {reported:?}, but it was never in that state during the request; its latest state is {:?}",
-            places::name(NodeId(status.node_id)),
-            states.last()
-        )
+        let message = statement!(
+            "{node} reports a status that it never had during the request",
+            node = NodeId(status.node_id)
+        );
+        let latest = states.last().map(|state| format!("Its latest state has {}.", state_words(state)));
+        message.evidence([format!("The status has {}.", state_words(&reported))]).evidence(latest)
     })
 }
 

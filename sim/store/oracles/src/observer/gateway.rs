@@ -8,11 +8,12 @@ use eraft_machine::kv::{ETag, USER_PREFIX};
 use eraft_machine::view::Batch;
 use eraft_proto::kv;
 use eraft_raft::Entry;
+use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::statement;
 
 use super::health::command_in;
 use super::{Loss, Watcher};
 use crate::invariants::shards::DataKey;
-use crate::outcome::Violation;
 use crate::scenario::oracles::GATEWAY_IDEMPOTENCY;
 use crate::scenario::places::Place;
 
@@ -38,7 +39,7 @@ pub(super) struct Writes {
 
 impl Writes {
     /// Records an entry that a replica at `place` has applied. Returns an error if it violates gateway.idempotency.
-    pub(super) fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+    pub(super) fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Breach> {
         let seen = self.seen.entry(place).or_default();
         if entry.index <= *seen {
             return Ok(());
@@ -81,7 +82,7 @@ impl Writes {
 
     /// Records an entry with the idempotency key `id`. A write whose condition failed counts as executed, because the caller may
     /// have been told about that failure.
-    fn attempt(&mut self, key: Bytes, id: Bytes, index: Index, is_executed: bool) -> Result<(), Violation> {
+    fn attempt(&mut self, key: Bytes, id: Bytes, index: Index, is_executed: bool) -> Result<(), Breach> {
         let pair = (key, id);
         let Some(first) = self.first.get(&pair) else {
             self.first.extend(is_executed.then_some((pair, index)));
@@ -91,11 +92,15 @@ impl Writes {
         if !is_executed {
             return Ok(());
         }
-        let (key, id) = (pair.0.escape_ascii(), pair.1.escape_ascii());
-        let message = format!(
-            "the write to {key} with idempotency key {id} was executed at index {first} and again at index {index}"
+        let message = statement!(
+            "the write to {key} with idempotency key {id} was executed at log index {first} and again at \
+             index {index}; a retry must return the first result instead",
+            key = Key(&pair.0),
+            id = Value(Some(&pair.1)),
+            first,
+            index
         );
-        Err(Violation::new(GATEWAY_IDEMPOTENCY, message))
+        Err(Breach::new(GATEWAY_IDEMPOTENCY, message))
     }
 
     fn versions(&self, key: &[u8]) -> &[Option<ETag>] {
@@ -104,11 +109,16 @@ impl Writes {
 }
 
 /// gateway.watch_order: returns the first version from `oldest` on that has `state`, or describes what a watch has delivered instead.
-fn find(versions: &[Option<ETag>], state: Option<ETag>, oldest: usize) -> Result<usize, String> {
+fn find(versions: &[Option<ETag>], state: Option<ETag>, oldest: usize) -> Result<usize, Statement> {
     (oldest..versions.len()).find(|version| versions[*version] == state).ok_or_else(|| {
         match versions.iter().rposition(|known| *known == state) {
-            Some(version) => format!("delivered version {version}, but version {oldest} or later was due"),
-            None => "delivered a value that the key never had".to_owned(),
+            Some(version) => statement!(
+                "reported the stale version {actual} of the key, but version {expected} or a later one \
+                 was due",
+                actual = version,
+                expected = oldest
+            ),
+            None => "delivered a value that the key never had".into(),
         }
     })
 }
@@ -145,6 +155,12 @@ impl Watcher {
     /// Returns the first version of `key` from `oldest` on that has `state`.
     #[doc(hidden)]
     pub fn find_version(&self, key: &[u8], state: Option<ETag>, oldest: usize) -> Result<usize, String> {
+        self.check_version(key, state, oldest).map_err(|why| why.to_string())
+    }
+
+    /// [`Self::find_version`], with the data of the violation.
+    #[doc(hidden)]
+    pub fn check_version(&self, key: &[u8], state: Option<ETag>, oldest: usize) -> Result<usize, Statement> {
         find(self.lock().writes.as_ref().expect("writes are tracked").versions(key), state, oldest)
     }
 }
@@ -159,11 +175,14 @@ mod tests {
         let versions = [None, tag("a"), None, tag("b")];
         assert_eq!((find(&versions, None, 0), find(&versions, None, 1)), (Ok(0), Ok(2)));
         assert_eq!(
-            find(&versions, tag("a"), 2).unwrap_err(),
-            "delivered version 1, but version 2 or later was due"
+            find(&versions, tag("a"), 2).unwrap_err().text(),
+            "reported the stale version 1 of the key, but version 2 or a later one was due"
         );
         assert!(find(&versions, tag("b"), 4).is_err());
-        assert_eq!(find(&versions, tag("c"), 0).unwrap_err(), "delivered a value that the key never had");
+        assert_eq!(
+            find(&versions, tag("c"), 0).unwrap_err().text(),
+            "delivered a value that the key never had"
+        );
     }
 
     #[test]

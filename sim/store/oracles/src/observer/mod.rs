@@ -30,6 +30,8 @@ mod spelled;
 pub mod transactions;
 mod triggers;
 mod view;
+#[doc(hidden)]
+pub mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -583,7 +585,7 @@ impl State {
             }
         }
         if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &mut self.writes)
-            && let Err(breach) = writes.applied(Place::of(node), entry, batch).map_err(Breach::from)
+            && let Err(breach) = writes.applied(Place::of(node), entry, batch)
             && self.checks.contains(&breach.violation.oracle)
         {
             return Err(breach);
@@ -596,7 +598,7 @@ impl State {
         }
         self.check_reference(node, event)?;
         match &mut self.health {
-            Some(health) => Ok(health.observe(Duration::from_nanos(at_ns), node, event, &self.checks)?),
+            Some(health) => health.observe(Duration::from_nanos(at_ns), node, event, &self.checks),
             None => Ok(()),
         }
     }

@@ -17,15 +17,16 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
+use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
-use super::calls::violation;
 use super::transactions::{QUEUES, WAITERS, decoded};
 use crate::invariants::shards::{DataKey, is_here, is_leaving, serving};
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::reference::{Changes, Pairs, Reply, STATE, Step, client_key, compare, is_versioning, table_in};
 use crate::scenario::oracles::KV_MODEL;
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 use crate::scene::command::words;
 
 /// The prefix of the record of a shard's tenures.
@@ -94,7 +95,7 @@ impl Reference {
     }
 
     /// Checks `event` if it is the first application of an entry, and returns what the entry did.
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<Option<Applied>, Violation> {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<Option<Applied>, Breach> {
         let (Event::Opened { replica_hash, .. }
         | Event::SnapshotInstalled { replica_hash, .. }
         | Event::Applied { replica_hash, .. }) = event
@@ -113,8 +114,14 @@ impl Reference {
         }
         let served = copy.check(place, entry, batch).map_err(|difference| {
             let Payload::Command(bytes) = &entry.payload else { unreachable!("only commands are checked") };
-            let (name, index, command) = (places::name(node), entry.index, words(place, bytes));
-            violation(KV_MODEL, format!("{name} applied index {index} ({command}) and {difference}"))
+            let command = words(place, bytes);
+            let message = statement!(
+                "{node} applied entry {index} ({command}) and {difference}",
+                node,
+                index = entry.index,
+                difference
+            );
+            wording::breach(KV_MODEL, message)
         })?;
         self.judged += u64::from(served.is_some());
         let other = served.is_none().then(|| copy.client_command(place, entry)).flatten();
@@ -130,10 +137,16 @@ impl Reference {
         let sizes = copy.sizes;
         for (shard, tenure) in arrivals {
             self.compare_with_source(place, shard, &tenure).map_err(|difference| {
-                Violation::new(
-                    "shard.no_loss",
-                    format!("shard {shard} has arrived at {place}, but {difference}"),
-                )
+                let message = statement!(
+                    "{node} completes the migration of shard {shard} to {group} with entry {index}, but \
+                     {difference}",
+                    node,
+                    shard = ShardId(shard.into()),
+                    group = wording::group(place),
+                    index = entry.index,
+                    difference
+                );
+                Breach::new("shard.no_loss", message)
             })?;
         }
         Ok(Some(Applied { sizes, served, other }))
@@ -141,18 +154,33 @@ impl Reference {
 
     /// Compares the records of a `tenure` that has arrived at `place` with those of its source. Digests that differ are left to
     /// the invariant, which knows whether a group has lost its disks.
-    fn compare_with_source(&self, place: Place, shard: u16, tenure: &shardkv::Tenure) -> Result<(), String> {
+    fn compare_with_source(
+        &self,
+        place: Place,
+        shard: u16,
+        tenure: &shardkv::Tenure,
+    ) -> Result<(), Statement> {
         let source = tenure.source.and_then(|source| {
             let copy = self.groups.get(&Place::Group(GroupId(source.group))).filter(|it| !it.is_detached)?;
             let old =
                 copy.tenures(shard).into_iter().find(|it| [it.epoch, it.born].contains(&source.epoch))?;
             (is_here(&old) && old.content == tenure.content).then(|| copy.records(shard, old.born))
         });
-        let Some(sent) = source else { return Ok(()) };
+        let (Some(sent), Some(from)) = (source, tenure.source) else { return Ok(()) };
         let arrived = self.groups[&place].records(shard, tenure.born);
         let differing = sent.keys().chain(arrived.keys()).find(|key| sent.get(*key) != arrived.get(*key));
-        differing
-            .map_or(Ok(()), |key| Err(format!("its record {} differs from the source's", key.escape_ascii())))
+        let Some(key) = differing else { return Ok(()) };
+        let record = match client_key(key) {
+            Some(key) => statement!("key {key}", key = Key(key)),
+            None => statement!("record {name}", name = Value(Some(key))),
+        };
+        Err(statement!(
+            "its {record} has {actual}, whereas the source {source} has {expected}",
+            record,
+            actual = Value(arrived.get(*key)),
+            source = GroupId(from.group),
+            expected = Value(sent.get(*key))
+        ))
     }
 }
 
@@ -187,7 +215,7 @@ impl GroupState {
     }
 
     /// Compares `batch` with the model's writes. The error describes the first difference.
-    fn check(&self, place: Place, entry: &Entry, batch: &Batch) -> Result<Option<Served>, String> {
+    fn check(&self, place: Place, entry: &Entry, batch: &Batch) -> Result<Option<Served>, Statement> {
         let Some((shard, prefix, position, command)) = self.client_command(place, entry) else {
             return Ok(None);
         };
@@ -296,7 +324,7 @@ mod tests {
         copy: &mut GroupState,
         operation: command::Operation,
         tamper: fn(&mut Batch),
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let limits = Some(KvLimits::default().into());
         let command = Command { time_ms: 5, limits, operation: Some(operation) }.encode_to_vec();
         let payload = Payload::Command(command.clone().into());
@@ -326,7 +354,7 @@ mod tests {
         put(&mut reference, places[0], b"h/\0\0".to_vec(), tenures);
         put(&mut reference, places[0], [&data_prefix(0, 0)[..], b"twjob"].concat(), vec![1]);
         put(&mut reference, places[1], b"n".to_vec(), Vec::new());
-        assert!(reference.compare_with_source(places[1], 0, &arrived).unwrap_err().contains("twjob"));
+        assert!(reference.compare_with_source(places[1], 0, &arrived).unwrap_err().text().contains("twjob"));
         put(&mut reference, places[1], [&data_prefix(0, 2)[..], b"twjob"].concat(), vec![1]);
         assert_eq!(reference.compare_with_source(places[1], 0, &arrived), Ok(()));
     }
@@ -340,11 +368,11 @@ mod tests {
         let mutation = Some(kv::Mutation { operation });
         let put = command::Operation::Execute(kv::Execute { client, mutation, ..Default::default() });
         let lost = apply(&mut copy, put.clone(), |batch| batch.delete("k/a"));
-        assert_eq!(lost.unwrap_err(), "left `k/a` as missing, but it must be \"\"");
+        assert_eq!(lost.unwrap_err().text(), "left `k/a` as missing, but it must be \"\"");
         let extra = apply(&mut copy, put.clone(), |batch| batch.put("k/b", "1"));
-        assert_eq!(extra.unwrap_err(), "left `k/b` as \"1\", but it must be missing");
+        assert_eq!(extra.unwrap_err().text(), "left `k/b` as \"1\", but it must be missing");
         let forgotten = apply(&mut copy, put.clone(), |batch| batch.writes.retain(|(key, _)| key[0] != b's'));
-        assert!(forgotten.unwrap_err().contains("as Session {"));
+        assert!(forgotten.unwrap_err().text().contains("as Session {"));
         apply(&mut copy, put, |_| {}).unwrap();
         assert_eq!((copy.sizes.keys, copy.sizes.sessions), (1, 1));
     }

@@ -12,6 +12,8 @@ use eraft_client::{ErrorCode, Topology, discover};
 use eraft_env::caller::Caller;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{self as pb, RefusedReason, reply};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::ApiClient;
@@ -29,7 +31,7 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 
 impl ApiClient {
     /// Runs the check that stands for the final read of key `number`.
-    pub(super) async fn finish(&self, inputs: &mut Inputs<'_>, number: u64) -> Result<(), String> {
+    pub(super) async fn finish(&self, inputs: &mut Inputs<'_>, number: u64) -> Result<(), Statement> {
         let has_keys = !self.world.runs_application();
         match number {
             0 if has_keys => self.scan_as_stream(Bytes::new()).await,
@@ -47,7 +49,7 @@ impl ApiClient {
     }
 
     /// In some runs, scans across a value that fills a page, so that the page of one shard ends before the others.
-    async fn check_full_page(&self) -> Result<(), String> {
+    async fn check_full_page(&self) -> Result<(), Statement> {
         let has_small_chunks = self.world.plan.configuration.cluster.snapshot_chunk_bytes < 4_096
             || Limit::FrameBytes.lowered().is_some();
         if has_small_chunks || self.world.draws.draw("full page", 0, 0).chance(0.6) {
@@ -64,19 +66,19 @@ impl ApiClient {
     }
 
     /// Checks that `close` closes the session of the last write, and that the next write succeeds.
-    async fn check_close(&self, inputs: &mut Inputs<'_>, frontend: Frontend) -> Result<(), String> {
+    async fn check_close(&self, inputs: &mut Inputs<'_>, frontend: Frontend) -> Result<(), Statement> {
         inputs.key = inputs.any_key();
         let delete = inputs.plain(OperationKind::Delete);
         let session = self.write(frontend, delete.clone()).await?.ok_or("a delete was refused")?;
         self.close(frontend).await;
         if !self.calls(|calls| calls.has_replied(session, None, &Reply::Closed)) {
-            return Err(format!("`close` of {frontend} left its session open"));
+            return Err(statement!("`close` of {frontend} left its session open", frontend));
         }
         self.write(frontend, delete).await.map(drop)
     }
 
     /// Checks that no replica redirects a stale read to its leader.
-    async fn check_stale_reads(&self, inputs: &Inputs<'_>) -> Result<(), String> {
+    async fn check_stale_reads(&self, inputs: &Inputs<'_>) -> Result<(), Statement> {
         let (key, shard) = (inputs.key.clone(), self.shard_of(&inputs.key));
         let reads = match self.world.runs_application() {
             true => vec![pb::request::Operation::Read(pb::Read { query: key, stale: true })],
@@ -101,14 +103,14 @@ impl ApiClient {
                 .iter()
                 .any(is_redirect)
             {
-                return Err(format!("{} redirects stale reads to its leader", places::name(node)));
+                return Err(statement!("{node} redirects stale reads to its leader", node));
             }
         }
         Ok(())
     }
 
     /// Checks that the address of a leader is enough to find the cluster.
-    async fn check_discovery(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    async fn check_discovery(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         let (_, nodes) = inputs.draw.pick(&self.world.places()).cloned().ok_or("there is no group")?;
         let leader = self.world.leader_of(&nodes).ok_or("there is no leader")?;
         let endpoint = Addresses::new(vec![places::address(leader).to_string()]).expect("it is an address");
@@ -123,13 +125,20 @@ impl ApiClient {
             |address: &String| nodes.iter().any(|node| places::address(*node).to_string() == *address);
         // A node reports the address in its own list for a member that it cannot reach.
         let is_right = found.as_slice().iter().all(is_node) || self.world.plans(FaultKind::OpsOtherList);
-        let what = format!("discovery at {}", places::name(leader));
-        self.check(API_STATUS, &what, is_right.then_some(()).ok_or_else(|| format!("found {topology:?}")));
+        let what = || statement!("discovery at {leader}", leader);
+        let wrong = || {
+            statement!(
+                "found the addresses {actual}, which are not those of {nodes}",
+                actual = found.to_string(),
+                nodes
+            )
+        };
+        self.check(API_STATUS, what, is_right.then_some(()).ok_or_else(wrong));
         Ok(())
     }
 
     /// Checks the rate limit against a token bucket that holds the requests of one second.
-    async fn check_rate_limit(&self) -> Result<(), String> {
+    async fn check_rate_limit(&self) -> Result<(), Statement> {
         let node = self.world.leader_of(&self.nodes_of(None)).ok_or("there is no leader")?;
         let (rate, mut earlier) = (self.limits.requests_per_second as f64, Duration::ZERO);
         let (first, second) = (self.new_caller(), self.new_caller());
@@ -145,9 +154,16 @@ impl ApiClient {
             let during = rate * (self.world.time.elapsed() - begun).as_secs_f64();
             let (least, most) = (refilled(pause) - 1.0, refilled(begun - earlier) + during + 2.0);
             let fits = admitted as f64 <= most && 2.0 * rate - limited as f64 >= least;
-            let what = format!("{} admitted {admitted} requests of one caller", places::name(node));
-            let wrong = || format!("after a pause of {pause_ms} ms, but must admit {least:.0} to {most:.0}");
-            self.check(API_REFUSAL, &what, fits.then_some(()).ok_or_else(wrong));
+            let what = || statement!("the rate limit of {node}", node);
+            let wrong = || {
+                statement!(
+                    "admitted {actual} requests of one caller after a pause of {pause_ms} ms, but must \
+                     admit {expected}",
+                    actual = admitted,
+                    expected = format!("{least:.0} to {most:.0}")
+                )
+            };
+            self.check(API_REFUSAL, what, fits.then_some(()).ok_or_else(wrong));
             if limited == 0 {
                 break;
             }
@@ -157,7 +173,7 @@ impl ApiClient {
     }
 
     /// Sends two seconds' worth of requests in one burst. Returns how many were admitted, and how many were rate limited.
-    async fn flood(&self, node: NodeId, caller: &Caller) -> Result<(usize, usize), String> {
+    async fn flood(&self, node: NodeId, caller: &Caller) -> Result<(usize, usize), Statement> {
         // A request without time is refused right after its admission, so it costs little.
         let get = request(pb::request::Operation::Get(pb::Get::default()), None);
         let requests =

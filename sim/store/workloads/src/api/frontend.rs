@@ -14,6 +14,7 @@ use eraft_proto::api::{self, condition};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Tags, Write, WriteKind};
+use eraft_sim_pure::diagnosis::{Diagnosis, Mention};
 use tonic::{Code, Request, Status};
 
 use super::ApiClient;
@@ -45,6 +46,15 @@ impl std::fmt::Display for Frontend {
             Self::Client => f.write_str("Client"),
             Self::Store => f.write_str("Store"),
             Self::Gateway(node) => write!(f, "the gateway of {}", places::name(*node)),
+        }
+    }
+}
+
+impl Mention for Frontend {
+    fn mention(&self, diagnosis: &mut Diagnosis) -> String {
+        match self {
+            Self::Client | Self::Store => format!("`{self}`"),
+            Self::Gateway(node) => format!("the gateway of {}", node.mention(diagnosis)),
         }
     }
 }

@@ -13,10 +13,13 @@ use eraft_proto::kv::RefusedReason::{
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::request::Operation::{Execute, Get, Read};
 use eraft_proto::kv::{self as pb, WriteKind, reply};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::ApiClient;
 use super::frontend::{Failure, Frontend};
 use super::protocol::request;
+use crate::observer::wording;
 use crate::scenario::oracles::API_REFUSAL;
 use crate::scenario::places;
 
@@ -115,7 +118,7 @@ impl ApiClient {
     }
 
     /// Checks the refusals of the session protocol.
-    pub(super) async fn check_invalid_requests(&self) -> Result<(), String> {
+    pub(super) async fn check_invalid_requests(&self) -> Result<(), Statement> {
         let shard = self.shard_of(&KEY);
         let node = self.world.leader_of(&self.nodes_of(shard)).ok_or("there is no leader")?;
         let cases = self.invalid_requests(shard);
@@ -125,29 +128,39 @@ impl ApiClient {
             let checked = match outcome {
                 Some(reply::Outcome::Refused(it)) if it.reason() == expected => Ok(()),
                 Some(reply::Outcome::Refused(it)) if TEMPORARY.contains(&it.reason()) => {
-                    return Err(it.detail);
+                    return Err(it.detail.into());
                 }
                 Some(reply::Outcome::Unknown(_)) | None => continue,
-                Some(other) => Err(format!("must get {expected:?}, but got {other:?}")),
+                Some(other) => Err(statement!(
+                    "got {actual} instead of {expected}",
+                    actual = wording::reply(&other),
+                    expected = wording::rejection(expected)
+                )),
             };
-            self.check(API_REFUSAL, &format!("a request with {name}"), checked);
+            self.check(API_REFUSAL, || statement!("a request to {node} with {name}", node), checked);
         }
         self.check_other_cluster(node).await
     }
 
     /// Checks that `node` rejects a client of another cluster.
-    async fn check_other_cluster(&self, node: NodeId) -> Result<(), String> {
+    async fn check_other_cluster(&self, node: NodeId) -> Result<(), Statement> {
         let (nodes, cluster_id) = ([(node, places::address(node))].into(), "another".to_owned());
         let options = ClientOptions { nodes, cluster_id, ..self.world.client_options(self.number, 3_000) };
         let client = Client::new(options, self.world.client_surroundings("other cluster", self.number), None);
         match client.get(KEY).await {
             Outcome::Refused(refused) if refused.code() == ErrorCode::WrongCluster => Ok(()),
-            other => Err(format!("a client of another cluster got {other:?}")),
+            other => {
+                let outcome = other.into_result().err().unwrap_or_else(|| "a value".to_owned());
+                Err(statement!(
+                    "{node} must reject a client of another cluster, but that client got: {outcome}",
+                    node
+                ))
+            }
         }
     }
 
     /// Checks the refusals of the typed gRPC API, and that of a value that needs several frames.
-    pub(super) async fn check_invalid_calls(&self) -> Result<(), String> {
+    pub(super) async fn check_invalid_calls(&self) -> Result<(), Statement> {
         let node = self.world.leader_of(&self.nodes_of(self.shard_of(&KEY))).ok_or("there is no leader")?;
         let etag = |text: &str| Some(api::Condition { kind: Some(condition::Kind::Etag(text.to_owned())) });
         let deletes = [
@@ -161,12 +174,17 @@ impl ApiClient {
             let delete =
                 self.request(api::DeleteRequest { key: KEY, condition, idempotency_key: "i".repeat(bytes) });
             let result = self.at_gateway(node, |mut api| async move { api.delete(delete).await }).await;
-            self.check_validity(&format!("a delete with {name}"), result.err(), is_invalid);
+            self.check_validity(node, &format!("a delete with {name}"), result.err(), is_invalid);
         }
         for limit in [0, SCAN_LIMIT_MAX, SCAN_LIMIT_MAX + 1] {
             let scan = self.request(api::ScanRequest { prefix: KEY, after: None, limit });
             let result = self.at_gateway(node, |mut api| async move { api.scan(scan).await }).await;
-            self.check_validity(&format!("a scan with limit {limit}"), result.err(), limit > SCAN_LIMIT_MAX);
+            self.check_validity(
+                node,
+                &format!("a scan with limit {limit}"),
+                result.err(),
+                limit > SCAN_LIMIT_MAX,
+            );
         }
         let frame_bytes = Limit::FrameBytes.of(FRAME_PAYLOAD_BYTES_MAX);
         let put = Operation::Put(pb::Put { key: KEY, value: vec![b'.'; frame_bytes + 9].into() });
@@ -174,14 +192,21 @@ impl ApiClient {
     }
 
     /// Checks that a call has failed as an invalid request exactly if it `is_invalid`.
-    fn check_validity(&self, what: &str, failure: Option<Failure>, is_invalid: bool) {
+    fn check_validity(&self, node: NodeId, what: &str, failure: Option<Failure>, is_invalid: bool) {
         let is_rejected = match &failure {
             Some(Failure::Refused { code: ErrorCode::RateLimited, .. } | Failure::Lost(_)) => return,
             Some(Failure::Refused { code, .. }) => *code == ErrorCode::InvalidRequest,
             Some(Failure::Unknown(_)) | None => false,
         };
-        let wrong =
-            || format!("is {}, but its error is {failure:?}", if is_invalid { "invalid" } else { "valid" });
-        self.check(API_REFUSAL, what, (is_rejected == is_invalid).then_some(()).ok_or_else(wrong));
+        let wrong = || {
+            let validity = if is_invalid { "invalid" } else { "valid" };
+            let outcome = failure.as_ref().map_or_else(|| "success".to_owned(), ToString::to_string);
+            statement!("is {validity}, but the result was: {actual}", actual = outcome)
+        };
+        self.check(
+            API_REFUSAL,
+            || statement!("{what} at the gateway of {node}", node),
+            (is_rejected == is_invalid).then_some(()).ok_or_else(wrong),
+        );
     }
 }

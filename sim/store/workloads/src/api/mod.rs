@@ -29,9 +29,12 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_client::{Client, ClientOptions, Store};
 use eraft_env::link::Party;
 use eraft_machine::ctrler::shard_of;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use crate::Clients;
-use crate::observer::calls::{Calls, Moment, violation};
+use crate::observer::calls::{Calls, Moment};
+use crate::observer::wording;
 use crate::scenario::FaultKind;
 use crate::scenario::places::{self, Place};
 use crate::schedule::{Operation, OperationKind};
@@ -122,7 +125,7 @@ impl Clients {
 
 impl ApiClients {
     /// Runs the calls that `operation` stands for. The error says why the cluster gave no definite answer.
-    pub async fn execute(&self, operation: &Operation) -> Result<(), String> {
+    pub async fn execute(&self, operation: &Operation) -> Result<(), Statement> {
         let phase = self.hasty.world.phases.now();
         let client = if phase == Phase::Safety { &self.hasty } else { &self.patient };
         // The calls depend on the operation alone, so the shrinker can remove other operations without changing them.
@@ -167,14 +170,24 @@ impl ApiClient {
         (begun, result)
     }
 
-    /// Counts a check of the call `what` by `oracle`, and reports its violation.
-    fn check<T>(&self, oracle: &'static str, what: &str, result: Result<T, String>) -> Option<T> {
+    /// Counts a check by `oracle`, and reports its violation. `what` describes the call, and the error is the predicate of that sentence.
+    fn check<T>(
+        &self,
+        oracle: &'static str,
+        what: impl FnOnce() -> Statement,
+        result: Result<T, Statement>,
+    ) -> Option<T> {
         self.world.judged(oracle, 1);
         if let Err(reason) = &result
             && self.world.watcher.checks(oracle)
         {
-            let name = places::client_name(self.number);
-            self.world.watcher.violate(violation(oracle, format!("{name}: {what} {reason}")));
+            let message = statement!(
+                "at {client}, {what} {reason}",
+                client = wording::client(self.number),
+                what = what(),
+                reason
+            );
+            self.world.watcher.report(wording::breach(oracle, message));
         }
         result.ok()
     }

@@ -9,12 +9,14 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft_base::types::{NodeId, ShardId};
+use eraft_base::types::{Index, NodeId, ShardId};
 use eraft_env::caller::Caller;
 use eraft_env::timers::{self, Clock};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{self as pb, RefusedReason, command, done, reply, request};
 use eraft_proto::shardkv;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::timeout;
 use prost::Message as _;
 
@@ -22,6 +24,7 @@ use super::ApiClient;
 use super::inputs::Inputs;
 use super::reads::page_of;
 use crate::observer::calls::{Atomic, Calls, DIRECT_SESSION, Moment, Range, session_id};
+use crate::observer::wording;
 use crate::raw;
 use crate::reference::Reply;
 use crate::scenario::oracles::{API_READ, API_WRITE};
@@ -71,13 +74,13 @@ impl ApiClient {
         what: &str,
         node: NodeId,
         request: pb::Request,
-    ) -> Result<(Moment, reply::Outcome), String> {
+    ) -> Result<(Moment, reply::Outcome), Statement> {
         let (begun, outcomes) = self.call(what, self.exchange(node, None, vec![request])).await;
         Ok((begun, outcomes?.remove(0).ok_or("no reply")?))
     }
 
     /// Scans at some replica, and checks that the page is the state at the position that the reply names.
-    pub(super) async fn read_at_position(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    pub(super) async fn read_at_position(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         let (range, stale) =
             (Range { shard: self.shard_of(&inputs.key), ..inputs.range() }, inputs.draw.chance(0.6));
         let node = *inputs.draw.pick(&self.nodes_of(range.shard)).ok_or("no replica runs")?;
@@ -90,7 +93,7 @@ impl ApiClient {
             self.ask(&what, node, request(request::Operation::Scan(scan), range.shard)).await?;
         let reply::Outcome::Done(pb::Done { result: Some(done::Result::Scan(result)), index }) = outcome
         else {
-            return Err(format!("{what} was not served"));
+            return Err(statement!("{node} did not serve {range}", node, range));
         };
         let page = page_of(result);
         let check = |calls: &mut Calls| {
@@ -98,7 +101,16 @@ impl ApiClient {
             let scan = |window| calls.versions.check_scan(&range, &page, Atomic::Shard, &window);
             scan(moment..=moment).and_then(|()| scan(if stale { 0 } else { begun }..=Moment::MAX))
         };
-        self.check(API_READ, &format!("{what}, answered at index {index},"), self.calls(check));
+        let staleness = if stale { "stale" } else { "linearizable" };
+        let what = || {
+            statement!(
+                "{range}, a {staleness} read that {node} served at index {index},",
+                range,
+                node,
+                index = Index(index)
+            )
+        };
+        self.check(API_READ, what, self.calls(check));
         Ok(())
     }
 
@@ -107,7 +119,7 @@ impl ApiClient {
         &self,
         inputs: &mut Inputs<'_>,
         kind: OperationKind,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let shard = self.shard_of(&inputs.key);
         let node = self.world.leader_of(&self.nodes_of(shard)).ok_or("there is no leader")?;
         let is_direct =
@@ -154,7 +166,7 @@ impl ApiClient {
         node: NodeId,
         shard: Option<ShardId>,
         command: command::Operation,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         use RefusedReason::{
             RefusedAboveWindow, RefusedSessionExpired, RefusedSessionsFull, RefusedStaleSequence,
         };
@@ -197,19 +209,25 @@ impl ApiClient {
                 | RefusedStaleSequence
                 | RefusedAboveWindow
                 | RefusedSessionsFull) => Some(Reply::Refused(reason)),
-                _ => return Err(refused.detail),
+                _ => return Err(refused.detail.into()),
             },
-            reply::Outcome::Unknown(unknown) => return Err(unknown.detail),
+            reply::Outcome::Unknown(unknown) => return Err(unknown.detail.into()),
         };
         let is_known =
             reply.is_some_and(|reply| self.calls(|calls| calls.has_replied(session, sequence, &reply)));
-        let wrong = || format!("got a reply that the log does not give: {outcome:?}");
-        self.check(API_WRITE, &what, is_known.then_some(()).ok_or_else(wrong));
+        let what = || statement!("the session request `{name}{number}` to {node}", node);
+        let wrong = || {
+            statement!(
+                "got {actual}, which is not the result of any of its log entries",
+                actual = wording::reply(&outcome)
+            )
+        };
+        self.check(API_WRITE, what, is_known.then_some(()).ok_or_else(wrong));
         Ok(())
     }
 
     /// Tries to set `key` to a `value` that exceeds the nodes' limit.
-    pub(super) async fn put_directly(&self, key: Bytes, value: Bytes) -> Result<(), String> {
+    pub(super) async fn put_directly(&self, key: Bytes, value: Bytes) -> Result<(), Statement> {
         let shard = self.shard_of(&key);
         let node = self.world.leader_of(&self.nodes_of(shard)).ok_or("there is no leader")?;
         let client = Some(pb::ClientId { high: DIRECT_SESSION, low: self.number << 32 | self.serial() });
@@ -228,7 +246,7 @@ impl ApiClient {
         shard: Option<ShardId>,
         operation: command::Operation,
         slack: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let value_bytes_max = self.limits.value_bytes_max + slack;
         let limits = Some(pb::Limits { value_bytes_max, ..self.world.command_limits(self.limits, 0) });
         let command = pb::Command { time_ms: Clock::default().wall_ms(), limits, operation: Some(operation) };
@@ -244,7 +262,7 @@ impl ApiClient {
                 _ => {}
             }
         };
-        timeout(PATIENCE, proposing).await.map_err(|_| "the proposal timed out".to_owned())
+        timeout(PATIENCE, proposing).await.map_err(|_| "the proposal timed out".into())
     }
 }
 

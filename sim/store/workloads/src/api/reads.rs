@@ -7,6 +7,8 @@ use eraft_client::Page;
 use eraft_proto::admin::StatusRequest;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::kv::ScanResult;
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
 use madsim::time::timeout;
 use prost::Message as _;
 
@@ -16,7 +18,7 @@ use super::inputs::Inputs;
 use super::refusals::Failed;
 use crate::observer::calls::{Atomic, Calls, Moment, Range};
 use crate::scenario::oracles::{API_READ, API_STATUS};
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 
 /// The maximum number of pages that one paged scan reads.
 const PAGES_MAX: usize = 4;
@@ -29,24 +31,26 @@ const WATCH_PATIENCE: Duration = Duration::from_millis(100);
 
 impl ApiClient {
     /// Makes one read of the key.
-    pub(super) async fn read_once(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    pub(super) async fn read_once(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         if self.world.runs_application() {
             return self.query(inputs.range().prefix).await;
         }
         let (frontend, key) = (self.frontend(inputs, None), inputs.key.clone());
         let stale = frontend != Frontend::Client && inputs.draw.chance(0.3);
-        let what = format!("{}get {key:?} through {frontend}", if stale { "stale " } else { "" });
-        let (begun, result) = self.call(&what, self.get(frontend, key.clone(), stale)).await;
+        let staleness = if stale { "stale " } else { "" };
+        let traced = format!("{staleness}get {key:?} through {frontend}");
+        let what = || statement!("the {staleness}get of {key} through {frontend}", key = Key(&key), frontend);
+        let (begun, result) = self.call(&traced, self.get(frontend, key.clone(), stale)).await;
         match result {
-            Ok(value) => self.check_value(&what, &key, value, if stale { 0 } else { begun }).map(drop),
+            Ok(value) => self.check_value(what, &key, value, if stale { 0 } else { begun }).map(drop),
             Err(failure) => {
-                self.check_failure(&what, &Failed { frontend, key: &key, operation: None, begun }, &failure)
+                self.check_failure(what, &Failed { frontend, key: &key, operation: None, begun }, &failure)
             }
         }
     }
 
     /// Makes one or more reads, in one of the ways that applications do.
-    pub(super) async fn read_somehow(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    pub(super) async fn read_somehow(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         match inputs.draw.below(100) {
             0..10 => self.check_status(inputs).await,
             _ if self.world.runs_application() => self.read_once(inputs).await,
@@ -61,25 +65,27 @@ impl ApiClient {
     /// Checks that `key` has had `value` since the moment `earliest`. Returns the first such moment.
     fn check_value(
         &self,
-        what: &str,
+        what: impl Fn() -> Statement,
         key: &Bytes,
         value: Option<Bytes>,
         earliest: Moment,
-    ) -> Result<Moment, String> {
+    ) -> Result<Moment, Statement> {
         let found =
             self.calls(|calls| calls.versions.check_value(key, value.as_ref(), &(earliest..=Moment::MAX)));
-        self.check(API_READ, what, found).ok_or_else(|| format!("{what} returned a wrong value"))
+        self.check(API_READ, &what, found)
+            .ok_or_else(|| statement!("{what} returned a wrong value", what = what()))
     }
 
-    /// Runs the scan `reading` of `range`, and checks it.
+    /// Runs the scan `reading` of `range`, and checks it. `traced` describes it in the trace.
     async fn check_scan(
         &self,
-        what: &str,
+        traced: &str,
         frontend: Frontend,
         (range, atomic): (&Range, Atomic),
         reading: impl Future<Output = Result<Page, Failure>>,
-    ) -> Result<Page, String> {
-        match self.call(what, reading).await {
+    ) -> Result<Page, Statement> {
+        let what = || statement!("{range} through {frontend}", range, frontend);
+        match self.call(traced, reading).await {
             (begun, Ok(page)) => {
                 let check = |calls: &mut Calls| {
                     calls.versions.check_scan(range, &page, atomic, &(begun..=Moment::MAX))
@@ -96,18 +102,16 @@ impl ApiClient {
         }
     }
 
-    async fn scan_in_pages(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    async fn scan_in_pages(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         let (mut frontend, mut range) = (self.frontend(inputs, None), inputs.range());
         if inputs.draw.chance(0.25) {
             let parts = self.client.parts().await.into_result()?;
             let count =
                 if self.world.is_sharded() { self.world.plan.configuration.cluster.shards } else { 1 };
             let is_complete = parts.len() as u64 == count && parts.contains(&self.shard_of(&inputs.key));
-            self.check(
-                API_READ,
-                "parts",
-                is_complete.then_some(()).ok_or_else(|| format!("returned {parts:?}")),
-            );
+            let wrong =
+                || statement!("returned the shards {actual}, but the store has {count}", actual = parts);
+            self.check(API_READ, || "`Client::parts`".into(), is_complete.then_some(()).ok_or_else(wrong));
             (frontend, range.shard) = (Frontend::Client, self.shard_of(&inputs.key));
         }
         for _ in 0..PAGES_MAX {
@@ -122,7 +126,7 @@ impl ApiClient {
         Ok(())
     }
 
-    pub(super) async fn scan_as_stream(&self, prefix: Bytes) -> Result<(), String> {
+    pub(super) async fn scan_as_stream(&self, prefix: Bytes) -> Result<(), Statement> {
         let range = Range::of(prefix.clone());
         let reading = async {
             let (mut scan, mut pairs) = (self.store.scan(prefix), Vec::new());
@@ -138,7 +142,7 @@ impl ApiClient {
     }
 
     /// Asks the application for its keys that start with `prefix`.
-    pub(super) async fn query(&self, prefix: Bytes) -> Result<(), String> {
+    pub(super) async fn query(&self, prefix: Bytes) -> Result<(), Statement> {
         let range = Range::of(prefix.clone());
         let reading = async {
             let answer = ScanResult::decode(result_of(self.client.read(prefix).await)?);
@@ -149,19 +153,19 @@ impl ApiClient {
     }
 
     /// Follows `key` for a short time. Each value must be newer than the one before.
-    async fn watch(&self, key: Bytes) -> Result<(), String> {
-        let (what, mut watch) = (format!("watch {key:?}"), self.store.watch(key.clone()));
+    async fn watch(&self, key: Bytes) -> Result<(), Statement> {
+        let what = || statement!("the watch of {key}", key = Key(&key));
+        let mut watch = self.store.watch(key.clone());
         let mut earliest = self.calls(Calls::now);
         for _ in 0..3 {
             let Ok(Some(value)) = timeout(WATCH_PATIENCE, watch.next()).await else { break };
-            earliest =
-                self.check_value(&what, &key, value.map_err(|error| error.to_string())?, earliest)? + 1;
+            earliest = self.check_value(what, &key, value.map_err(|error| error.to_string())?, earliest)? + 1;
         }
         Ok(())
     }
 
     /// Compares the sizes in the status of some node with the log.
-    async fn check_status(&self, inputs: &mut Inputs<'_>) -> Result<(), String> {
+    async fn check_status(&self, inputs: &mut Inputs<'_>) -> Result<(), Statement> {
         let nodes: Vec<_> =
             self.world.node_ids().into_iter().filter(|id| Place::of(*id) != Place::Ctrlers).collect();
         let node = inputs.pick(&nodes);
@@ -172,7 +176,7 @@ impl ApiClient {
         let status =
             timeout(self.deadline, asking).await.map_err(|_| "the status timed out".to_owned())??;
         let checked = self.calls(|calls| calls.check_status(Place::of(node), &status));
-        self.check(API_STATUS, &format!("the status of {}", places::name(node)), checked);
+        self.check(API_STATUS, || statement!("the status of {node}", node), checked.map_err(Statement::from));
         Ok(())
     }
 }

@@ -3,6 +3,8 @@
 use eraft_client::ErrorCode;
 use eraft_proto::kv::RefusedReason;
 use eraft_proto::kv::mutation::Operation;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
 use super::ApiClient;
 use super::frontend::{Failure, Frontend};
@@ -22,12 +24,14 @@ pub(super) struct Failed<'a> {
 
 impl Failed<'_> {
     /// Describes what is wrong with `failure`.
-    fn check(&self, failure: &Failure, limits: Limits, calls: &Calls) -> Result<(), String> {
+    fn check(&self, failure: &Failure, limits: Limits, calls: &Calls) -> Result<(), Statement> {
         let Self { frontend, key, operation, begun } = *self;
         let (code, is_retryable) = match failure {
             Failure::Refused { code, is_retryable, .. } => (*code, *is_retryable),
             Failure::Unknown(_) if operation.is_none() => {
-                return Err(format!("is a read, but failed as {failure}"));
+                return Err(statement!(
+                    "is a read, which cannot have an unknown outcome, but failed with: {failure}"
+                ));
             }
             Failure::Unknown(_) | Failure::Lost(_) => return Ok(()),
         };
@@ -61,7 +65,7 @@ impl Failed<'_> {
         let kind = if is_retryable { "temporary" } else { "permanent" };
         is_valid
             .then_some(())
-            .ok_or_else(|| format!("failed with a {kind} error that has no cause: {failure}"))
+            .ok_or_else(|| statement!("failed with a {kind} error that has no cause: {failure}"))
     }
 }
 
@@ -81,17 +85,17 @@ impl ApiClient {
     /// Checks the `failure` of the call `what`. Returns an error unless the failure is the cluster's final answer.
     pub(super) fn check_failure(
         &self,
-        what: &str,
+        what: impl Fn() -> Statement,
         call: &Failed<'_>,
         failure: &Failure,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         use ErrorCode::{KeyTooLarge, QuotaExceeded, ReplyTooLarge, ValueTooLarge};
-        self.check(API_REFUSAL, what, self.calls(|calls| call.check(failure, self.limits, calls)));
+        self.check(API_REFUSAL, &what, self.calls(|calls| call.check(failure, self.limits, calls)));
         match failure {
             Failure::Refused {
                 code: KeyTooLarge | ValueTooLarge | ReplyTooLarge | QuotaExceeded, ..
             } => Ok(()),
-            _ => Err(format!("{what}: {failure}")),
+            _ => Err(statement!("{what} failed: {failure}", what = what())),
         }
     }
 }

@@ -7,6 +7,8 @@ use eraft_machine::kv::key_of;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Delete, Idempotency, Put, Tags, Write, WriteKind};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 
 use super::ApiClient;
@@ -14,6 +16,7 @@ use super::frontend::{Failure, Frontend, swapped};
 use super::inputs::Inputs;
 use super::refusals::Failed;
 use crate::observer::calls::{SessionId, describe};
+use crate::observer::wording;
 use crate::reference::hash;
 use crate::scenario::oracles::API_WRITE;
 use crate::schedule::OperationKind;
@@ -33,7 +36,7 @@ impl ApiClient {
         &self,
         inputs: &mut Inputs<'_>,
         kind: OperationKind,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let operation = inputs.plain(kind);
         self.write_anywhere(inputs, operation).await
     }
@@ -43,14 +46,14 @@ impl ApiClient {
         &self,
         inputs: &mut Inputs<'_>,
         kind: OperationKind,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let has_keys = !self.world.runs_application();
         match inputs.draw.below(100) {
             0..4 => self.burst(inputs, kind).await,
             4..10 => {
                 let patience = Duration::from_millis(inputs.draw.below(20));
                 let written = madsim::time::timeout(patience, self.write_once(inputs, kind)).await;
-                written.unwrap_or_else(|_| Err("the caller gave up".to_owned()))
+                written.unwrap_or_else(|_| Err("the caller gave up".into()))
             }
             10..16 => {
                 self.close(inputs.pick(&[Frontend::Client, Frontend::Store])).await;
@@ -77,7 +80,7 @@ impl ApiClient {
     }
 
     /// Sends a write with an idempotency key, and then uses that key again.
-    async fn write_twice(&self, inputs: &mut Inputs<'_>, kind: OperationKind) -> Result<(), String> {
+    async fn write_twice(&self, inputs: &mut Inputs<'_>, kind: OperationKind) -> Result<(), Statement> {
         let (keep_ms, keep_entries) = RETENTION;
         let idempotency = Idempotency { key: inputs.unique(), caller: String::new(), keep_ms, keep_entries };
         let first = inputs.conditional(kind, Some(idempotency));
@@ -87,7 +90,7 @@ impl ApiClient {
     }
 
     /// Makes many concurrent writes, which fills session windows and the leader's queue.
-    async fn burst(&self, inputs: &mut Inputs<'_>, kind: OperationKind) -> Result<(), String> {
+    async fn burst(&self, inputs: &mut Inputs<'_>, kind: OperationKind) -> Result<(), Statement> {
         let is_large = self.world.draws.draw("large bursts", 0, 0).chance(0.15) && inputs.draw.chance(0.2);
         let count = if is_large { LARGE_BURST } else { inputs.draw.between(2, BURST_MAX) };
         let operation = |number| {
@@ -108,7 +111,7 @@ impl ApiClient {
         join_all(writes).await.into_iter().try_for_each(|written| written.map(drop))
     }
 
-    async fn delete_if(&self, key: Bytes, expected: Bytes) -> Result<(), String> {
+    async fn delete_if(&self, key: Bytes, expected: Bytes) -> Result<(), Statement> {
         let if_match = Some(Tags { any: false, hashes: vec![hash(&expected)] });
         let write =
             Write { kind: WriteKind::WriteDelete.into(), key: key.clone(), if_match, ..Write::default() };
@@ -128,7 +131,7 @@ impl ApiClient {
         let _ = self.call(&format!("close through {frontend}"), closing).await;
     }
 
-    async fn write_anywhere(&self, inputs: &mut Inputs<'_>, operation: Operation) -> Result<(), String> {
+    async fn write_anywhere(&self, inputs: &mut Inputs<'_>, operation: Operation) -> Result<(), Statement> {
         let frontend = self.frontend(inputs, Some(&operation));
         self.write(frontend, operation).await.map(drop)
     }
@@ -138,7 +141,7 @@ impl ApiClient {
         &self,
         frontend: Frontend,
         operation: Operation,
-    ) -> Result<Option<SessionId>, String> {
+    ) -> Result<Option<SessionId>, Statement> {
         self.check_write(frontend, &operation, Box::pin(self.send(frontend, operation.clone()))).await
     }
 
@@ -147,23 +150,29 @@ impl ApiClient {
         frontend: Frontend,
         operation: &Operation,
         sending: impl Future<Output = Result<Did, Failure>>,
-    ) -> Result<Option<SessionId>, String> {
-        let what = format!("{} through {frontend}", describe(operation));
+    ) -> Result<Option<SessionId>, Statement> {
+        let traced = format!("{} through {frontend}", describe(operation));
+        let what =
+            || statement!("{write} through {frontend}", write = wording::mutation(operation), frontend);
         self.calls(|calls| calls.begin_write(operation));
-        let (begun, result) = self.call(&what, sending).await;
+        let (begun, result) = self.call(&traced, sending).await;
         match result {
             Ok(did) => {
                 let claimed = self.calls(|calls| calls.writes.acknowledged(operation, begun, &did));
-                Ok(self.check(API_WRITE, &what, claimed))
+                Ok(self.check(API_WRITE, what, claimed))
             }
             Err(failure) => {
                 if let Failure::Refused { code, .. } = &failure {
                     let counted = self.calls(|calls| calls.writes.refused(operation));
-                    self.check(API_WRITE, &format!("{what} was refused ({code}), but"), counted);
+                    self.check(
+                        API_WRITE,
+                        || statement!("{what} was rejected with the error {code}, but", what = what()),
+                        counted,
+                    );
                 }
                 let key = key_of(operation).unwrap_or_default();
                 let call = Failed { frontend, key, operation: Some(operation), begun };
-                self.check_failure(&what, &call, &failure).map(|()| None)
+                self.check_failure(what, &call, &failure).map(|()| None)
             }
         }
     }

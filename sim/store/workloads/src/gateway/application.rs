@@ -12,11 +12,14 @@ use eraft_client::history::{Operation, OperationResult, Outcome as Recorded};
 use eraft_client::{Outcome, Refused};
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
 use super::Registry;
 use super::transport::{self, Call, Failure, Reply};
 use crate::observer::Via;
+use crate::observer::wording;
 use crate::scenario::oracles::GATEWAY_ERROR_CODE;
 use crate::world::{AGAIN, World};
 
@@ -102,8 +105,11 @@ impl Application {
                 operation.into(),
                 &[operation.key().to_vec().into()],
             );
-            let (operation, idempotency_key) = (operation.clone(), idempotency_key.clone());
-            let call = Call::Execute { operation, idempotency_key, timeout };
+            let call = Call::Execute {
+                operation: operation.clone(),
+                idempotency_key: idempotency_key.clone(),
+                timeout,
+            };
             let reply = transport::unary(world, self.number, node, call, patience).await;
             let outcome = reply
                 .as_ref()
@@ -114,7 +120,14 @@ impl Application {
                 Ok(Reply::State(_) | Reply::Unchanged(_)) => unreachable!("only watches return states"),
                 Err(failure) => failure,
             };
-            check_code(world, &failure, is_write);
+            check_code(world, &failure, is_write, || {
+                statement!(
+                    "{call} by {client} at the gateway of {node}",
+                    call = wording::call(operation),
+                    client = wording::client(self.number),
+                    node
+                )
+            });
             is_unknown |= is_write
                 && (matches!(failure, Failure::Lost(_)) || failure.has_code(ErrorCode::OutcomeUnknown));
             if (is_unknown && !has_key) || world.time.elapsed() >= until {
@@ -128,10 +141,17 @@ impl Application {
     }
 }
 
-/// Checks the error code of `failure`, if the gateway returned one.
-pub(super) fn check_code(world: &Arc<World>, failure: &Failure, is_write: bool) {
+/// Checks the error code of `failure`, if the gateway returned one. `call` describes the request.
+pub(super) fn check_code(
+    world: &Arc<World>,
+    failure: &Failure,
+    is_write: bool,
+    call: impl FnOnce() -> Statement,
+) {
     if matches!(failure, Failure::Problem { .. }) {
-        world.check(GATEWAY_ERROR_CODE, wrong_code(failure, is_write));
+        let violation = wrong_code(failure, is_write)
+            .map(|mistake| statement!("{call} failed, and {mistake}", call = call()));
+        world.verify(GATEWAY_ERROR_CODE, violation);
     }
 }
 
@@ -149,7 +169,7 @@ fn wrong_code(failure: &Failure, is_write: bool) -> Option<String> {
         }
         _ => "a valid request was rejected as the caller's fault",
     };
-    Some(format!("{mistake}: {status:?}, {failure}"))
+    Some(format!("{mistake}: gRPC status {} with {failure}", i32::from(*status)))
 }
 
 #[cfg(test)]

@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::time::sleep;
 
 use super::CHECK_EVERY;
 use crate::Clients;
+use crate::observer::wording;
 use crate::scenario::places::{self, Place};
 use crate::world::End;
 
@@ -66,12 +69,15 @@ impl Clients {
         }
         self.world.judged("sim.liveness", 1);
         let outcome = machine.spawn(async move { client.get("probe".into()).await }).await;
-        if let Ok(failure @ (Outcome::Refused(_) | Outcome::Unknown(_))) = outcome {
-            let first = places::name(first);
-            self.world.report(
-                "sim.liveness",
-                format!("an idle client that started at {first} has lost its group: {failure:?}"),
+        if let Ok(Err(why)) = outcome.map(Outcome::into_result) {
+            let message = statement!(
+                "{client} started at {first} and stayed idle while the members changed to {voters}, and \
+                 it cannot find its group any more: {why}",
+                client = wording::client(NUMBER),
+                first,
+                voters
             );
+            self.world.fail("sim.liveness", message.about(Key("probe")));
         }
     }
 }

@@ -14,10 +14,12 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_client::history::Operation;
 use eraft_env::link::Party;
+use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use tokio::sync::Notify;
 
 use crate::Clients;
+use crate::observer::wording;
 use crate::scenario::oracles::{FENCING_FOREIGN, GATEWAY_WATCH_LIVENESS};
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Action, FaultKind};
@@ -98,13 +100,16 @@ impl Clients {
         }
         if let Some(node) = healthy.iter().find(|node| self.has_never_joined(Place::of(**node))) {
             let reply = transport::unary(&self.world, 1, *node, probe(*node), 2 * PROBE_TIMEOUT).await;
-            let message = format!(
-                "{} forwarded a write, although its group has joined no cluster",
-                places::name(*node)
-            );
-            self.world.check(
+            let message = || {
+                statement!(
+                    "the gateway of {node} forwarded a write to a cluster, although its group has never \
+                     joined one",
+                    node
+                )
+            };
+            self.world.verify(
                 FENCING_FOREIGN,
-                (reply.is_ok() && self.has_never_joined(Place::of(*node))).then_some(message),
+                (reply.is_ok() && self.has_never_joined(Place::of(*node))).then(message),
             );
         }
     }
@@ -126,8 +131,12 @@ impl Clients {
         self.world.judged(GATEWAY_WATCH_LIVENESS, watchers.count());
         while let Some(behind) = watchers.behind(&self.world.watcher) {
             if self.world.time.elapsed() >= until {
-                let message = format!("{behind}, {} ms after the last operation", limit.as_millis());
-                return self.world.report(GATEWAY_WATCH_LIVENESS, message);
+                let message = statement!(
+                    "{behind}, {time} after the last operation",
+                    behind,
+                    time = wording::ms(limit)
+                );
+                return self.world.fail(GATEWAY_WATCH_LIVENESS, message);
             }
             sleep(CHECK_EVERY).await;
         }
@@ -140,10 +149,13 @@ impl Clients {
         while let Err(failure) = transport::unary(&self.world, 1, node, probe(node), 2 * PROBE_TIMEOUT).await
         {
             if self.world.time.elapsed() >= until {
-                let (name, ms) = (places::name(node), limit.as_millis());
-                return self
-                    .world
-                    .report("sim.liveness", format!("{name} forwarded no write for {ms} ms: {failure}"));
+                let message = statement!(
+                    "the gateway of {node} forwarded no write for {time} after the faults had stopped: \
+                     {failure}",
+                    node,
+                    time = wording::ms(limit)
+                );
+                return self.world.fail("sim.liveness", message);
             }
             sleep(AGAIN).await;
         }

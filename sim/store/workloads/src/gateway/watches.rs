@@ -17,6 +17,8 @@ use bytes::Bytes;
 use eraft_base::errors::ErrorCode;
 use eraft_base::types::NodeId;
 use eraft_node::service::gateway::{ETag, WAIT_MAX};
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
 use madsim::time::sleep;
@@ -26,6 +28,7 @@ use super::application::check_code;
 use super::transport::{self, Call, Failure, Reply};
 use crate::observer::Watcher as Observer;
 use crate::observer::transactions::SHARED;
+use crate::observer::wording;
 use crate::scenario::oracles::{GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER};
 use crate::scenario::{FaultKind, places};
 use crate::schedule::OperationKind;
@@ -59,8 +62,9 @@ pub(crate) struct Registry {
 }
 
 struct Entry {
-    /// The watcher's name in messages.
-    name: String,
+    client: u64,
+    /// The gateway.
+    node: NodeId,
     key: Bytes,
     /// The latest state that the watcher has received. Before the first one, the key counts as missing.
     state: Option<ETag>,
@@ -72,12 +76,27 @@ impl Registry {
     }
 
     /// Describes a watcher that has not received its key's current state.
-    pub(super) fn behind(&self, observer: &Observer) -> Option<String> {
-        lock(&self.entries).values().find_map(|Entry { name, key, state }| {
+    pub(super) fn behind(&self, observer: &Observer) -> Option<Statement> {
+        lock(&self.entries).values().find_map(|Entry { client, node, key, state }| {
             let (version, current) = observer.latest_version(key);
-            (current != *state).then(|| format!("{name} has not received version {version} of the key"))
+            (current != *state).then(|| {
+                statement!(
+                    "{watch} is still open, but has not delivered the latest version, {expected}",
+                    watch = watch_name(*client, key, *node),
+                    expected = version
+                )
+            })
         })
     }
+}
+
+fn watch_name(client: u64, key: &Bytes, node: NodeId) -> Statement {
+    statement!(
+        "the watch of {client} on {key} at the gateway of {node}",
+        client = wording::client(client),
+        key = Key(key),
+        node
+    )
 }
 
 /// Runs the watchers of one client process, and the writes to its quiet keys, once the client has switched to the gateway.
@@ -173,12 +192,12 @@ impl Watcher {
     }
 
     fn publish(&self, node: NodeId) {
-        let entry = Entry { name: self.name(node), key: self.key.clone(), state: self.state };
+        let entry = Entry { client: self.client, node, key: self.key.clone(), state: self.state };
         lock(&self.registry.entries).insert(self.id, entry);
     }
 
-    fn name(&self, node: NodeId) -> String {
-        format!("the watch of c{} on {} at {}", self.client, self.key.escape_ascii(), places::name(node))
+    fn name(&self, node: NodeId) -> Statement {
+        watch_name(self.client, &self.key, node)
     }
 
     /// Follows the key with a stream, or with long polls of the duration `wait`. Moves to the next node after a failure.
@@ -191,7 +210,7 @@ impl Watcher {
                 None => Call::Watch { key },
             };
             if let Err(failure) = self.follow(node, call).await {
-                check_code(&self.world, &failure, false);
+                check_code(&self.world, &failure, false, || self.name(node));
                 turn += 1;
                 sleep(RECONNECT_AFTER).await;
             }
@@ -247,8 +266,11 @@ impl Watcher {
             if let (true, Err(problem @ Failure::Problem { status, .. })) = (has_begun, &reply)
                 && (*status != tonic::Code::Unavailable || !self.may_be_cut_off(node, begun, problem))
             {
-                self.world
-                    .report(GATEWAY_WATCH_LIVENESS, format!("{} ended with {problem}", self.name(node)));
+                let message = statement!(
+                    "{watch} ended with an error that no fault explains: {problem}",
+                    watch = self.name(node)
+                );
+                self.world.fail(GATEWAY_WATCH_LIVENESS, message);
             }
             let (state, due) = match reply? {
                 Reply::State(state) => (state, oldest),
@@ -260,9 +282,13 @@ impl Watcher {
                     "the replica has served the value that was corrupted on its disk".to_owned(),
                 ));
             }
-            let version = self.world.watcher.find_version(&self.key, state, due);
-            let violation = version.as_ref().err().map(|reason| format!("{} {reason}", self.name(node)));
-            self.world.check(GATEWAY_WATCH_ORDER, violation);
+            let version = self.world.watcher.check_version(&self.key, state, due);
+            let how = if is_stream { "" } else { ", a long poll," };
+            let violation = version
+                .as_ref()
+                .err()
+                .map(|reason| statement!("{watch}{how} {reason}", watch = self.name(node), reason));
+            self.world.verify(GATEWAY_WATCH_ORDER, violation);
             if let Ok(version) = version {
                 let text =
                     format!("{} version {version} from {}", self.key.escape_ascii(), places::name(node));

@@ -9,13 +9,15 @@ use eraft_client::{Error, ErrorCode, Refused};
 use eraft_env::random::Draw;
 use eraft_machine::txn::{is_read_only, keys_of, operations_of};
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_pure::statement;
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{self, GUARDED, MUTEX, REGISTERS, compare, lease_id, lease_number, only, operation};
-use super::{Call, Caller, Lease, Outcome};
+use super::{Call, Caller, Lease, Outcome, words};
 use crate::observer::transactions::LISTS;
+use crate::observer::wording;
 use crate::observer::{Access, Via};
 use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{LEASE_NOT_EARLY, TXN_SERIALIZABLE};
@@ -252,10 +254,10 @@ impl Caller {
                     if ![ErrorCode::LeaseNotFound, ErrorCode::IdempotencyKeyReused]
                         .contains(&error.code()) => {}
                 second => {
-                    self.report((
-                        TXN_SERIALIZABLE,
-                        format!("call {call} returned {first:?}, but its repetition {second:?}"),
-                    ));
+                    let second = second.map(outcome_of).map_err(|error| error.code());
+                    let message =
+                        words::repeated(self.call_name(call), "its repetition", &outcome_of(first), &second);
+                    self.report((TXN_SERIALIZABLE, message));
                 }
             }
         }
@@ -338,10 +340,14 @@ impl Caller {
         self.note("client.result", &format!("renew lease {lease:016x}: {result:?}"));
         let granted = self.record(|record| record.leases.get(&lease).map(|it| it.ttl));
         if let Some((ttl, granted)) = result.ok().zip(granted).filter(|(ttl, granted)| ttl != granted) {
-            self.report((
-                LEASE_NOT_EARLY,
-                format!("a renewal of lease {lease:016x} of {granted:?} promised {ttl:?}"),
-            ));
+            let message = statement!(
+                "{client} renewed lease {lease:016x} and was promised {actual}, but the lease was granted \
+                 for {expected}",
+                client = self.name(),
+                actual = wording::ms(ttl),
+                expected = wording::ms(granted)
+            );
+            self.report((LEASE_NOT_EARLY, message));
         }
         self.change_lease(lease, |lease| match result {
             Ok(_) => lease.renewed = lease.renewed.max(begun),
@@ -390,10 +396,11 @@ impl Caller {
             && !self.world.watcher.applied(|applied| applied.is_lease_detached(lease))
             && self.clock_gain(begun, self.now()).is_zero()
         {
-            self.report((
-                LEASE_NOT_EARLY,
-                format!("the lock of call {call} has ended, but its holder was not told"),
-            ));
+            let message = statement!(
+                "the lock that {call} took has ended, but its holder was not notified",
+                call = self.call_name(call)
+            );
+            self.report((LEASE_NOT_EARLY, message));
         }
         drop(lock);
         if draw.chance(0.6) {

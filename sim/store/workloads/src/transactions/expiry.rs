@@ -5,8 +5,13 @@
 
 use std::time::Duration;
 
-use super::{Caller, Failure, Lease, Outcome, Record};
+use eraft_base::types::ShardId;
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
+
+use super::{Caller, Failure, Lease, Outcome, Record, words};
 use crate::observer::transactions::{Applied, CLOCK_STEP_MS_MAX, Cause, Change, elements, writer_of};
+use crate::observer::wording;
 use crate::scenario::Action;
 use crate::scenario::oracles::{LEASE_EXPIRES, LEASE_NOT_EARLY};
 use crate::world::lock;
@@ -57,9 +62,12 @@ impl Caller {
         let life = self.world.watcher.applied(|applied| applied.leases.get(&lease).copied());
         match life.map(|life| (life.ttl_ms, self.now() - life.renewed)) {
             Some((ttl_ms, since)) if since > Duration::from_millis(ttl_ms) + ROUNDING => {
-                let ms = since.as_millis();
-                let message = format!(
-                    "call {call} has relied on its lock of {ttl_ms} ms for {ms} ms after the last renewal"
+                let message = statement!(
+                    "the holder of the lock that {call} took has relied on it for {actual} after the last \
+                     renewal, but its lease lasts only {expected}",
+                    call = self.call_name(call),
+                    actual = wording::ms(since),
+                    expected = format!("{ttl_ms} ms")
                 );
                 Err((LEASE_NOT_EARLY, message))
             }
@@ -71,28 +79,44 @@ impl Caller {
         let ended = |id: u64| applied.leases.get(&id).and_then(|life| life.ended);
         for (id, lease) in record.leases.iter().filter(|(id, _)| !applied.is_lease_lost(**id)) {
             let ms = lease.renewed.as_millis();
+            let in_shard = |message: Statement| {
+                applied
+                    .leases
+                    .get(id)
+                    .map(|life| ShardId(life.shard))
+                    .into_iter()
+                    .fold(message, Statement::about)
+            };
             if let Some(at) = ended(*id).into_iter().chain(lease.missed).min() {
                 if !self.may_have_ended(lease, at) {
-                    let (ttl, at) = (lease.ttl.as_millis(), at.as_millis());
-                    let message = format!(
-                        "lease {id:016x} of {ttl} ms was granted or renewed after {ms} ms, and ended at {at} ms"
+                    let message = statement!(
+                        "lease {id:016x} was granted or renewed for {expected} by a request sent at {ms} \
+                         ms, but ended after only {actual}, at {at}",
+                        expected = wording::ms(lease.ttl),
+                        actual = wording::ms(at.saturating_sub(lease.renewed)),
+                        at = wording::ms(at)
                     );
-                    return Err((LEASE_NOT_EARLY, message));
+                    return Err((LEASE_NOT_EARLY, in_shard(message)));
                 }
                 if at < lease.renewed {
-                    return Err((
-                        LEASE_EXPIRES,
-                        format!("lease {id:016x} was renewed after {ms} ms, when it had ended"),
-                    ));
+                    let message = statement!(
+                        "lease {id:016x} was renewed by a request sent at {ms} ms, although it had ended \
+                         at {at}",
+                        at = wording::ms(at)
+                    );
+                    return Err((LEASE_EXPIRES, in_shard(message)));
                 }
             }
         }
         for (id, life) in applied.leases.iter().filter(|(id, _)| !applied.is_lease_lost(**id)) {
             let lived_ms = applied.measured_ms(life.shard, life.renewed, life.ended.unwrap_or(Duration::MAX));
             if lived_ms > life.ttl_ms + LATE_MS_MAX {
-                let message = format!(
-                    "lease {id:016x} of {} ms has lasted {lived_ms} ms without a renewal",
-                    life.ttl_ms
+                let message = statement!(
+                    "lease {id:016x} of shard {shard} has lasted {actual} without a renewal, as measured \
+                     by the shard's leaders, but its time to live is {expected}",
+                    shard = ShardId(life.shard),
+                    actual = format!("{lived_ms} ms"),
+                    expected = format!("{} ms", life.ttl_ms)
                 );
                 return Err((LEASE_EXPIRES, message));
             }
@@ -110,7 +134,11 @@ impl Caller {
                 {
                     return Err((
                         LEASE_NOT_EARLY,
-                        format!("call {number} did not find a lease that cannot have ended"),
+                        statement!(
+                            "{call} failed because its lease was not found, although that lease cannot \
+                             have ended yet",
+                            call = words::call(number, call)
+                        ),
                     ));
                 }
                 Some((_, Outcome::Executed { succeeded, .. }))
@@ -119,7 +147,10 @@ impl Caller {
                 {
                     return Err((
                         LEASE_EXPIRES,
-                        format!("call {number} attached a key to a lease that had ended"),
+                        statement!(
+                            "{call} attached a key to a lease that had ended before the call began",
+                            call = words::call(number, call)
+                        ),
                     ));
                 }
                 _ => {}
@@ -150,7 +181,15 @@ impl Caller {
                 let checked =
                     self.check_state(record, applied, (change, changes.get(number + 1)), put.0, request);
                 checked.map_err(|(oracle, what)| {
-                    (oracle, format!("{} with {:?} {what}", key.escape_ascii(), change.written))
+                    (
+                        oracle,
+                        statement!(
+                            "{key} with {state} {what}",
+                            key = Key(key),
+                            state = words::state(&change.written),
+                            what
+                        ),
+                    )
                 })?;
             }
         }
@@ -173,22 +212,37 @@ impl Caller {
             next.is_some() && self.may_have_passed(Duration::from_millis(ms), sent, until)
         }) || life.and_then(|life| life.ended).is_some_and(|ended| ended <= until);
         if next.is_some_and(|next| next.cause == Cause::Expiry) && !is_due {
-            let ttl =
-                request.map(|(sent, ms)| format!("; it was put after {} ms for {ms} ms", sent.as_millis()));
+            let why = match request {
+                Some((sent, ms)) => {
+                    format!("its put was sent at {} with a time to live of {ms} ms", wording::ms(sent))
+                }
+                None if lease == 0 => {
+                    "its latest write gave it neither a time to live nor a lease".to_owned()
+                }
+                None => "its lease had not ended".to_owned(),
+            };
             return Err((
                 LEASE_NOT_EARLY,
-                format!("expired at {} ms{}", until.as_millis(), ttl.unwrap_or_default()),
+                statement!("was deleted as expired at {at}, although {why}", at = wording::ms(until)),
             ));
         }
         let lived_ms = applied.measured_ms(change.shard, put, until);
         if let Some((_, ttl_ms)) = request.filter(|(_, ttl_ms)| lived_ms > ttl_ms + LATE_MS_MAX) {
-            return Err((LEASE_EXPIRES, format!("has lasted {lived_ms} ms, but was put for {ttl_ms} ms")));
+            let message = statement!(
+                "has lasted {actual}, as measured by its shard's leaders, but its time to live is {expected}",
+                actual = format!("{lived_ms} ms"),
+                expected = format!("{ttl_ms} ms")
+            );
+            return Err((LEASE_EXPIRES, message));
         }
         let revoked = record.leases.get(&lease).and_then(|lease| lease.revoked);
         match revoked.into_iter().chain(life.and_then(|life| life.removed)).min() {
             Some(cleaned) if cleaned < until && !applied.is_lease_detached(lease) => Err((
                 LEASE_EXPIRES,
-                format!("has outlived the cleanup of its lease at {} ms", cleaned.as_millis()),
+                statement!(
+                    "still existed after its lease had been revoked or cleaned up at {at}",
+                    at = wording::ms(cleaned)
+                ),
             )),
             _ => Ok(()),
         }

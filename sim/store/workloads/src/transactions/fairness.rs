@@ -11,11 +11,13 @@ use bytes::Bytes;
 use eraft_client::store::{CallOptions, LeaseId, Op, Transaction};
 use eraft_client::{Error, ErrorCode};
 use eraft_env::random::Draw;
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
 use futures_util::future::{join_all, try_join, try_join_all};
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{TTL_MS_MAX, lease_number};
-use super::{Caller, Failure, Unmeasured};
+use super::{Caller, Delay, Unmeasured};
 use crate::observer::transactions::Applied;
 use crate::scenario::oracles::TXN_FAIRNESS;
 use crate::world::AGAIN;
@@ -96,13 +98,20 @@ impl Caller {
             let mut states = applied.changes(QUEUE.as_bytes()).iter().map(|change| &change.written);
             states.any(|state| (state.lease, state.created) == (lease_number(lease), token))
         });
-        let violation =
-            format!("lease {lease} got the fencing token {token}, but has never held the lock with it");
-        self.world.check(TXN_FAIRNESS, (!has_held).then_some(violation));
+        let violation = || {
+            statement!(
+                "{client} got the fencing token {token} for lease {lease}, but has never held the lock \
+                 {key} with it",
+                client = self.name(),
+                key = Key(QUEUE)
+            )
+        };
+        self.world.verify(TXN_FAIRNESS, (!has_held).then(violation));
     }
 
     pub(super) fn check_lock_order(&self) {
-        self.world.check(TXN_FAIRNESS, self.world.watcher.applied(overtaken));
+        let violation = self.world.watcher.applied(overtaken);
+        self.world.verify(TXN_FAIRNESS, violation.map(|it| self.world.at_owner(it)));
     }
 
     /// Returns the first key that starts with `prefix`, and whose shard is `wanted`.
@@ -133,7 +142,7 @@ impl Caller {
         }
     }
 
-    async fn race_rivals(&self, attempt: u64, shards: u64) -> Result<Option<Failure>, Unmeasured> {
+    async fn race_rivals(&self, attempt: u64, shards: u64) -> Result<Option<Delay>, Unmeasured> {
         let mut draw = self.world.draws.draw("contention", 0, 0);
         let victims = [Victim::Transaction, Victim::Transaction, Victim::Put, Victim::Expiry];
         let victim = *draw.pick(&victims).expect("there are victims");
@@ -193,16 +202,29 @@ impl Caller {
             Ok(())
         };
         try_join(try_join_all((0..RIVALS).map(rival)), request).await?;
+        if overtakes.load(Relaxed) <= OVERTAKES_MAX {
+            return Ok(None);
+        }
         let kind = if rivals_write { "write" } else { "read" };
-        let message = format!(
+        let traced = format!(
             "more than {OVERTAKES_MAX} later transactions that {kind} a key overtook one request for it ({victim:?})"
         );
-        Ok((overtakes.load(Relaxed) > OVERTAKES_MAX).then_some((TXN_FAIRNESS, message)))
+        let starved = match victim {
+            Victim::Transaction => "a waiting transaction that writes it",
+            Victim::Put => "a waiting put",
+            Victim::Expiry => "its expiry, which was due",
+        };
+        let message = statement!(
+            "more than {OVERTAKES_MAX} later transactions of {client} that {kind} {key} overtook {starved}",
+            client = self.name(),
+            key = Key(&hot)
+        );
+        Ok(Some(Delay { failure: (TXN_FAIRNESS, message), traced }))
     }
 }
 
 /// Describes a waiter that was passed over: a later one has got its lock, and it was still alive afterwards.
-fn overtaken(applied: &Applied) -> Option<String> {
+fn overtaken(applied: &Applied) -> Option<Statement> {
     let joins = &applied.records.joins;
     let held =
         |key: &[u8], lease| applied.changes(key).iter().find(|it| it.written.lease == lease).map(|it| it.at);
@@ -213,9 +235,13 @@ fn overtaken(applied: &Applied) -> Option<String> {
         let is_later = |lease| joins[..place].iter().all(|(_, it)| it.lease != lease);
         let mut later = joins[place + 1..].iter().filter(|(_, it)| it.key == early.key && is_later(it.lease));
         let (_, late) = later.find(|(_, it)| held(&it.key, it.lease).is_some_and(|at| at < alive))?;
-        let (key, early, late) = (early.key.escape_ascii(), early.lease, late.lease);
+        let (key, early, late) = (Key(&early.key), early.lease, late.lease);
         applied.losses.iter().all(|loss| !loss.overlaps(*joined, alive)).then(|| {
-            format!("lease {late:016x} got the lock {key} before lease {early:016x}, which had joined its queue earlier")
+            statement!(
+                "the waiter with lease {late:016x} got the lock {key} before the one with lease \
+                 {early:016x}, which had joined the queue earlier",
+                key
+            )
         })
     })
 }

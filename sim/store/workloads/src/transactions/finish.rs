@@ -4,18 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_base::types::NodeId;
+use bytes::Bytes;
+use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{Action, compare::Expected};
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{TTL_MS_MAX, all_keys, is_list, keys, only, operation};
 use super::watches::QUIET_KEYS;
-use super::{Call, Caller, Failure, Outcome, Unmeasured, model};
+use super::{Call, Caller, Delay, Failure, Outcome, Unmeasured, model, words};
 use crate::Clients;
 use crate::net::LinkConfig;
 use crate::observer::transactions::{Applied, LISTS, elements, writer_of};
+use crate::observer::wording;
 use crate::scenario::oracles::{
     LEASE_EXPIRES, LEASE_NOT_EARLY, RESOURCE_SESSIONS, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES,
     WATCH_EVENTS,
@@ -61,12 +65,16 @@ impl Clients {
         let record = lock(&self.transactions.record);
         self.world.watcher.applied(|applied| on_lists(&record.calls, applied))
     }
+
+    /// Describes the call with this number in a message.
+    pub fn transaction_name(&self, number: usize) -> Statement {
+        words::call(number, &lock(&self.transactions.record).calls[number])
+    }
 }
 
 impl Caller {
     async fn finish(&self, limit: Duration, healthy: &[NodeId]) {
-        let busy =
-            || (Arc::strong_count(&self.shared.busy) > 1).then(|| "a call has not returned".to_owned());
+        let busy = || (Arc::strong_count(&self.shared.busy) > 1).then(|| self.unreturned());
         self.expect("sim.no_lost_wakeup", 2 * limit, busy).await;
         let mut draw = self.world.draws.draw("idle restart", 0, 0);
         if self.record(|record| record.calls.is_empty()) {
@@ -77,7 +85,10 @@ impl Caller {
         }
         let claims = || {
             let shard = self.world.watcher.applied(Applied::shard_with_claims)?;
-            Some(format!("shard {shard} still has the locks or the decision of a transaction"))
+            Some(statement!(
+                "shard {shard} still holds the locks or the decision record of a transaction",
+                shard = ShardId(shard)
+            ))
         };
         self.expect(TXN_LOCKS_END, limit, claims).await;
         // A partial commit can also keep a key from expiring, so it is reported first.
@@ -88,11 +99,13 @@ impl Caller {
         let audited = self.now() + AUDIT_MAX;
         let expiring = || {
             if let Some(key) = self.world.watcher.applied(without_lease).filter(|_| self.now() >= audited) {
-                let ms = AUDIT_MAX.as_millis();
-                self.report((
-                    LEASE_EXPIRES,
-                    format!("{key} has outlived its lost lease by {ms} ms without faults"),
-                ));
+                let message = statement!(
+                    "{key} still exists after {time} without faults, although the record of its lease is \
+                     gone; its shard must find that out and delete the key",
+                    key = Key(key),
+                    time = wording::ms(AUDIT_MAX)
+                );
+                self.report((LEASE_EXPIRES, message));
             }
             self.world.watcher.applied(expiring)
         };
@@ -105,10 +118,13 @@ impl Caller {
         let until = self.now() + limit;
         while self.transact(last.clone(), Some(false)).await.is_none() {
             if self.now() >= until {
-                return self.report((
-                    TXN_LOCKS_END,
-                    "a transaction on all keys fails after the faults have stopped".to_owned(),
-                ));
+                let message = statement!(
+                    "{client} cannot commit a transaction on all keys within {time} after the faults have \
+                     stopped",
+                    client = self.name(),
+                    time = wording::ms(limit)
+                );
+                return self.report((TXN_LOCKS_END, message));
             }
             sleep(AGAIN).await;
         }
@@ -120,10 +136,17 @@ impl Caller {
         for position in
             positions.into_iter().step_by(step).filter(|_| self.world.watcher.checks(WATCH_EVENTS))
         {
+            let prefix = position.prefix;
             let mut position = Some(position);
             if timeout(limit, self.catch_up(&mut position)).await.is_err() {
-                let behind = self.world.watcher.applied(|applied| position?.behind(applied));
-                self.report((WATCH_EVENTS, behind.unwrap_or_else(|| "a watch does not start".to_owned())));
+                let behind = self.world.watcher.applied(|applied| position?.behind(applied).cloned());
+                let what = behind.map(|key| {
+                    statement!(
+                        "was resumed from its cursor, but never delivered the last write to {key}",
+                        key = Key(key)
+                    )
+                });
+                self.report_watch(prefix, what.unwrap_or_else(|| "does not start".into()));
             }
         }
         if self.has_overlapping_uses() {
@@ -138,6 +161,16 @@ impl Caller {
         }
     }
 
+    /// Describes the latest call without a result, when one is still running.
+    fn unreturned(&self) -> Statement {
+        let latest = self.record(|record| record.calls.iter().rposition(|call| call.end.is_none()));
+        let call = latest.map(|number| self.call_name(number));
+        statement!(
+            "a call of the transaction workload has not returned (the latest without a result: {call})",
+            call
+        )
+    }
+
     /// Stops the loss of this client's messages, so that the delays which it measures are the cluster's.
     fn use_reliable_links(&self) {
         let link = LinkConfig { loss: 0.0, duplicate: 0.0, reorder: 0.0, ..self.world.quiet_link() };
@@ -149,18 +182,21 @@ impl Caller {
 
     /// Checks a delay. An election or a message that is lost between nodes can prolong one attempt, so only the failure of all
     /// attempts is a violation. `attempt` gets its number.
-    pub(super) async fn check_repeatedly<F: Future<Output = Result<Option<Failure>, Unmeasured>>>(
+    pub(super) async fn check_repeatedly<F: Future<Output = Result<Option<Delay>, Unmeasured>>>(
         &self,
         oracle: &'static str,
         attempt: impl Fn(u64) -> F,
     ) {
         for number in 1..=ATTEMPTS {
-            let Ok(failure) = attempt(number).await else { return };
+            let Ok(delay) = attempt(number).await else { return };
             self.world.judged(oracle, 1);
-            let Some((violated, message)) = failure else { return };
-            self.note("client.result", &format!("attempt {number}: {message}"));
+            let Some(Delay { failure: (violated, message), traced }) = delay else { return };
+            self.note("client.result", &format!("attempt {number}: {traced}"));
             if number == ATTEMPTS {
-                self.report((violated, format!("{message}, in {ATTEMPTS} attempts without faults")));
+                self.report((
+                    violated,
+                    statement!("{message}, in each of {ATTEMPTS} attempts without faults", message),
+                ));
             }
         }
     }
@@ -181,14 +217,18 @@ impl Caller {
     }
 
     /// Waits until `problem` returns nothing.
-    async fn expect(&self, oracle: &'static str, limit: Duration, problem: impl Fn() -> Option<String>) {
+    async fn expect(&self, oracle: &'static str, limit: Duration, problem: impl Fn() -> Option<Statement>) {
         let until = self.now() + limit;
         self.world.judged(oracle, 1);
         while let Some(problem) = problem().filter(|_| self.world.watcher.checks(oracle)) {
             if self.now() >= until {
                 return self.report((
                     oracle,
-                    format!("{problem}, {} ms after the faults have stopped", limit.as_millis()),
+                    statement!(
+                        "{problem}, {time} after the faults have stopped",
+                        problem,
+                        time = wording::ms(limit)
+                    ),
                 ));
             }
             sleep(POLL_EVERY).await;
@@ -205,15 +245,20 @@ impl Caller {
                 applied.recorded_read.map_or(Ok(()), |index| {
                     Err((
                         RESOURCE_SESSIONS,
-                        format!(
-                            "entry {index} stored an idempotency record for a transaction that only reads"
+                        statement!(
+                            "entry {index} of a group stored an idempotency record for a transaction that \
+                             only reads, which needs none",
+                            index
                         ),
                     ))
                 }),
                 applied.overtaken.map_or(Ok(()), |lease| {
                     Err((
                         TXN_LOCKS_END,
-                        format!("lease {lease:016x} was next in the queue of a lock, but did not get it"),
+                        statement!(
+                            "the waiter with lease {lease:016x} was next in the queue of a lock, but did \
+                             not get it"
+                        ),
                     ))
                 }),
                 self.check_leases(&record, applied),
@@ -229,19 +274,28 @@ impl Caller {
 }
 
 /// Names a key whose lease no longer exists.
-fn without_lease(applied: &Applied) -> Option<String> {
+fn without_lease(applied: &Applied) -> Option<Bytes> {
     let is_gone = |lease| applied.leases.get(&lease).is_some_and(|life| life.removed.is_some());
     let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, changes.last()?)));
-    latest.find(|(_, last)| is_gone(last.written.lease)).map(|(key, _)| key.escape_ascii().to_string())
+    latest.find(|(_, last)| is_gone(last.written.lease)).map(|(key, _)| key.clone())
 }
 
 /// Names a lease or a key that has yet to expire.
-fn expiring(applied: &Applied) -> Option<String> {
+fn expiring(applied: &Applied) -> Option<Statement> {
     let lease = applied.leases.iter().find(|(_, life)| life.removed.is_none());
     let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
     let key = latest.find(|(_, state)| state.has_ttl || state.lease != 0);
-    let key = key.map(|(key, state)| format!("{} with {state:?} has not expired", key.escape_ascii()));
-    lease.map(|(id, _)| format!("lease {id:016x} still exists")).or(key)
+    let key = key.map(|(key, state)| {
+        statement!("{key} with {state} has not expired", key = Key(key), state = words::state(state))
+    });
+    lease
+        .map(|(id, life)| {
+            statement!(
+                "lease {id:016x} of shard {shard} has not expired or was not cleaned up",
+                shard = ShardId(life.shard)
+            )
+        })
+        .or(key)
 }
 
 /// Returns the history of the lists, without the calls that a loss has affected and the elements that it has removed.

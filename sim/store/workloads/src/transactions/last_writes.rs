@@ -11,6 +11,8 @@ use eraft_client::{Error, ErrorCode};
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{self as pb, Action};
+use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all, try_join_all};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -18,9 +20,10 @@ use madsim::time::{sleep, timeout};
 
 use super::inputs::{only, operation};
 use super::watches::Mode;
-use super::{Caller, Failure, Unmeasured};
+use super::{Caller, Delay, Unmeasured};
 use crate::net::Partition;
 use crate::observer::transactions::EXTRA;
+use crate::observer::wording;
 use crate::scenario::oracles::{LEASE_EXPIRES, WATCH_EVENTS, WATCH_LAST_WRITE};
 
 /// The number of keys of a run.
@@ -58,6 +61,27 @@ enum LastWrite {
     Lock,
     HandoverByRevocation,
     HandoverByDelete,
+}
+
+impl LastWrite {
+    fn description(self) -> &'static str {
+        match self {
+            Self::Put => "a put",
+            Self::Append => "an append",
+            Self::Delete => "a delete",
+            Self::CompareAndSet => "a compare-and-set",
+            Self::ConditionalDelete => "a conditional delete",
+            Self::Batch => "a batch of puts",
+            Self::Transaction => "a transaction",
+            Self::KeyExpiry => "the expiry of the key",
+            Self::KeyExpiryInIdleShard => "the expiry of the key in an idle shard",
+            Self::LeaseExpiry => "the expiry of its lease",
+            Self::Revocation => "the revocation of its lease",
+            Self::Lock => "the acquisition of a lock",
+            Self::HandoverByRevocation => "the handover of a lock after an unlock",
+            Self::HandoverByDelete => "the handover of a lock after a delete",
+        }
+    }
 }
 
 const LAST_WRITES: [LastWrite; 14] = {
@@ -144,7 +168,11 @@ impl Caller {
     }
 
     /// Returns the oracle and the name of a watch that does not deliver the present value of `key` in time.
-    async fn behind(&self, watches: &mut [Watch], key: &Bytes) -> Result<Option<Failure>, Unmeasured> {
+    async fn behind(
+        &self,
+        watches: &mut [Watch],
+        key: &Bytes,
+    ) -> Result<Option<(&'static str, String)>, Unmeasured> {
         let (value, until) = (self.latest(key).0, self.now() + PROMPTLY);
         for watch in watches {
             if timeout(until.saturating_sub(self.now()), watch.follow(|it| *it == value)).await.is_err() {
@@ -161,7 +189,7 @@ impl Caller {
         last.map(|change| (change.written.value, change.at)).unwrap_or_default()
     }
 
-    async fn follow_key(&self, attempt: u64, number: u64) -> Result<Option<Failure>, Unmeasured> {
+    async fn follow_key(&self, attempt: u64, number: u64) -> Result<Option<Delay>, Unmeasured> {
         let mut draw = self.world.draws.draw("last write", number, 0);
         let kind = *draw.pick(&LAST_WRITES).expect("there are kinds");
         let key = Bytes::from(format!("{EXTRA}{attempt}{number}/{}", draw.below(10)));
@@ -194,8 +222,19 @@ impl Caller {
             behind = self.behind(&mut watches, &key).await?.map(|watch| (watch, kind));
         }
         Ok(behind.map(|((oracle, name), kind)| {
-            let (key, ms) = (key.escape_ascii(), PROMPTLY.as_millis());
-            (oracle, format!("{name} did not deliver the last write to {key} ({kind:?}) within {ms} ms"))
+            let ms = PROMPTLY.as_millis();
+            let traced = format!(
+                "{name} did not deliver the last write to {} ({kind:?}) within {ms} ms",
+                key.escape_ascii()
+            );
+            let message = statement!(
+                "at {client}, which runs several watches at once, {name} did not deliver the last \
+                 write to {key} ({write}) within {ms} ms",
+                client = self.name(),
+                key = Key(&key),
+                write = kind.description()
+            );
+            Delay { failure: (oracle, message), traced }
         }))
     }
 
@@ -205,7 +244,7 @@ impl Caller {
         kind: LastWrite,
         key: &Bytes,
         draw: &mut Draw,
-    ) -> Result<Option<Failure>, Unmeasured> {
+    ) -> Result<Option<Delay>, Unmeasured> {
         let (store, put) = (&self.store, operation(Action::Put, key.clone()));
         self.note("client.call", &format!("last write to {}: {kind:?}", key.escape_ascii()));
         match kind {
@@ -280,11 +319,18 @@ impl Caller {
                 let (released, token) = join(release, store.acquire(key, &value, lease, 3 * PROMPTLY)).await;
                 released?;
                 if token?.is_none() || self.now() > self.latest(key).1 + PROMPTLY {
-                    let message = format!(
+                    let traced = format!(
                         "the waiter for {} did not get its lock in time ({kind:?})",
                         key.escape_ascii()
                     );
-                    return Ok(Some((WATCH_LAST_WRITE, message)));
+                    let message = statement!(
+                        "{client} waited for the lock {key}, and did not get it within {time} of {write}",
+                        client = self.name(),
+                        key = Key(key),
+                        time = wording::ms(PROMPTLY),
+                        write = kind.description()
+                    );
+                    return Ok(Some(Delay { failure: (WATCH_LAST_WRITE, message), traced }));
                 }
             }
         }
@@ -311,15 +357,22 @@ impl Caller {
         Ok(())
     }
 
-    async fn await_expiry(&self, key: &Bytes, within: Duration) -> Option<Failure> {
+    async fn await_expiry(&self, key: &Bytes, within: Duration) -> Option<Delay> {
         let expiry = async {
             while self.latest(key).0.is_some() {
                 sleep(PAUSE / 3).await;
             }
         };
-        let message =
+        timeout(within, expiry).await.err()?;
+        let traced =
             format!("{} has not expired {} ms after its put", key.escape_ascii(), within.as_millis());
-        timeout(within, expiry).await.err().map(|_| (LEASE_EXPIRES, message))
+        let message = statement!(
+            "{key} must have expired {time} after {client} put it, but still exists",
+            key = Key(key),
+            time = wording::ms(within),
+            client = self.name()
+        );
+        Some(Delay { failure: (LEASE_EXPIRES, message), traced })
     }
 
     /// Partitions this client from all nodes. Both kinds of watches must then end with a retryable error.
@@ -337,10 +390,21 @@ impl Caller {
         self.world.net.partition("watches", Partition::Isolate(Party::Client(self.number)));
         let end = async |Watch { name, mut values, .. }: Watch| {
             let ended = timeout(SILENCE_MAX, values.try_next()).await.ok();
-            let violation =
-                format!("{name} cannot reach any node, but gave {ended:?} within {SILENCE_MAX:?}");
-            let is_right = matches!(ended, Some(Err(error)) if error.is_retryable());
-            self.world.check(WATCH_LAST_WRITE, (!is_right).then_some(violation));
+            let wrong = match ended {
+                Some(Err(error)) if error.is_retryable() => None,
+                Some(Err(error)) => Some(format!("failed permanently: {error}")),
+                Some(Ok(_)) => Some("delivered a value or ended without an error".to_owned()),
+                None => Some(format!("stayed silent for {}", wording::ms(SILENCE_MAX))),
+            };
+            let violation = wrong.map(|what| {
+                statement!(
+                    "{client} is partitioned from all nodes, so {name} must end with a retryable error, but \
+                     it {what}",
+                    client = self.name()
+                )
+                .about(Key(&key))
+            });
+            self.world.verify(WATCH_LAST_WRITE, violation);
         };
         join_all(watches.into_iter().map(end)).await;
         self.world.net.heal("watches");

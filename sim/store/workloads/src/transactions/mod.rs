@@ -14,6 +14,7 @@
 //! | `fairness.rs` | sustained contention for a lock and for a key |
 //! | `last_writes.rs` | lets every kind of entry be the last one that touches a watched key |
 //! | `model.rs`, `expiry.rs` | check the recorded calls against the applied writes |
+//! | `words.rs` | describes calls and states in violations |
 //! | `finish.rs` | the end of a run |
 
 mod calls;
@@ -29,6 +30,7 @@ mod released_locks;
 mod retries;
 mod shared;
 mod watches;
+mod words;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -39,12 +41,15 @@ use bytes::Bytes;
 use eraft_client::{Client, Store};
 use eraft_env::link::Party;
 use eraft_proto::txn::{self as pb, step::Kind};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 use futures_util::future::select;
 use madsim::time::sleep;
 use tokio::sync::Notify;
 
 use crate::Clients;
-use crate::observer::calls::violation;
+use crate::observer::wording;
+
 use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{TXN_FAIRNESS, WATCH_LAST_WRITE};
 use crate::scenario::{Action, FaultKind};
@@ -124,7 +129,14 @@ struct Lease {
 }
 
 /// The violated oracle and a description.
-type Failure = (&'static str, String);
+type Failure = (&'static str, Statement);
+
+/// An attempt that has exceeded a bound on a delay. It is a violation only if all attempts do.
+struct Delay {
+    failure: Failure,
+    /// Its description in the trace, which enters the digest also if the run passes.
+    traced: String,
+}
 
 /// A call has failed, so a check has measured nothing. Other oracles check whether it was allowed to fail.
 struct Unmeasured;
@@ -274,9 +286,19 @@ impl Caller {
         self.world.time.elapsed()
     }
 
+    /// This client in a message.
+    fn name(&self) -> Statement {
+        statement!("{client}", client = wording::client(self.number))
+    }
+
+    /// The call with this number in a message.
+    fn call_name(&self, number: usize) -> Statement {
+        self.record(|record| words::call(number, &record.calls[number]))
+    }
+
     fn report(&self, (oracle, message): Failure) {
         if self.world.watcher.checks(oracle) {
-            self.world.watcher.violate(violation(oracle, message));
+            self.world.watcher.report(wording::breach(oracle, self.world.at_owner(message)));
         }
     }
 }

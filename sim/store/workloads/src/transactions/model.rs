@@ -9,15 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::statement;
 
 use super::calls::LEASE_OF_LOCK;
 use super::inputs::{GUARDED, MUTEX};
-use super::{Call, Failure, Outcome};
+use super::{Call, Failure, Outcome, words};
 use crate::observer::transactions::{Applied, Cause, Change, PREFIX, elements, writer_of};
+use crate::observer::wording;
 use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{TXN_SERIALIZABLE, VERSION_RISES};
-use crate::scenario::places;
-use crate::scene::command::transaction_words;
+
+/// The number of a key's states that a violation lists.
+const SHOWN_STATES_MAX: usize = 8;
 
 /// Changes, as their keys and numbers.
 type Changes = BTreeSet<(Bytes, usize)>;
@@ -78,10 +82,10 @@ impl Call {
         succeeded: bool,
         results: Option<&[KeyState]>,
         applied: &Applied,
-    ) -> Result<Changes, String> {
+    ) -> Result<Changes, Statement> {
         let (compares, branch) = (&self.transaction.compares, self.branch(succeeded));
         if results.is_some_and(|results| results.len() != branch.len()) {
-            return Err("it has another number of operations".to_owned());
+            return Err("that branch has another number of operations".into());
         }
         let keys: BTreeSet<&Bytes> =
             compares.iter().map(|it| &it.key).chain(branch.iter().map(|it| &it.key)).collect();
@@ -103,13 +107,25 @@ impl Call {
                 }
             }
             if !fits {
-                let states: Vec<_> = self.states(changes).map(|(_, change)| change.state()).collect();
                 let next = self.states(changes).last().and_then(|(number, _)| changes.get(number + 1));
-                let (key, next) = (key.escape_ascii(), next.map(Change::state));
-                return Err(format!("{key} had the states {states:?} during the call, and then {next:?}"));
+                let shown = self.states(changes).map(|(_, change)| change).take(SHOWN_STATES_MAX).chain(next);
+                let history = shown.map(|it| {
+                    statement!(
+                        "From {at}, {key} had {state}.",
+                        at = wording::ms(it.at),
+                        key = Key(key),
+                        state = words::state(&it.state())
+                    )
+                    .to_string()
+                });
+                let why = statement!(
+                    "no state that {key} had during the call explains that result and the key's next write",
+                    key = Key(key)
+                );
+                return Err(why.evidence(history));
             }
         }
-        if succeeded || may_fail { Ok(made) } else { Err("all its comparisons held".to_owned()) }
+        if succeeded || may_fail { Ok(made) } else { Err("all its comparisons held".into()) }
     }
 
     /// Executes the operations on `key` in the state `before`. Returns whether they write, or `None` if they contradict the
@@ -149,16 +165,22 @@ fn writes_value(branch: &[pb::Operation], key: &Bytes) -> bool {
 /// The part of txn.serializable that needs no order between keys.
 pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failure> {
     let (mut explained, mut deletions) = (Changes::new(), Vec::new());
+    let name = |number: usize| calls.get(number).map(|call| words::call(number, call));
     let is_affected = |call: usize| calls.get(call).is_some_and(|call| call.is_affected_by_loss(applied));
     for (number, call) in calls.iter().enumerate() {
         match &call.end {
             // A deletion does not name its call.
             _ if is_affected(number) => deletions.extend(call.possible_deletions(applied)),
-            Some((_, Outcome::Executed { succeeded, results })) => {
+            Some((_, outcome @ Outcome::Executed { succeeded, results })) => {
                 explained.extend(call.explain(*succeeded, Some(results), applied).map_err(|why| {
-                    let (client, words) = (places::client_name(call.client), transaction_words(&call.transaction));
-                    let branch = if *succeeded { "first" } else { "second" };
-                    (TXN_SERIALIZABLE, format!("call {number} of {client} ({words}) returned {results:?} from its {branch} branch, but {why}"))
+                    // The key that contradicts the result comes before the call's other keys.
+                    let message = statement!(
+                        "{call} returned {actual}, but {why}",
+                        why,
+                        call = words::call(number, call),
+                        actual = words::outcome(outcome)
+                    );
+                    (TXN_SERIALIZABLE, message)
                 })?);
             }
             Some(_) => {}
@@ -179,9 +201,11 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
     }
     for (key, changes) in &applied.keys {
         if let Some(Change { written, .. }) = changes.iter().find(|change| change.was_locked) {
-            let key = key.escape_ascii();
-            let message = format!(
-                "{key} got the state {written:?} between the prepare and the decision of another transaction"
+            let message = statement!(
+                "{key} was set to {actual} while another transaction had locked it, between that \
+                 transaction's prepare and its decision",
+                key = Key(key),
+                actual = words::state(written)
             );
             return Err((TXN_SERIALIZABLE, message));
         }
@@ -198,16 +222,23 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
                 }
                 // A waiter tries again with a new lease after an unknown outcome.
                 Some(call) if !writers.insert((call, (key == MUTEX).then_some(change.written.lease))) => {
-                    format!("for which call {call} was executed a second time")
+                    statement!("because {call} was executed a second time", call = name(call))
                 }
                 _ if explained.contains(&(key.clone(), number)) => continue,
-                Some(call) => format!("although call {call} was refused, or was not executed as a whole"),
-                None => "which no call explains".to_owned(),
+                Some(call) => statement!(
+                    "although {call} was rejected, or was not executed as a whole",
+                    call = name(call)
+                ),
+                None => "which no call explains".into(),
             };
-            return Err((
-                TXN_SERIALIZABLE,
-                format!("{} got the state {:?}, {what}", key.escape_ascii(), change.written),
-            ));
+            let message = statement!(
+                "{key} was set to {actual} at {at}, {what}",
+                key = Key(key),
+                actual = words::state(&change.written),
+                at = wording::ms(change.at),
+                what
+            );
+            return Err((TXN_SERIALIZABLE, message));
         }
     }
     let token = |change| {
@@ -224,8 +255,15 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
     if tokens.is_sorted() {
         return Ok(());
     }
-    let tokens: Vec<u64> = tokens.into_iter().map(|(_, token)| token).collect();
-    Err((TXN_SERIALIZABLE, format!("guarded writes were executed with the fencing tokens {tokens:?}")))
+    let descent = tokens.windows(2).find(|pair| pair[0] > pair[1]).expect("the tokens are not sorted");
+    let message = statement!(
+        "a guarded write to {key} was executed with the fencing token {actual}, after one with the higher \
+         token {higher}",
+        key = Key(GUARDED),
+        actual = descent[1].1,
+        higher = descent[0].1
+    );
+    Err((TXN_SERIALIZABLE, message))
 }
 
 fn last_writer(change: &Change) -> Option<usize> {
@@ -253,11 +291,17 @@ pub(super) fn check_versions(applied: &Applied, had_wrong_clock: bool) -> Result
                 // A prepared transaction has reserved its version. If its commit was lost, it writes the same state again.
                 None if is_redone(applied, key, number) => {}
                 None if (1..=highest).contains(&version) => {
-                    let key = key.escape_ascii();
-                    return Err((
-                        VERSION_RISES,
-                        format!("{key} had the version {highest}, and later {version}"),
-                    ));
+                    let at = changes[number].at;
+                    let has_lost = applied.losses.iter().any(|loss| loss.at <= at);
+                    let when = if has_lost { ", after a forced recovery or a loss of disks" } else { "" };
+                    let message = statement!(
+                        "{key} had version {highest}, and got version {actual} at {at}{when}; versions \
+                         must only rise",
+                        key = Key(key),
+                        actual = version,
+                        at = wording::ms(at)
+                    );
+                    return Err((VERSION_RISES, message));
                 }
                 _ => highest = highest.max(version),
             }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use eraft_client::store::CallOptions;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use eraft_sim_pure::diagnosis::Key;
+use eraft_sim_pure::statement;
 use futures_util::future::{join, join_all};
 use madsim::time::{sleep, timeout};
 
@@ -72,8 +74,13 @@ impl Caller {
                 self.world.judged(TXN_LOCKS_END, 1);
                 if turns.load(Relaxed) > TURNS_MAX * self.lock_contenders() {
                     let turns = turns.load(Relaxed);
-                    let message = format!(
-                        "a client of release 0.1.3 has waited for a lock while its queue had {turns} turns"
+                    let message = statement!(
+                        "{client} waits for the lock {key} outside its queue, as release 0.1.3 does, and \
+                         has not got it while the queue had {actual} turns; the limit is {expected}",
+                        client = self.name(),
+                        key = Key(MUTEX),
+                        actual = turns,
+                        expected = TURNS_MAX * self.lock_contenders()
                     );
                     self.report((TXN_LOCKS_END, message));
                 }

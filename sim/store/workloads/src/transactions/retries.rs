@@ -13,7 +13,7 @@ use futures_util::future::{join, join_all};
 use madsim::time::sleep;
 
 use super::calls::outcome_of;
-use super::{Call, Caller, Outcome, inputs};
+use super::{Call, Caller, Outcome, inputs, words};
 use crate::scenario::oracles::TXN_SERIALIZABLE;
 
 /// The longest delay of the second of two concurrent attempts.
@@ -66,7 +66,7 @@ impl Caller {
                 });
                 if first != second && !is_affected && !is_read_only(&transaction) {
                     let message =
-                        format!("call {call} returned {first:?}, but its concurrent repetition {second:?}");
+                        words::repeated(self.call_name(call), "a concurrent repetition", &first, &Ok(second));
                     self.report((TXN_SERIALIZABLE, message));
                 }
                 first
@@ -114,15 +114,15 @@ impl Caller {
                 Err(ErrorCode::IdempotencyKeyReused) => is_changed,
                 Err(code) => *code != ErrorCode::LeaseNotFound,
             };
-            if !is_right {
-                let what = if is_changed {
-                    "another transaction with its idempotency key"
+            if let Some(first) = first.filter(|_| !is_right) {
+                let repetition = if is_changed {
+                    "a different transaction, which must be rejected,"
                 } else {
-                    "its late repetition"
+                    "a late repetition"
                 };
                 self.report((
                     TXN_SERIALIZABLE,
-                    format!("call {number} returned {first:?}, but {what} {second:?}"),
+                    words::repeated(self.call_name(number), repetition, &first, &second),
                 ));
             }
         };

@@ -9,14 +9,17 @@ use eraft_base::types::NodeId;
 use eraft_client::store::{self, Cursor};
 use eraft_client::{Error, ErrorCode};
 use eraft_proto::txn::Event;
+use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{MUTEX, REGISTERS};
-use super::{Caller, Failure};
+use super::{Caller, words};
 use crate::observer::transactions::{Applied, LISTS, PREFIX, SHARED};
+use crate::reference::transaction::KeyState;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::WATCH_EVENTS;
 use crate::world::Phase;
@@ -50,7 +53,7 @@ pub(super) enum Mode {
 /// A cursor, and what has to follow it.
 #[derive(Clone)]
 pub(super) struct Position {
-    prefix: &'static str,
+    pub(super) prefix: &'static str,
     cursor: Cursor,
     begun: Duration,
     /// For each key, the numbers of the changes that may come next. There are several until the key's first event, if the key
@@ -79,12 +82,21 @@ impl Position {
         }
     }
 
-    fn advance(&mut self, event: &Event, applied: &Applied) -> Result<(), Failure> {
+    /// The error says what is wrong with `event`, as the predicate of a sentence about the watch.
+    fn advance(&mut self, event: &Event, applied: &Applied) -> Result<(), Statement> {
         let (prefix, changes) = (self.prefix, applied.changes(&event.key));
-        let failure =
-            |what: String| (WATCH_EVENTS, format!("a watch of {prefix} delivered {event:?}, {what}"));
+        let failure = |what: Statement| {
+            let Event { value, version, .. } = event.clone();
+            let delivered = KeyState { value, version, created: version, ..KeyState::default() };
+            statement!(
+                "delivered {actual} for {key}, {what}",
+                actual = words::state(&delivered),
+                key = Key(&event.key),
+                what
+            )
+        };
         if !event.key.starts_with(prefix.as_bytes()) {
-            return Err(failure("which is not under its prefix".to_owned()));
+            return Err(failure("which is not under its prefix".into()));
         }
         let mut due = self.due(&event.key, applied);
         // A lost deletion and a later one can look alike.
@@ -92,8 +104,11 @@ impl Position {
             due.iter().filter(|number| describes(event, applied, **number)).map(|it| it + 1).collect();
         if next.is_empty() {
             return Err(failure(match due.pop_last().and_then(|number| changes.get(number)) {
-                Some(due) => format!("but the key's next state was {:?}", due.written),
-                None => "but the key has no further write".to_owned(),
+                Some(due) => statement!(
+                    "but the key's next write was {expected}; a watch must deliver every write, in order",
+                    expected = words::state(&due.written)
+                ),
+                None => "but the key has no further write".into(),
             }));
         }
         self.next.insert(event.key.clone(), next);
@@ -113,10 +128,10 @@ impl Position {
     }
 
     /// Returns a key with a write that has not been delivered.
-    pub(super) fn behind(&self, applied: &Applied) -> Option<String> {
+    pub(super) fn behind<'a>(&self, applied: &'a Applied) -> Option<&'a Bytes> {
         let mut watched = applied.keys.iter().filter(|(key, _)| key.starts_with(self.prefix.as_bytes()));
         let (key, _) = watched.find(|(key, changes)| !self.due(key, applied).contains(&changes.len()))?;
-        Some(format!("a watch of {} has not delivered the last write to {}", self.prefix, key.escape_ascii()))
+        Some(key)
     }
 }
 
@@ -262,10 +277,21 @@ impl Caller {
             match is_behind {
                 Ok(false) if mode == Mode::CatchUp => break,
                 Ok(_) => {}
-                Err(failure) => self.report(failure),
+                Err(what) => self.report_watch(prefix, what),
             }
         }
         Ok(())
+    }
+
+    /// Reports `what` this client's watch of `prefix` has done.
+    pub(super) fn report_watch(&self, prefix: &str, what: Statement) {
+        let message = statement!(
+            "the watch of {client} on the prefix {prefix} {what}",
+            client = self.name(),
+            prefix = Value(Some(prefix)),
+            what
+        );
+        self.report((WATCH_EVENTS, message));
     }
 
     /// Events can only be gone if the watched history has overflowed since the cursor of `position`, or if the watch has begun
@@ -280,10 +306,10 @@ impl Caller {
             })
         };
         if error.code() == ErrorCode::EventsGone && !position.is_some_and(is_explained) {
-            self.report((
-                WATCH_EVENTS,
-                format!("a watch of {prefix} has lost its events, although no history has overflowed"),
-            ));
+            self.report_watch(
+                prefix,
+                "failed because its events are gone, although no event history has overflowed".into(),
+            );
         }
     }
 }

@@ -13,9 +13,12 @@ use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft_raft::{Entry, Input, Timer};
+use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::statement;
 
 use super::Watcher;
 use super::reference::{Applied, Served, Sizes};
+use crate::observer::wording;
 use crate::outcome::Violation;
 use crate::reference::{Changes, Reply};
 use crate::scenario::Cluster;
@@ -111,7 +114,7 @@ impl Calls {
         node: NodeId,
         event: &Event<'_>,
         applied: Option<Applied>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let (place, now) = (Place::of(node), self.now());
         match event {
             Event::Stepped { input, raft, .. } => {
@@ -128,7 +131,7 @@ impl Calls {
                         .into_iter()
                         .for_each(|(shard, position, written)| self.written((shard, position), written));
                     self.sizes.insert((place, entry.index), sizes);
-                    served.map_or(Ok(()), |served| self.served(place, entry, served))?;
+                    served.map_or(Ok(()), |served| self.served(node, entry, served))?;
                 }
                 self.quota.resized(node, self.sizes_at(place, entry.index).user_bytes);
             }
@@ -143,7 +146,7 @@ impl Calls {
         }
     }
 
-    fn served(&mut self, place: Place, entry: &Entry, served: Served) -> Result<(), Violation> {
+    fn served(&mut self, node: NodeId, entry: &Entry, served: Served) -> Result<(), Breach> {
         let Served { shard, position, command, reply, written } = served;
         self.written((shard, position), written);
         if let Reply::Refused(reason) = reply {
@@ -165,16 +168,35 @@ impl Calls {
         if let Some(limits) = command.limits.filter(|limits| !self.limits.contains(limits))
             && session.0 != DIRECT_SESSION
         {
-            let message =
-                format!("the command at index {} has limits that no node has: {limits:?}", entry.index);
-            return Err(violation(API_REFUSAL, message));
+            let message = statement!(
+                "{node} applies entry {index}, whose command carries other limits than the nodes are \
+                 configured with",
+                node,
+                index = entry.index
+            );
+            let carried = format!(
+                "The command allows keys of {} bytes, values of {} bytes, {} sessions with a window of {}, \
+                 and an idle time of {} ms and {} entries.",
+                limits.key_bytes_max,
+                limits.value_bytes_max,
+                limits.sessions_max,
+                limits.session_window,
+                limits.session_idle_ms,
+                limits.session_idle_entries
+            );
+            return Err(wording::breach(API_REFUSAL, message.evidence([carried])));
         }
         self.replies.entry(session).or_default().push((execute.map(|it| it.sequence), reply.clone()));
         let operation = execute.and_then(|execute| execute.mutation.as_ref()?.operation.as_ref());
         let (Some(execute), Some(operation)) = (execute, operation) else { return Ok(()) };
         let result = if let Reply::Executed(result) = &reply { Some(result) } else { None };
         let counted = self.writes.applied(execute, operation, result, self.now);
-        counted.map_err(|message| violation(API_WRITE, format!("at index {}, {message}", entry.index)))?;
+        counted.map_err(|why| {
+            wording::breach(
+                API_WRITE,
+                statement!("{node} applies entry {index}: {why}", node, index = entry.index, why),
+            )
+        })?;
         // A full group admits retries and redirects, which execute nothing.
         let is_executed = result.is_some_and(|result| {
             result.index == position && result.result != Some(Did::IdempotencyKeyReused(true))
@@ -183,14 +205,16 @@ impl Calls {
             .writes
             .begun(operation)
             .filter(|_| is_executed && grows(operation) && session.0 != DIRECT_SESSION);
-        match begun.and_then(|begun| self.quota.full_leader(place, entry.term, begun)) {
+        match begun.and_then(|begun| self.quota.full_leader(Place::of(node), entry.term, begun)) {
             Some(leader) => {
-                let message = format!(
-                    "{} accepted {} although it had reached its quota",
-                    places::name(leader),
-                    describe(operation)
+                let message = statement!(
+                    "the leader {leader} accepts {write} as entry {index}, although its group has reached \
+                     its quota",
+                    leader,
+                    write = wording::mutation(operation),
+                    index = entry.index
                 );
-                Err(violation(API_REFUSAL, message))
+                Err(wording::breach(API_REFUSAL, message))
             }
             None => Ok(()),
         }
@@ -233,8 +257,16 @@ impl Calls {
             return Ok(());
         }
         Err(format!(
-            "reports {} bytes, {} keys and {} sessions at index {applied}, but the log adds up to {}, {} and {}",
-            status.bytes, status.keys, status.sessions, at.bytes, at.keys, at.sessions
+            "reports {} bytes ({} of them user data), {} keys and {} sessions at applied index {applied}, \
+             but its log adds up to {} bytes ({}), {} keys and {} sessions",
+            status.bytes,
+            status.user_bytes,
+            status.keys,
+            status.sessions,
+            at.bytes,
+            at.user_bytes,
+            at.keys,
+            at.sessions
         ))
     }
 }
@@ -246,7 +278,7 @@ pub fn violation(oracle: &str, message: String) -> Violation {
     Violation { oracle: oracle.to_owned(), fingerprint: oracle.to_owned(), message }
 }
 
-/// Describes `operation` for messages and traces.
+/// Describes `operation` for traces.
 #[doc(hidden)]
 pub fn describe(operation: &Operation) -> String {
     match operation {
@@ -319,12 +351,12 @@ impl Watcher {
 
 impl super::State {
     /// Checks `event` against the reference model, and records it for API clients.
-    pub(super) fn check_reference(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
+    pub(super) fn check_reference(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
         let Some(reference) = &mut self.reference else { return Ok(()) };
         // The calls cannot be checked without the model, so its violation ends the run even if the scenario skips it.
         let applied = reference.observe(node, event)?;
         match self.calls.as_mut().map(|calls| calls.observe(node, event, applied)) {
-            Some(Err(violation)) if self.checks.contains(&violation.oracle) => Err(violation),
+            Some(Err(breach)) if self.checks.contains(&breach.violation.oracle) => Err(breach),
             _ => Ok(()),
         }
     }

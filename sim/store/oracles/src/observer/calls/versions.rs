@@ -11,8 +11,13 @@ use bytes::Bytes;
 use eraft_base::types::ShardId;
 use eraft_client::Page;
 use eraft_machine::ctrler::shard_of;
+use eraft_sim_pure::diagnosis::{Diagnosis, Key, Mention, Statement, Value};
+use eraft_sim_pure::statement;
 
 use super::Moment;
+
+/// The number of pairs of a page that a violation lists.
+const SHOWN_PAIRS_MAX: usize = 10;
 
 /// The keys that a read has asked for.
 #[derive(Clone, Debug)]
@@ -40,6 +45,19 @@ impl fmt::Display for Range {
         self.after.iter().try_for_each(|after| write!(f, " after {after:?}"))?;
         self.shard.iter().try_for_each(|shard| write!(f, " in shard {shard}"))?;
         if self.limit == usize::MAX { Ok(()) } else { write!(f, " with limit {}", self.limit) }
+    }
+}
+
+/// `the scan of prefix "a" after "ab"`.
+impl Mention for Range {
+    fn mention(&self, diagnosis: &mut Diagnosis) -> String {
+        let mut text = format!("the scan of prefix {}", Value(Some(&self.prefix)).mention(diagnosis));
+        text.extend(
+            self.after.as_ref().map(|after| format!(" after {}", Value(Some(after)).mention(diagnosis))),
+        );
+        text.extend(self.shard.map(|shard| format!(" in shard {}", shard.mention(diagnosis))));
+        text.extend((self.limit != usize::MAX).then(|| format!(" with limit {}", self.limit)));
+        text
     }
 }
 
@@ -103,13 +121,14 @@ impl Versions {
         key: &Bytes,
         value: Option<&Bytes>,
         window: &RangeInclusive<Moment>,
-    ) -> Result<Moment, String> {
+    ) -> Result<Moment, Statement> {
         self.find(&[(key, value)], window).ok_or_else(|| {
-            let shown =
-                |value: Option<&Bytes>| value.map_or("missing".to_owned(), |value| format!("{value:?}"));
-            let (value, due) = (shown(value), shown(self.value(key, *window.start())));
-            format!(
-                "found {key:?} {value}, which it was at no permitted time; it was {due} at the earliest one"
+            statement!(
+                "returned {actual} for {key}, which the key did not have at any time that the read may \
+                 reflect; at the earliest such time it had {expected}",
+                actual = Value(value),
+                key = Key(key),
+                expected = Value(self.value(key, *window.start()))
             )
         })
     }
@@ -122,7 +141,7 @@ impl Versions {
         page: &Page,
         atomic: Atomic,
         window: &RangeInclusive<Moment>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let (pairs, more) = (&page.pairs, page.more);
         let is_in_range = |key: &Bytes| {
             key.starts_with(&range.prefix)
@@ -130,13 +149,20 @@ impl Versions {
                 && range.shard.is_none_or(|shard| shard_of(key, self.shards) == shard)
         };
         if let Some([(first, _), (second, _)]) = pairs.windows(2).find(|two| two[0].0 >= two[1].0) {
-            return Err(format!("returned {second:?} after {first:?}"));
+            return Err(statement!(
+                "returned {second} after {first}, but keys must ascend",
+                second = Key(second),
+                first = Key(first)
+            ));
         }
         if let Some((key, _)) = pairs.iter().find(|(key, _)| !is_in_range(key)) {
-            return Err(format!("returned {key:?}, which is outside the range"));
+            return Err(statement!("returned {key}, which is outside the range", key = Key(key)));
         }
         if pairs.len() > range.limit || (more && pairs.is_empty()) {
-            return Err(format!("returned {} pairs, with `more` set to {more}", pairs.len()));
+            return Err(statement!(
+                "returned a page of {actual} pairs, with `more` set to {more}",
+                actual = pairs.len()
+            ));
         }
         let is_covered =
             |key: &&Bytes| is_in_range(key) && (!more || pairs.last().is_some_and(|last| **key <= last.0));
@@ -148,9 +174,15 @@ impl Versions {
             shards.entry(shard_of(key, self.shards)).or_default().push((key, value));
         }
         match (atomic, shards.iter().find(|(_, read)| self.find(read, window).is_none())) {
-            (Atomic::Shard, Some((shard, _))) => Err(format!(
-                "returned values of shard {shard} that did not exist at the same time: {pairs:?}"
-            )),
+            (Atomic::Shard, Some((shard, read))) => {
+                let pair = |(key, value): &(&Bytes, Option<&Bytes>)| {
+                    statement!("The page has {value} for {key}.", value = Value(*value), key = Key(key))
+                        .to_string()
+                };
+                let message =
+                    statement!("returned values of shard {shard} that never existed at the same time", shard);
+                Err(message.evidence(read.iter().take(SHOWN_PAIRS_MAX).map(pair)))
+            }
             _ => Ok(()),
         }
     }

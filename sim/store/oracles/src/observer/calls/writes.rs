@@ -8,8 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{ClientId, Execute, MutationResult};
+use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::statement;
 
-use super::{Moment, describe};
+use super::Moment;
+use crate::observer::wording;
 
 /// A session's ID.
 #[doc(hidden)]
@@ -82,24 +85,29 @@ impl Writes {
         operation: &Operation,
         result: Option<&MutationResult>,
         now: Moment,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let (session, bytes) = (session_id(execute.client), encoded(operation));
         let number = (session, execute.sequence);
-        let name = || format!("request {} of session {:016x}{:016x}", number.1, session.0, session.1);
+        let sequence = execute.sequence;
         if *self.numbers.entry(number).or_insert_with(|| bytes.clone()) != bytes {
-            return Err(format!(
-                "{} was sent with two different mutations, the second being {}",
-                name(),
-                describe(operation)
+            return Err(statement!(
+                "request {sequence} of one session was sent with two different mutations; the second is \
+                 {write}",
+                write = wording::mutation(operation)
             ));
         }
         let (Some(result), Some(mutation)) = (result, self.mutations.get_mut(&bytes)) else { return Ok(()) };
         mutation.unclaimed.push((now, session, result.clone()));
         if !self.executed.insert(number) {
-            return Err(format!("{} was executed twice: {}", name(), describe(operation)));
+            return Err(statement!(
+                "{write}, request {sequence} of its session, was executed twice",
+                write = wording::mutation(operation)
+            ));
         }
         mutation.executions += usize::from(!matches!(result.result, Some(Did::Refused(_))));
-        mutation.check_count().map_err(|excess| format!("{} {excess}", describe(operation)))
+        mutation
+            .check_count()
+            .map_err(|excess| statement!("{write} {excess}", write = wording::mutation(operation), excess))
     }
 
     /// Checks a call that has returned the result `did`. Returns the session of its execution.
@@ -109,21 +117,27 @@ impl Writes {
         operation: &Operation,
         begun: Moment,
         did: &Did,
-    ) -> Result<SessionId, String> {
+    ) -> Result<SessionId, Statement> {
         let unclaimed = &mut self.mutations.entry(encoded(operation)).or_default().unclaimed;
         let fits = |result: &MutationResult| result.result.as_ref() == Some(did);
         match unclaimed.iter().position(|(moment, _, result)| *moment > begun && fits(result)) {
             Some(found) => Ok(unclaimed.remove(found).1),
             None => {
-                let results: Vec<_> = unclaimed.iter().filter(|it| it.0 > begun).map(|it| &it.2).collect();
-                Err(format!("returned {did:?}, but the results in the log during the call are {results:?}"))
+                let during_call = unclaimed.iter().filter(|it| it.0 > begun);
+                let results: Vec<_> = during_call.map(|it| wording::result(it.2.result.as_ref())).collect();
+                Err(statement!(
+                    "returned {actual}, but the results of its executions in the log during the call are: \
+                     {expected}",
+                    actual = wording::result(Some(did)),
+                    expected = results
+                ))
             }
         }
     }
 
     /// Checks a call that was reported as not executed.
     #[doc(hidden)]
-    pub fn refused(&mut self, operation: &Operation) -> Result<(), String> {
+    pub fn refused(&mut self, operation: &Operation) -> Result<(), Statement> {
         let mutation = self.mutations.entry(encoded(operation)).or_default();
         mutation.calls = mutation.calls.saturating_sub(1);
         mutation.check_count()
@@ -139,11 +153,13 @@ impl Writes {
 }
 
 impl Mutation {
-    fn check_count(&self) -> Result<(), String> {
+    fn check_count(&self) -> Result<(), Statement> {
         let Self { calls, executions, .. } = self;
         match executions > calls {
-            true => Err(format!(
-                "has more executions in the log ({executions}) than calls that were not refused ({calls})"
+            true => Err(statement!(
+                "has more executions in the log ({actual}) than calls that were not rejected ({expected})",
+                actual = executions,
+                expected = calls
             )),
             false => Ok(()),
         }
@@ -160,7 +176,7 @@ mod tests {
         Operation::Delete(Delete { key: key.into() })
     }
 
-    fn execute(writes: &mut Writes, sequence: u64, key: &'static str, now: Moment) -> Result<(), String> {
+    fn execute(writes: &mut Writes, sequence: u64, key: &'static str, now: Moment) -> Result<(), Statement> {
         let result = MutationResult { result: Some(Did::Done(true)), index: now };
         writes.applied(&Execute { sequence, ..Execute::default() }, &delete(key), Some(&result), now)
     }
@@ -176,9 +192,9 @@ mod tests {
         assert!(!acknowledge(3, Did::Done(true)), "executed before the call");
         assert!(acknowledge(1, Did::Done(true)));
         assert!(!acknowledge(1, Did::Done(true)), "one execution for two calls");
-        assert!(execute(&mut writes, 1, "a", 4).unwrap_err().contains("executed twice"));
+        assert!(execute(&mut writes, 1, "a", 4).unwrap_err().text().contains("executed twice"));
         assert!(execute(&mut writes, 2, "a", 5).is_err(), "repeated under another number");
-        assert!(execute(&mut writes, 1, "b", 6).unwrap_err().contains("two different mutations"));
+        assert!(execute(&mut writes, 1, "b", 6).unwrap_err().text().contains("two different mutations"));
         writes.refused(&delete("b")).unwrap();
         assert!(execute(&mut writes, 3, "b", 7).is_err(), "executed after a refusal");
         execute(&mut writes, 4, "c", 8).unwrap();

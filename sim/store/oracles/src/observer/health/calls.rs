@@ -7,9 +7,12 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_client::Outcome;
 use eraft_env::link::Party;
 use eraft_machine::kv::change_hash;
+use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::statement;
 
 use super::clients::{Group, Ticket, Via};
-use super::{AVAILABILITY_CLIENTS, State, Violation, Watcher, places};
+use super::{AVAILABILITY_CLIENTS, State, Watcher};
+use crate::observer::wording;
 
 /// The time in which a lock ends whose transaction is not in doubt: the wait for its coordinator, and two attempts that time out.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(4_500);
@@ -129,15 +132,16 @@ impl Watcher {
         let Some((leader, bound)) = allowed.filter(|_| self.checks(AVAILABILITY_CLIENTS)) else { return };
         let Ticket { client, started, .. } = call.tickets[0];
         let Err(what) = check(outcome, now - started, bound) else { return };
-        let message = format!(
-            "{}: an operation on {} {what} although the leader {} and its majority were healthy; it took {} ms, and the settings allow {} ms",
-            places::client_name(client),
-            call.key.escape_ascii(),
-            places::name(leader),
-            (now - started).as_millis(),
-            bound.as_millis()
+        let message = statement!(
+            "the call of {client} on {key} {what} although the leader {leader} and its majority were \
+             healthy; it took {actual}, and the settings allow {expected}",
+            client = wording::client(client),
+            key = Key(&call.key),
+            leader,
+            actual = wording::ms(now - started),
+            expected = wording::ms(bound)
         );
-        self.violate(Violation::new(AVAILABILITY_CLIENTS, message));
+        self.report(Breach::new(AVAILABILITY_CLIENTS, message));
     }
 
     /// Like [`Self::call_started`], for a write to one key.

@@ -8,11 +8,11 @@ use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
 use eraft_env::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Log};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 
 use super::usage::Usage;
-use crate::outcome::Violation;
 use crate::scenario::oracles::RESOURCE_LOG;
-use crate::scenario::places::name;
 use crate::schedule::Configuration;
 
 /// A long compaction takes several log writes, so the log may exceed its limit after this many flushes in a row.
@@ -55,12 +55,7 @@ impl Compaction {
         }
     }
 
-    pub(super) fn observe(
-        &mut self,
-        node: NodeId,
-        event: &Event<'_>,
-        usage: &Usage,
-    ) -> Result<(), Violation> {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>, usage: &Usage) -> Result<(), Breach> {
         match event {
             Event::Opened { raft, .. } => {
                 let log = raft.log();
@@ -73,7 +68,7 @@ impl Compaction {
                 let is_compaction = matches!(input, Some(Input::Compact { .. }));
                 return self
                     .stepped(node, is_compaction, effects, raft.log(), usage)
-                    .map_err(|what| Violation::new(RESOURCE_LOG, format!("{} {what}", name(node))));
+                    .map_err(|what| Breach::new(RESOURCE_LOG, statement!("{node} {what}", node, what)));
             }
             _ => {}
         }
@@ -87,7 +82,7 @@ impl Compaction {
         effects: &[Effect],
         log: &Log,
         usage: &Usage,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let (watched, bytes_max) = (self.logs.entry(node).or_default(), self.bytes_max);
         for effect in effects {
             if let Effect::Persist(persist) = effect {
@@ -104,9 +99,11 @@ impl Compaction {
             && !may_delete_more
             && log.bytes() + watched.largest_entry <= bytes_max / 2
         {
-            return Err(format!(
-                "compacted its log to {} bytes, less than half of the limit {bytes_max}",
-                log.bytes()
+            return Err(statement!(
+                "compacted its log to {actual} bytes, but must retain about {expected}, half of its size \
+                 limit",
+                actual = log.bytes(),
+                expected = bytes_max / 2
             ));
         }
         if watched.is_batched && deleted > 0 {
@@ -122,9 +119,11 @@ impl Compaction {
         let is_excessive = log.bytes() > limit && flushed() > limit;
         watched.excessive_flushes = if is_excessive { watched.excessive_flushes + 1 } else { 0 };
         if watched.excessive_flushes > EXCESSIVE_FLUSHES_MAX {
-            return Err(format!(
-                "keeps {} bytes of flushed entries in its log; the limit is {limit}",
-                flushed()
+            return Err(statement!(
+                "does not compact its log: it keeps {actual} bytes of entries that its durable state \
+                 covers, and the size limit is {expected}",
+                actual = flushed(),
+                expected = limit
             ));
         }
         Ok(())
@@ -159,7 +158,7 @@ mod tests {
         assert!((0..9).all(|_| flush(Usage { has_sent_snapshot: true, ..usage }).is_ok()));
         assert!((0..9).all(|_| flush(Usage { flushed: Index(10), ..usage }).is_ok()));
         let error = (0..9).find_map(|_| flush(usage).err()).expect("resource.log is violated");
-        assert!(error.contains("keeps 2000 bytes"), "{error}");
+        assert!(error.text().contains("keeps 2000 bytes"), "{error}");
     }
 
     #[test]
@@ -168,6 +167,12 @@ mod tests {
         log.compact(Index(15));
         assert_eq!(compaction.stepped(NodeId(1), true, &[], &log, &usage), Ok(()));
         log.compact(Index(16));
-        assert!(compaction.stepped(NodeId(1), true, &[], &log, &usage).unwrap_err().contains("to 400 bytes"));
+        assert!(
+            compaction
+                .stepped(NodeId(1), true, &[], &log, &usage)
+                .unwrap_err()
+                .text()
+                .contains("to 400 bytes")
+        );
     }
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Raft, Role};
+use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
 use super::disturbances::Disturbances;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::AVAILABILITY_FAILOVER;
-use crate::scenario::places::{Place, name};
+use crate::scenario::places::Place;
 
 /// The exit of a leader that its group could replace.
 #[derive(Clone, Copy, Debug)]
@@ -71,17 +73,20 @@ impl Failovers {
         now: Duration,
         raft: &Raft,
         disturbances: &Disturbances,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         self.expected.take_if(|expected| !disturbances.is_quiet_since(expected.mark, now));
         let Some(Expected { exit, allowed, .. }) = self.expected else { return Ok(()) };
         if now > exit.at + allowed {
             self.expected = None;
-            let (leader, term, ms) = (name(exit.leader), exit.term, allowed.as_millis());
-            let message = format!(
-                "{leader}, the leader of term {term}, was killed in a healthy group, and no successor has committed an \
-                 entry within {ms} ms"
+            let message = statement!(
+                "{leader}, the leader of term {term}, was killed in a healthy group, and no successor has \
+                 committed an entry within {expected}; followers whose connections are refused must not \
+                 wait for an election timeout",
+                leader = exit.leader,
+                term = exit.term,
+                expected = wording::ms(allowed)
             );
-            return Err(Violation::new(AVAILABILITY_FAILOVER, message));
+            return Err(Breach::new(AVAILABILITY_FAILOVER, message));
         }
         let has_committed = matches!(raft.role(), Role::Leader(leader) if raft.commit() >= leader.opened_at);
         if has_committed && raft.hard().term > exit.term && Place::of(raft.id()) == Place::of(exit.leader) {

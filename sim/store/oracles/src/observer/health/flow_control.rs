@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Config, Effect, Entry, Input, Leader, Message, Raft, Refusal, Role};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 
-use crate::outcome::Violation;
 use crate::scenario::oracles::RESOURCE_FLOW_CONTROL;
-use crate::scenario::places::name;
 
 /// The consecutive AppendEntries requests to one follower that it has not acknowledged: their last index and their size.
 type Window = VecDeque<(Index, usize)>;
@@ -21,15 +21,13 @@ pub(super) struct FlowControl {
 }
 
 impl FlowControl {
-    pub(super) fn stepped(
-        &mut self,
-        input: &Input,
-        effects: &[Effect],
-        raft: &Raft,
-    ) -> Result<(), Violation> {
+    pub(super) fn stepped(&mut self, input: &Input, effects: &[Effect], raft: &Raft) -> Result<(), Breach> {
         let Role::Leader(leader) = raft.role() else { return Ok(()) };
         self.check(input, effects, raft, leader).map_err(|what| {
-            Violation::new(RESOURCE_FLOW_CONTROL, format!("the leader {} {what}", name(raft.id())))
+            Breach::new(
+                RESOURCE_FLOW_CONTROL,
+                statement!("the leader {leader} {what}", leader = raft.id(), what),
+            )
         })
     }
 
@@ -39,7 +37,7 @@ impl FlowControl {
         effects: &[Effect],
         raft: &Raft,
         leader: &Leader,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let (term, windows) = self.windows.entry(raft.id()).or_default();
         if *term != raft.hard().term {
             *term = raft.hard().term;
@@ -64,16 +62,16 @@ impl FlowControl {
                 Effect::Send { to, message: Message { body: Body::Append { entries, .. }, .. }, .. } => {
                     self.judged += 1;
                     check_append(windows.entry(*to).or_default(), entries, raft.config())
-                        .map_err(|what| format!("sent {} {what}", name(*to)))?;
+                        .map_err(|what| statement!("sent {to} {what}", to, what))?;
                 }
                 Effect::SendSnapshot { to, .. } => check_snapshot(*to, input, raft, leader)?,
                 _ => {}
             }
         }
         if raft.applying() == raft.log().last().index && leader.uncommitted_bytes > 0 {
-            return Err(format!(
-                "counts {} bytes as uncommitted after applying its whole log",
-                leader.uncommitted_bytes
+            return Err(statement!(
+                "counts {actual} bytes as uncommitted after applying its whole log",
+                actual = leader.uncommitted_bytes
             ));
         }
         Ok(())
@@ -81,15 +79,23 @@ impl FlowControl {
 }
 
 /// Adds an AppendEntries request to `window`. The error describes a request that exceeds a limit.
-fn check_append(window: &mut Window, entries: &[Entry], config: &Config) -> Result<(), String> {
+fn check_append(window: &mut Window, entries: &[Entry], config: &Config) -> Result<(), Statement> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
     let bytes: usize = entries.iter().map(Entry::bytes).sum();
     let Config { append_entries_max, append_bytes_max, window: limit, .. } = *config;
     if entries.len() > append_entries_max {
-        return Err(format!("{} entries in one request; the limit is {append_entries_max}", entries.len()));
+        return Err(statement!(
+            "{actual} entries in one AppendEntries request; the limit is {expected}",
+            actual = entries.len(),
+            expected = append_entries_max
+        ));
     }
     if bytes > append_bytes_max && entries.len() > 1 {
-        return Err(format!("{bytes} bytes in one request; the limit is {append_bytes_max}"));
+        return Err(statement!(
+            "{actual} bytes in one AppendEntries request; the limit is {expected}",
+            actual = bytes,
+            expected = append_bytes_max
+        ));
     }
     // A retransmission replaces the requests in flight.
     if window.back().is_some_and(|(previous, _)| previous.next() != first.index) {
@@ -97,9 +103,10 @@ fn check_append(window: &mut Window, entries: &[Entry], config: &Config) -> Resu
     }
     let (requests, in_flight) = (window.len(), window.iter().map(|(_, bytes)| bytes).sum::<usize>());
     if requests >= limit.appends_max || in_flight >= limit.bytes_max {
-        return Err(format!(
-            "another request with {requests} requests and {in_flight} bytes in flight; the limits are {} and {}",
-            limit.appends_max, limit.bytes_max
+        return Err(statement!(
+            "another AppendEntries request with {actual} in flight; the limits are {expected}",
+            actual = format!("{requests} requests and {in_flight} bytes"),
+            expected = format!("{} requests and {} bytes", limit.appends_max, limit.bytes_max)
         ));
     }
     window.push_back((last.index, bytes));
@@ -107,7 +114,7 @@ fn check_append(window: &mut Window, entries: &[Entry], config: &Config) -> Resu
 }
 
 /// Checks that a batch of proposals is rejected as overloaded exactly if the leader's backlog has reached a limit.
-fn check_admission(effects: &[Effect], raft: &Raft, leader: &Leader) -> Result<(), String> {
+fn check_admission(effects: &[Effect], raft: &Raft, leader: &Leader) -> Result<(), Statement> {
     let Config { uncommitted_entries_max: entries_max, uncommitted_bytes_max: bytes_max, .. } =
         *raft.config();
     let (last, is_accepted) = match effects.first() {
@@ -123,25 +130,30 @@ fn check_admission(effects: &[Effect], raft: &Raft, leader: &Leader) -> Result<(
     if is_full != is_accepted {
         return Ok(());
     }
-    Err(format!(
-        "{} a proposal with a backlog of {entries} entries and {} bytes; the limits are {entries_max} and {bytes_max}",
-        if is_accepted { "accepted" } else { "rejected" },
-        bytes()
+    let verb = if is_accepted { "accepted" } else { "rejected" };
+    Err(statement!(
+        "{verb} a proposal with a backlog of {actual}; the limits are {expected}",
+        actual = format!("{entries} entries and {} bytes", bytes()),
+        expected = format!("{entries_max} entries and {bytes_max} bytes")
     ))
 }
 
-fn check_reads(effects: &[Effect], config: &Config, leader: &Leader) -> Result<(), String> {
+fn check_reads(effects: &[Effect], config: &Config, leader: &Leader) -> Result<(), Statement> {
     let (pending, limit) = (leader.reads.len(), config.reads_max);
     let is_rejected = matches!(effects, [Effect::Refused { reason: Refusal::Overloaded, .. }]);
     if pending > limit || (is_rejected && pending < limit) {
         let verb = if is_rejected { "rejected" } else { "accepted" };
-        return Err(format!("{verb} a read with {pending} reads pending; the limit is {limit}"));
+        return Err(statement!(
+            "{verb} a read with {actual} reads pending; the limit is {expected}",
+            actual = pending,
+            expected = limit
+        ));
     }
     Ok(())
 }
 
 /// Checks that the leader's log could not have served the receiver of a snapshot, according to the receiver's replies.
-fn check_snapshot(to: NodeId, input: &Input, raft: &Raft, leader: &Leader) -> Result<(), String> {
+fn check_snapshot(to: NodeId, input: &Input, raft: &Raft, leader: &Leader) -> Result<(), Statement> {
     let base = raft.log().base().index;
     let mut held = leader.progress.get(&to).map_or(Index(0), |progress| progress.matched);
     match input {
@@ -160,9 +172,11 @@ fn check_snapshot(to: NodeId, input: &Input, raft: &Raft, leader: &Leader) -> Re
     if held < base {
         return Ok(());
     }
-    Err(format!(
-        "sent a snapshot to {}, which has entry {held}, although its own log continues from entry {base}",
-        name(to)
+    Err(statement!(
+        "sent a snapshot to {to}, which has entry {held}, although its own log has every entry after {base}",
+        to,
+        held,
+        base
     ))
 }
 
@@ -180,17 +194,18 @@ mod tests {
             Config { append_entries_max: 2, append_bytes_max: 200, window, ..Config::new(NodeId(1)) };
         let mut window = Window::new();
         let mut send = |entries: &[Entry]| check_append(&mut window, entries, &config);
-        assert!(send(&[entry(1, 0), entry(2, 0), entry(3, 0)]).unwrap_err().contains("3 entries"));
-        assert!(send(&[entry(1, 100), entry(2, 100)]).unwrap_err().contains("264 bytes"));
+        assert!(send(&[entry(1, 0), entry(2, 0), entry(3, 0)]).unwrap_err().text().contains("3 entries"));
+        assert!(send(&[entry(1, 100), entry(2, 100)]).unwrap_err().text().contains("264 bytes"));
         assert_eq!([send(&[entry(1, 300)]), send(&[entry(2, 0)]), send(&[])], [Ok(()), Ok(()), Ok(())]);
-        assert!(send(&[entry(3, 0)]).unwrap_err().contains("2 requests"));
+        assert!(send(&[entry(3, 0)]).unwrap_err().text().contains("2 requests"));
         assert_eq!(send(&[entry(1, 0)]), Ok(()), "a retransmission");
     }
 
     #[test]
     fn flow_control_rejects_needless_load_shedding_and_snapshots() {
         let leader = Node::leader().raft;
-        let check = |input, effect| FlowControl::default().stepped(&input, &[effect], &leader).unwrap_err();
+        let check =
+            |input, effect| FlowControl::default().stepped(&input, &[effect], &leader).unwrap_err().violation;
         let shed = Effect::Refused { id: RequestId(1), reason: Refusal::Overloaded };
         assert_eq!(check(Input::Propose(Vec::new()), shed.clone()).oracle, "resource.flow_control");
         assert!(check(Input::Read(RequestId(1)), shed).message.contains("rejected a read"));

@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eraft_base::types::Index;
+use eraft_base::types::{GroupId, Index, ShardId};
 use eraft_machine::shardkv::decode_cursor;
 use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, CopyPhase, command::Operation};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use super::bounds::Bounds;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::oracles::AVAILABILITY_HANDOVER;
 use crate::scenario::places::Place;
 
@@ -47,7 +49,7 @@ impl Handovers {
         place: Place,
         entry: &Entry,
         batch: &Batch,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let (Place::Group(group), Payload::Command(command)) = (place, &entry.payload) else { return Ok(()) };
         let applied = self.applied.entry(place).or_default();
         if now >= self.until || batch.is_empty() || entry.index <= *applied {
@@ -57,10 +59,10 @@ impl Handovers {
         let operation = Command::decode(command.clone()).ok().and_then(|command| command.operation);
         operation
             .map_or(Ok(()), |operation| self.check(now, group.0, operation))
-            .map_err(|message| Violation::new(AVAILABILITY_HANDOVER, message))
+            .map_err(|message| Breach::new(AVAILABILITY_HANDOVER, message))
     }
 
-    fn check(&mut self, now: Duration, group: u64, operation: Operation) -> Result<(), String> {
+    fn check(&mut self, now: Duration, group: u64, operation: Operation) -> Result<(), Statement> {
         let insert = match operation {
             Operation::Freeze(freeze) => {
                 let by = freeze.by.unwrap_or_default();
@@ -85,15 +87,23 @@ impl Handovers {
             return Ok(());
         }
         if decode_cursor(&chunk.after).is_none_or(|cursor| cursor.phase() == CopyPhase::Bulk) {
-            return Err(format!("shard {shard} was frozen before g{group} had copied the bulk of it"));
+            return Err(statement!(
+                "{group} inserts a chunk of the bulk copy of shard {shard} after the old owner has frozen \
+                 the shard; the bulk copy must be complete before the freeze",
+                group = GroupId(group),
+                shard = ShardId(shard)
+            ));
         }
         let (took, bound) = (now - *since, self.step * (*chunks + 1));
         match took <= bound {
             true => Ok(()),
-            false => Err(format!(
-                "shard {shard} was frozen for {} ms until g{group} had inserted {chunks} chunks; the settings allow {} ms",
-                took.as_millis(),
-                bound.as_millis()
+            false => Err(statement!(
+                "shard {shard} was frozen for {actual} until {group} had inserted {chunks} chunks; the \
+                 settings allow {expected}",
+                shard = ShardId(shard),
+                actual = wording::ms(took),
+                group = GroupId(group),
+                expected = wording::ms(bound)
             )),
         }
     }

@@ -13,13 +13,14 @@ use std::time::Duration;
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Body, Effect, Flow, Input, Leader, Membership, Message, Raft, Role, Timer};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
 use super::disturbances::Disturbances;
 use super::usage::Usage;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::oracles::{AVAILABILITY_CATCH_UP, AVAILABILITY_LEADER};
-use crate::scenario::places::name;
 
 /// The round trips that a follower may need besides one per entry and one per term: to be probed after a lost message,
 /// and to learn the commit index.
@@ -202,11 +203,7 @@ impl Leadership {
         self.tenure.as_ref().filter(is_secure)
     }
 
-    pub(super) fn stepped(
-        &mut self,
-        step: &Step<'_>,
-        disturbances: &mut Disturbances,
-    ) -> Result<(), Violation> {
+    pub(super) fn stepped(&mut self, step: &Step<'_>, disturbances: &mut Disturbances) -> Result<(), Breach> {
         let Step { now, input, raft, bounds, .. } = *step;
         let (node, term) = (raft.id(), raft.hard().term);
         let is_heartbeat = raft.is_leader() && matches!(input, Input::Timeout(Timer::Heartbeat));
@@ -343,7 +340,7 @@ fn check_followers(
     step: &Step<'_>,
     leader: &Leader,
     disturbances: &Disturbances,
-) -> Result<u64, Violation> {
+) -> Result<u64, Breach> {
     let Step { now, raft, bounds, usage, .. } = *step;
     let is_replicated =
         |node: &NodeId| leader.progress.get(node).is_some_and(|peer| peer.flow != Flow::Snapshot);
@@ -352,23 +349,30 @@ fn check_followers(
     for node in leader.progress.keys().copied().filter(is_replicated) {
         let Some(follower) = undisturbed(tenure, node, now, disturbances) else { continue };
         let healthy_for = now - follower.since;
-        let late = |what: String| {
-            let (node, leader, ms) = (name(node), name(raft.id()), healthy_for.as_millis());
-            let message = format!(
-                "{node} {what}, although no fault has affected it or its leader {leader} for {ms} ms"
+        let late = |what: Statement| {
+            let message = statement!(
+                "{node} {what}, although no fault has affected it or its leader {leader} for {time}",
+                node,
+                what,
+                leader = raft.id(),
+                time = wording::ms(healthy_for)
             );
-            Err(Violation::new(AVAILABILITY_CATCH_UP, message))
+            Err(Breach::new(AVAILABILITY_CATCH_UP, message))
         };
         if !follower.is_connected {
             if healthy_for > bounds.reconnect {
-                return late("does not reply to every heartbeat".to_owned());
+                return late("does not reply to every heartbeat".into());
             }
             continue;
         }
         let applied = usage.get(&node).map_or(Index(0), |usage| usage.applied);
         match follower.target {
             Some((index, due)) if applied < index && now > due => {
-                return late(format!("has applied only entry {applied} of {index}"));
+                return late(statement!(
+                    "has applied only entry {actual} of {expected}",
+                    actual = applied,
+                    expected = index
+                ));
             }
             Some((index, _)) if applied < index => {}
             earlier => {
@@ -385,20 +389,27 @@ fn check_followers(
     Ok(reached)
 }
 
-fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Violation {
+fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Breach {
     let cause = match step.input {
-        _ if step.raft.id() != tenure.leader => format!("was replaced by {}", name(step.raft.id())),
-        Input::Message { from, message } => {
-            format!("was deposed by term {} from {}", message.term, name(*from))
+        _ if step.raft.id() != tenure.leader => {
+            statement!("was replaced by {successor}", successor = step.raft.id())
         }
-        _ => "stepped down".to_owned(),
+        Input::Message { from, message } => {
+            statement!("was deposed by a message of term {term} from {from}", term = message.term, from)
+        }
+        _ => "stepped down".into(),
     };
     let is_healthy = |node: &&NodeId| tenure.is_loyal(**node, step.now, disturbances);
-    let healthy: Vec<String> = tenure.members.voters.iter().filter(is_healthy).copied().map(name).collect();
-    let (leader, term, healthy) = (name(tenure.leader), tenure.term, healthy.join("+"));
-    let message =
-        format!("{leader}, the leader of term {term}, {cause} although the majority {healthy} was healthy");
-    Violation::new(AVAILABILITY_LEADER, message)
+    let healthy: Vec<NodeId> = tenure.members.voters.iter().filter(is_healthy).copied().collect();
+    let message = statement!(
+        "{leader}, the leader of term {term}, {cause}, although its majority ({healthy}) was healthy and \
+         had no reason for an election",
+        leader = tenure.leader,
+        term = tenure.term,
+        cause,
+        healthy
+    );
+    Breach::new(AVAILABILITY_LEADER, message)
 }
 
 #[cfg(test)]

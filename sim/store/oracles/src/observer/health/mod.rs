@@ -24,9 +24,9 @@ use eraft_base::types::{ConfigNum, NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_env::observe::Event;
 use eraft_raft::Effect;
+use eraft_sim_pure::diagnosis::Breach;
 
 use super::{State, Watcher};
-use crate::outcome::Violation;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
     AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
@@ -99,9 +99,9 @@ impl Health {
         node: NodeId,
         event: &Event<'_>,
         checks: &BTreeSet<String>,
-    ) -> Result<(), Violation> {
-        let enabled = |result: Result<(), Violation>| match result {
-            Err(violation) if checks.contains(&violation.oracle) => Err(violation),
+    ) -> Result<(), Breach> {
+        let enabled = |result: Result<(), Breach>| match result {
+            Err(breach) if checks.contains(&breach.violation.oracle) => Err(breach),
             _ => Ok(()),
         };
         let usage = self.usage.entry(node).or_default();

@@ -10,17 +10,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft_base::limits::Limit;
-use eraft_base::types::Index;
+use eraft_base::types::{Index, ShardId};
 use eraft_machine::session::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SESSION_PREFIX, SWEEP_SESSIONS};
 use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, ClientId, command::Operation};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
+use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::statement;
 use prost::Message as _;
 
 use crate::invariants::shards::DataKey;
 use crate::observer::Loss;
-use crate::outcome::Violation;
+use crate::observer::wording;
 use crate::scenario::Cluster;
 use crate::scenario::oracles::RESOURCE_SESSIONS;
 use crate::scenario::places::Place;
@@ -98,7 +100,7 @@ impl Sessions {
         place: Place,
         entry: &Entry,
         batch: &Batch,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), Breach> {
         let seen = self.seen.entry(place).or_default();
         if entry.index <= *seen {
             return Ok(());
@@ -122,13 +124,20 @@ impl Sessions {
         let at = Position { period: (place, born), index: entry.index };
         let true_ms = self.epoch.and_then(|epoch| u64::try_from((epoch + now).as_millis()).ok());
         let result = match true_ms.and_then(|true_ms| command.time_ms.checked_sub(true_ms + ROUNDING_MS)) {
-            Some(ahead_ms) => Err(format!("has a timestamp that is {ahead_ms} ms ahead of every clock")),
+            Some(ahead_ms) => {
+                Err(format!("has a timestamp that is {ahead_ms} ms ahead of every clock").into())
+            }
             None if self.tables.get(&shard).is_some_and(|table| table.is_lost) => Ok(()),
             None => self.tables.entry(shard).or_default().apply(at, &command, &records, self.limits),
         };
         result.map_err(|what| {
-            let group = if place == Place::Alone { String::new() } else { format!(" of {place}") };
-            Violation::new(RESOURCE_SESSIONS, format!("entry {}{group} {what}", entry.index))
+            let message = statement!(
+                "entry {index} of {group} {what}",
+                index = entry.index,
+                group = wording::group(place),
+                what
+            );
+            Breach::new(RESOURCE_SESSIONS, shard.map(ShardId).into_iter().fold(message, Statement::about))
         })
     }
 }
@@ -140,7 +149,7 @@ impl Table {
         command: &kv::Command,
         records: &Records<'_>,
         limits: Limits,
-    ) -> Result<(), String> {
+    ) -> Result<(), Statement> {
         let id_of =
             |client: Option<ClientId>| client.map(|id| u128::from(id.high) << 64 | u128::from(id.low));
         let (id, opens, closes) = match &command.operation {
@@ -157,14 +166,20 @@ impl Table {
             if let Some(last) = self.sessions.remove(evicted)
                 && self.is_idle(last, at, limits) == Some(false)
             {
-                return Err(format!("evicted session {evicted:032x}, which {}", self.idleness(last, limits)));
+                return Err(statement!(
+                    "evicted a session that {idleness}",
+                    idleness = self.idleness(last, limits)
+                ));
             }
         }
         let is_left = |(other, last): &(&u128, &Activity)| {
             **other != id && self.is_idle(**last, at, limits) == Some(true)
         };
-        if is_swept && let Some((kept, last)) = self.sessions.iter().find(is_left) {
-            return Err(format!("did not evict session {kept:032x}, which {}", self.idleness(*last, limits)));
+        if is_swept && let Some((_, last)) = self.sessions.iter().find(is_left) {
+            return Err(statement!(
+                "did not evict a session that {idleness}",
+                idleness = self.idleness(*last, limits)
+            ));
         }
 
         let record = records.iter().find(|(written, _)| *written == id).and_then(|(_, record)| *record);
@@ -173,9 +188,10 @@ impl Table {
             let open = self.sessions.values().filter(|last| !last.is_closed).count() as u64;
             if record.is_some() != (open < limits.sessions_max) {
                 let verb = if record.is_some() { "accepted" } else { "rejected" };
-                return Err(format!(
-                    "{verb} a new session with {open} open; the limit is {}",
-                    limits.sessions_max
+                return Err(statement!(
+                    "{verb} a new session while {actual} were open; the limit is {expected}",
+                    actual = open,
+                    expected = limits.sessions_max
                 ));
             }
         }
@@ -184,9 +200,11 @@ impl Table {
         let Some(Operation::Execute(execute)) = &command.operation else { return Ok(()) };
         let replies = kv::Session::decode(record).unwrap_or_default().replies;
         match replies.iter().find(|reply| reply.sequence < execute.acknowledged_below) {
-            Some(reply) => {
-                Err(format!("keeps the acknowledged reply {} of session {id:032x}", reply.sequence))
-            }
+            Some(reply) => Err(statement!(
+                "keeps the reply to request {sequence} in its session, although the client has \
+                 acknowledged that reply",
+                sequence = reply.sequence
+            )),
             None => Ok(()),
         }
     }
@@ -200,12 +218,14 @@ impl Table {
         (last.at.period == at.period).then(|| at.index.0 - last.at.index.0 >= idle_entries)
     }
 
-    fn idleness(&self, last: Activity, limits: Limits) -> String {
+    fn idleness(&self, last: Activity, limits: Limits) -> Statement {
         let (idle_ms, idle_entries) = retention(last, limits);
-        format!(
-            "was last used {} ms earlier, by entry {}; sessions expire after {idle_ms} ms and {idle_entries} entries",
-            self.time_ms - last.time_ms,
-            last.at.index
+        statement!(
+            "was last used {actual} ms earlier, by entry {index}; sessions expire after {expected} ms and \
+             {idle_entries} entries",
+            actual = self.time_ms - last.time_ms,
+            index = last.at.index,
+            expected = idle_ms
         )
     }
 }
@@ -238,7 +258,13 @@ mod tests {
     const LIMITS: Limits = Limits { sessions_max: 2, idle_ms: 100, idle_entries: 10 };
 
     /// Applies an OpenSession for session `id` to a table in which session 1 was last used at index 1 and time 0.
-    fn open(index: u64, time_ms: u64, id: u64, records: &Records<'_>, limits: Limits) -> Result<(), String> {
+    fn open(
+        index: u64,
+        time_ms: u64,
+        id: u64,
+        records: &Records<'_>,
+        limits: Limits,
+    ) -> Result<(), Statement> {
         let mut table = Table::default();
         let mut apply = |index, time_ms, low, records: &Records<'_>| {
             let operation =
@@ -260,11 +286,11 @@ mod tests {
         let (evicts, keeps): (Records<'_>, Records<'_>) =
             (vec![(1, None), (2, Some(&[]))], vec![(2, Some(&[]))]);
         assert_eq!(open(11, 100, 2, &evicts, LIMITS), Ok(()));
-        assert!(open(11, 100, 2, &keeps, LIMITS).unwrap_err().starts_with("did not evict"));
+        assert!(open(11, 100, 2, &keeps, LIMITS).unwrap_err().text().starts_with("did not evict"));
         for (index, time_ms) in [(10, 100), (11, 99)] {
             assert_eq!(open(index, time_ms, 2, &keeps, LIMITS), Ok(()));
             let error = open(index, time_ms, 2, &evicts, LIMITS).expect_err("resource.sessions is violated");
-            assert!(error.starts_with("evicted"), "{error}");
+            assert!(error.text().starts_with("evicted"), "{error}");
         }
     }
 
@@ -272,7 +298,7 @@ mod tests {
     fn sessions_are_rejected_exactly_at_the_limit() {
         let full = Limits { sessions_max: 1, ..LIMITS };
         assert_eq!(open(2, 1, 2, &Vec::new(), full), Ok(()));
-        assert!(open(2, 1, 2, &vec![(2, Some(&[]))], full).unwrap_err().starts_with("accepted"));
-        assert!(open(2, 1, 2, &Vec::new(), LIMITS).unwrap_err().starts_with("rejected"));
+        assert!(open(2, 1, 2, &vec![(2, Some(&[]))], full).unwrap_err().text().starts_with("accepted"));
+        assert!(open(2, 1, 2, &Vec::new(), LIMITS).unwrap_err().text().starts_with("rejected"));
     }
 }
