@@ -49,7 +49,7 @@ function makeStatePanel(data, replicas) {
     const [first, second] = [element('div'), element('div', undefined, 'soft')];
     first.append(element('b', replica.name, classes({ named: subjects.nodes.includes(replica.name) })), ' ', value('status', status, `role ${status}`), ' ', value('term', `term ${replica.number('term')}`));
     if (replica.read('vote')) first.append(' ', value('vote', `vote ${replica.read('vote').text}`, 'soft'));
-    second.append(value('commit', `commit ${replica.number('commit')}`), ', ', value('applied', `applied ${replica.number('applied')}`));
+    second.append(value('commit', `commit ${replica.number('commit')}`), ', ', value('applied', `applied ${replica.number('applied')}`), ', ', value('last', `last ${replica.number('last')}`));
     header.append(first, second);
     header.title = `${replica.name}: ${status}, term ${replica.number('term')}, voted for ${replica.read('vote')?.text ?? 'nobody'}, commit ${replica.number('commit')}, applied ${replica.number('applied')}, compacted ${replica.number('compacted')}, last ${replica.number('last')}`;
     return header;
