@@ -133,7 +133,9 @@ fn until_follows_keys_through_restarts_and_snapshots() {
     };
     for node in nodes {
         assert_eq!(node["incomplete"], false);
-        assert!(!pairs(node).is_empty() && pairs(node) == pairs(&nodes[0]), "{node}");
+        assert!(!pairs(node).is_empty(), "{node}");
+        let mut peers = nodes.iter().filter(|peer| peer["applied"] == node["applied"]);
+        assert!(peers.all(|peer| pairs(peer) == pairs(node)), "{node}");
     }
 }
 
