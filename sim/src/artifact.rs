@@ -164,7 +164,8 @@ impl RunRequest {
     /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
-        format!("{} run {} --seed {}{mutant}", program(), shell_word(&self.scenario_file), self.seed)
+        let scope = self.scope().flag();
+        format!("{} run {} --seed {}{mutant}{scope}", program(), shell_word(&self.scenario_file), self.seed)
     }
 }
 

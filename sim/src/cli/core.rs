@@ -8,10 +8,12 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use eraft::mutants::{Layer, Mutant, Mutants};
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::scope::Scope;
 
 use super::Failure;
 use super::finding::{Saved, WithArtifact};
 use super::output::{self, Output};
+use super::premises::Premises;
 use crate::core::{self, CoreViolation, Options, Verdict};
 use crate::mutants::SHARDED_GROUPS;
 use crate::shards;
@@ -40,6 +42,8 @@ pub(super) struct Arguments {
     /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
+    #[command(flatten)]
+    premises: Premises,
     /// Directory for the artifact if a violation is found.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
     out: PathBuf,
@@ -87,16 +91,23 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         mutants,
         ..Options::default()
     };
+    let scope = arguments.premises.scope();
     let is_json = Output::or_default(arguments.output) == Output::Json;
     let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
-    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants) -> Counterexample| {
+    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants, Scope) -> Counterexample| {
         found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
-            Saved::new(record(seed, mutants), Some(seed), arguments.mutant.clone(), mutants, &arguments.out)
+            Saved::new(
+                record(seed, mutants, scope),
+                Some(seed),
+                arguments.mutant.clone(),
+                mutants,
+                &arguments.out,
+            )
         })
     };
     let (mut facts, violation, verdict, saved) = match arguments.machine {
         Machine::Raft => {
-            let report = core::run(&options);
+            let report = core::run_within(&options, scope);
             let saved = save(report.violation.as_ref(), Counterexample::of_raft_seed);
             if is_json {
                 output::json(out, &WithArtifact { report: &report, saved: &saved })?;
@@ -115,7 +126,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             (facts, report.violation, report.verdict, saved)
         }
         Machine::Shard => {
-            let report = shards::run(&options);
+            let report = shards::run_within(&options, scope);
             let saved = save(report.violation.as_ref(), Counterexample::of_shard_seed);
             if is_json {
                 output::json(out, &WithArtifact { report: &report, saved: &saved })?;

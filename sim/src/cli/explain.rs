@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::plot::{self, Plot};
+use super::premises::Premises;
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::explain::{self, Drawing};
@@ -31,6 +32,8 @@ pub(super) struct Arguments {
     /// Enable a mutant in the run of --seed.
     #[arg(long, value_name = "ID", requires = "seed")]
     mutant: Option<String>,
+    #[command(flatten)]
+    premises: Premises,
     /// The HTML file to write.
     #[arg(long, value_name = "FILE", env = "ERAFT_HTML")]
     html: PathBuf,
@@ -68,6 +71,9 @@ pub(super) fn execute(
     match arguments.seed {
         Some(_) if has_extension("json") => refused("an artifact has its own seed; omit --seed"),
         None if has_extension("toml") => refused("not an artifact; to draw a run of a scenario, add --seed"),
+        None if !arguments.premises.scope().is_all() => {
+            refused("an artifact records whether it checks the premises; omit --no-premises")
+        }
         Some(seed) => explain_seed(arguments, seed, simulate, out),
         None => explain_artifact(arguments, simulate, out),
     }
@@ -80,7 +86,8 @@ fn explain_seed(
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     super::check_mutant(arguments.mutant.as_deref())?;
-    let sources = super::drills::runnable(vec![super::read_scenario(&arguments.artifact)?])?;
+    let source = super::read_scenario(&arguments.artifact)?.within(arguments.premises.scope());
+    let sources = super::drills::runnable(vec![source])?;
     check_writable(&arguments.html)?;
     let request = sources[0].request(seed, arguments.mutant.as_deref());
     write(arguments, &explain::draw_run(simulate, &request, None, Vec::new())?, &[], &Plot::default(), out)

@@ -224,5 +224,5 @@ fn command(campaign: &Campaign) -> String {
     }
     words.extend(campaign.mutant.iter().map(|mutant| format!("--mutant {mutant}")));
     words.push(format!("--forever --resume --out {}", shell_word(&campaign.out.to_string_lossy())));
-    words.join(" ")
+    words.join(" ") + campaign.scope().flag()
 }

@@ -14,6 +14,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::ci;
 use super::output::{self, Output, Stream};
+use super::premises::Premises;
 use super::records::check_writable;
 use super::summary::{self, Statistics};
 use super::{Failure, check_mutant, read_scenario};
@@ -55,6 +56,8 @@ pub(super) struct Arguments {
     /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
+    #[command(flatten)]
+    premises: Premises,
     /// Run this percentage of the seeds twice and compare their digests.
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=100), env = "ERAFT_CHECK_DETERMINISM")]
     check_determinism: u64,
@@ -159,7 +162,7 @@ impl Arguments {
             if is_default { layers::sources().collect() } else { super::drills::runnable(sources)? };
         check_names(&sources)?;
         let mut campaign = Campaign {
-            sources,
+            sources: sources.into_iter().map(|source| source.within(self.premises.scope())).collect(),
             first_seed: seeds.first,
             end_seed: seeds.end,
             time: seconds.map(Duration::from_secs),

@@ -20,6 +20,7 @@ mod mutants;
 mod new;
 mod output;
 mod plot;
+mod premises;
 mod records;
 mod recurrence;
 mod renew;

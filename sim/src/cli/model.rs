@@ -69,6 +69,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     };
     let report = run(&options);
     let found = report.models.iter().find_map(|model| Counterexample::of_model(model, &options));
+    let story = found.as_ref().map(|found| found.replay(mutants).story).unwrap_or_default();
     let saved = found.map_or_else(Saved::default, |found| {
         Saved::new(found, None, arguments.mutant.clone(), mutants, &arguments.out)
     });
@@ -87,14 +88,20 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                 for (name, _) in missing.filter(|_| model.is_complete) {
                     writeln!(out, "{}: never reached: {name}", model.model)?;
                 }
-                if let Some(found) = &model.violation {
-                    writeln!(out, "{}: {}: {}", model.model, found.oracle, found.message)?;
-                    for (number, step) in (1..).zip(&found.steps) {
-                        writeln!(out, "  {number:>3}  {step}")?;
-                    }
+            }
+            let mut violations =
+                report.models.iter().filter_map(|model| Some((&model.model, model.violation.as_ref()?)));
+            // The steps and the artifact are those of the first violation.
+            if let Some((model, found)) = violations.next() {
+                writeln!(out, "{model}: {}: {}", found.oracle, found.message)?;
+                for (number, step) in (1..).zip(&story.lines) {
+                    writeln!(out, "  {number:>3}  {}", step.text)?;
                 }
             }
             output::facts(out, &saved.facts())?;
+            for (model, found) in violations {
+                writeln!(out, "{model}: {}: {}", found.oracle, found.message)?;
+            }
             let verdict = report.verdict.word();
             writeln!(out, "{} distinct states in {:.1} s: {verdict}", report.distinct, report.seconds)?;
         }

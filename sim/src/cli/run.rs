@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::output::{self, Output};
+use super::premises::Premises;
 use super::records::Records;
 use super::until::{self, Until, WithState};
 use super::{Failure, check_mutant, read_scenario};
@@ -35,6 +36,8 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = Until::parse)]
     until: Option<Until>,
     #[command(flatten)]
+    premises: Premises,
+    #[command(flatten)]
     records: Records,
     /// Directory for the artifact if the run fails.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
@@ -54,7 +57,9 @@ pub(super) fn execute(
 ) -> Result<u8, Failure> {
     check_mutant(arguments.mutant.as_deref())?;
     arguments.records.check()?;
-    let sources = super::drills::runnable(vec![read_scenario(&arguments.scenario)?])?;
+    let sources = super::drills::runnable(vec![
+        read_scenario(&arguments.scenario)?.within(arguments.premises.scope()),
+    ])?;
     let request = sources[0].request(arguments.seed, arguments.mutant.as_deref());
     let until_ms = arguments.until.map(Until::millis);
     let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };

@@ -5,9 +5,7 @@
 
 use std::sync::LazyLock;
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::results::DEFAULT_CAMPAIGN;
+use super::results::{DEFAULT_CAMPAIGN, hash_of};
 use super::schedulers::Scheduler;
 use super::{Campaign, Head, Run, Source, Summary};
 use crate::runner::{RunError, Simulate};
@@ -101,7 +99,7 @@ pub(crate) fn sources() -> impl Iterator<Item = Source> {
 /// Returns the header of the campaign's results. It names one scenario, because each seed runs once.
 pub(crate) fn head(campaign: &Campaign) -> Head {
     let texts: Vec<String> = sources().map(|source| source.text).collect();
-    let hash = xxh3_64(format!("{texts:?} {:?}", cycle()).as_bytes());
+    let hash = hash_of(&format!("{texts:?} {:?}", cycle()), campaign.scope());
     Head { scenarios: vec![(DEFAULT_CAMPAIGN.to_owned(), hash)], ..Head::of(campaign) }
 }
 
@@ -113,12 +111,15 @@ pub(crate) fn fuzz(
     each: impl FnMut(&Run),
 ) -> Result<Summary, RunError> {
     let cycle = cycle();
+    let scope = campaign.scope();
     let work = |position| {
         let seed = campaign.seed(position)?;
         let layer = &LAYERS[cycle[(seed % CYCLE_SEEDS as u64) as usize]];
         Some(match &layer.subject {
-            Subject::Scheduler(scheduler) => scheduler.run(campaign, seed),
-            Subject::Cluster(source) => super::run_scenario(simulate, campaign, source, seed),
+            Subject::Scheduler(scheduler) => scheduler.run(campaign, seed, scope),
+            Subject::Cluster(source) => {
+                super::run_scenario(simulate, campaign, &Source::clone(source).within(scope), seed)
+            }
         })
     };
     super::drive(campaign, head, work, each)

@@ -11,6 +11,7 @@ mod lock;
 pub mod results;
 #[cfg(madsim)]
 pub(crate) mod schedulers;
+mod scope;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::{self, LogError, Reader};
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +19,20 @@ const FORMAT: u32 = 1;
 /// Stands for the scenarios in the header of the default campaign.
 pub(super) const DEFAULT_CAMPAIGN: &str = "the default campaign";
 
+/// Flips these bits of a scenario's hash under `--no-premises`. [`Head`] is released, so it cannot get a field for the flag.
+const NO_PREMISES_BITS: u64 = 0x5AFE;
+
+/// The hash of a scenario's `text` in a header.
+pub(super) fn hash_of(text: &str, scope: Scope) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(text.as_bytes()) ^ if scope.is_all() { 0 } else { NO_PREMISES_BITS }
+}
+
 /// The header, which identifies the campaign so that results of different campaigns are never mixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The version of the file format.
     pub results_format: u32,
-    /// The scenarios' files, and a hash of each one's text.
+    /// The scenarios' files, and a hash of each one's text and of `--no-premises`.
     pub scenarios: Vec<(String, u64)>,
     /// The first seed.
     pub first_seed: u64,
@@ -38,13 +47,13 @@ pub struct Head {
 impl Head {
     /// Builds the header for `campaign`.
     pub fn of(campaign: &Campaign) -> Self {
-        let hash = |text: &str| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
+        let scope = campaign.scope();
         Self {
             results_format: FORMAT,
             scenarios: campaign
                 .sources
                 .iter()
-                .map(|source| (source.file.clone(), hash(&source.text)))
+                .map(|source| (source.file.clone(), hash_of(&source.text, scope)))
                 .collect(),
             first_seed: campaign.first_seed,
             end_seed: campaign.end_seed,
@@ -71,8 +80,11 @@ impl Head {
             return Some(format!("it was run with {other}"));
         }
         let mut both = self.scenarios.iter().zip(&other.scenarios);
-        if let Some(((file, _), _)) = both.find(|(own, other)| own != other) {
-            return Some(format!("{file} has changed since"));
+        if let Some(((file, own), (_, other))) = both.find(|(own, other)| own != other) {
+            return Some(match own ^ other {
+                NO_PREMISES_BITS => "only one of the two has --no-premises".to_owned(),
+                _ => format!("{file} has changed since"),
+            });
         }
         (self != other).then(|| "it was run with a different --shard or eraft-sim version".to_owned())
     }
@@ -237,9 +249,9 @@ pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), R
             let (head, mut runs, is_over) = read(&path)?;
             runs.iter_mut().for_each(|run| run.line.artifact = found(directory, run.line.artifact.take()));
             let whole = all.get_or_insert_with(|| head.whole());
-            if *whole != head.whole() {
+            if let Some(why) = whole.difference(&head.whole()) {
                 return Err(ResultsError(format!(
-                    "{}: belongs to another campaign than the preceding files",
+                    "{}: belongs to another campaign than the preceding files: {why}",
                     path.display()
                 )));
             }

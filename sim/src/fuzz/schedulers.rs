@@ -9,6 +9,7 @@ use std::time::Instant;
 use eraft::mutants::{MutantId, Mutants};
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::scope::Scope;
 use eraft_sim_pure::transactions;
 use eraft_testbed_core::campaign::DETERMINISM;
 use xxhash_rust::xxh3::xxh3_64;
@@ -60,7 +61,7 @@ impl Scheduler {
             .any(|scheduler| scheduler.directory() == line.scenario_file)
     }
 
-    fn batch(self, seed: u64, mutants: Mutants) -> Batch {
+    fn batch(self, seed: u64, mutants: Mutants, scope: Scope) -> Batch {
         let options = |seeds_max| Options {
             seed: seed.wrapping_mul(seeds_max),
             seeds_max,
@@ -69,7 +70,7 @@ impl Scheduler {
         };
         match self {
             Self::Raft => {
-                let report = core::run(&options(20));
+                let report = core::run_within(&options(20), scope);
                 let counts = [
                     ("schedules", report.seeds),
                     ("elections", report.elections),
@@ -87,7 +88,7 @@ impl Scheduler {
                 Batch { counts, violation }
             }
             Self::Shard => {
-                let report = shards::run(&options(5));
+                let report = shards::run_within(&options(5), scope);
                 let counts = [
                     ("schedules", report.seeds),
                     ("migrations", report.counts["arrived"]),
@@ -99,12 +100,12 @@ impl Scheduler {
     }
 
     /// Runs the batch of one seed of the campaign.
-    pub(super) fn run(self, campaign: &Campaign, seed: u64) -> Result<Finished, RunError> {
+    pub(super) fn run(self, campaign: &Campaign, seed: u64, scope: Scope) -> Result<Finished, RunError> {
         let mutant = campaign.mutant.clone();
         let id = mutant.as_deref().map(str::parse::<MutantId>).transpose();
         let mutants =
             id.map_err(|error| RunError::Internal(error.to_string()))?.map(Mutants::with).unwrap_or_default();
-        let run_batch = || runner::in_thread(seed, || Ok(self.batch(seed, mutants)));
+        let run_batch = || runner::in_thread(seed, || Ok(self.batch(seed, mutants, scope)));
 
         let begun = Instant::now();
         let batch = run_batch()?;
@@ -114,6 +115,7 @@ impl Scheduler {
         // With another --out, the command does not replace the results of this campaign.
         let mut again = format!("{} fuzz --seeds {seed} --out artifacts/seed-{seed}", program());
         again.extend(mutant.iter().map(|id| format!(" --mutant {id}")));
+        again += scope.flag();
         let mut violation = batch.violation.as_ref().map(|found| found.violation.clone());
         if same_twice == Some(false) {
             violation
@@ -143,8 +145,8 @@ impl Scheduler {
         Ok(Box::new(move |out: &Path| {
             if let Some(found) = batch.violation {
                 let counterexample = match self {
-                    Self::Raft => Counterexample::of_raft_seed(found.seed, mutants),
-                    Self::Shard => Counterexample::of_shard_seed(found.seed, mutants),
+                    Self::Raft => Counterexample::of_raft_seed(found.seed, mutants, scope),
+                    Self::Shard => Counterexample::of_shard_seed(found.seed, mutants, scope),
                     Self::Transactions => Counterexample::of_transaction_seed(found.seed),
                 };
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {

@@ -2,7 +2,9 @@
 //! that it breaks, and by the invariant that its consequence breaks if only that one judges.
 
 use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::core::{CoreReport, Options, Verdict, run};
+use eraft_sim::core::{CoreReport, Options, Verdict, run, run_within};
+use eraft_sim_pure::counterexample::{Counterexample, Replay};
+use eraft_sim_pure::scope::Scope;
 
 /// What finds each bug first, from seed 0 on, and within how many seeds. Over many ranges of seeds something else may
 /// find it more often: that is what the catalogue names.
@@ -68,6 +70,24 @@ fn assert_found(mutant: MutantId, oracle: &str, report: &CoreReport) {
     assert_eq!(report.verdict, Verdict::Fail);
 }
 
+/// Checks that neither the violation nor the steps have `Debug` output, and that the violation names a party of the run first.
+pub(crate) fn assert_readable(mutant: MutantId, replay: &Replay) {
+    let Replay { diagnosis, story, .. } = replay;
+    let message = &replay.violation.as_ref().expect("the replay fails").message;
+    let steps = story.lines.iter().flat_map(|line| line.effects.iter().chain([&line.text]));
+    for text in
+        [message].into_iter().chain(&diagnosis.evidence).chain(&diagnosis.generated_inputs).chain(steps)
+    {
+        let has_tuple =
+            text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_alphabetic() && pair[1] == b'(');
+        assert!(!has_tuple && !text.contains('{') && !text.contains("None"), "{mutant:?}: {text}");
+    }
+    let group = diagnosis.groups.first().map(|group| format!("g{group}"));
+    let subject = diagnosis.parties().next().map(str::to_owned).or(group);
+    let mut lanes = story.nodes.iter().chain(&story.parties);
+    assert!(lanes.any(|lane| Some(lane) == subject.as_ref()), "{mutant:?} names {subject:?}: {message}");
+}
+
 #[test]
 fn healthy_code_passes_and_every_invariant_judges() {
     let report = run(&Options { seeds_max: 1000, jobs: 2, ..Options::default() });
@@ -94,7 +114,47 @@ fn the_exam_is_that_of_the_catalogue() {
 #[test]
 fn every_planted_bug_is_found_by_the_invariant_that_it_breaks() {
     for (mutant, oracle, seeds_max) in EXAM {
-        assert_found(mutant, oracle, &examine(mutant, Vec::new(), seeds_max));
+        let report = examine(mutant, Vec::new(), seeds_max);
+        assert_found(mutant, oracle, &report);
+        let mutants = Mutants::with(mutant);
+        let seed = report.violation.expect("the mutant is found").seed;
+        let replay = Counterexample::of_raft_seed(seed, mutants, Scope::All).replay(mutants);
+        assert_readable(mutant, &replay);
+        assert!(!replay.diagnosis.is_premise || !replay.diagnosis.rule.is_empty(), "{mutant:?}");
+    }
+}
+
+#[test]
+fn scheduler_without_premises_passes_deliberate_changes() {
+    for mutant in [
+        MutantId::ElectionNoPreVote,
+        MutantId::ElectionNoCheckQuorum,
+        MutantId::ElectionNoLeaderStickiness,
+        MutantId::ElectionProposalsDuringTransfer,
+    ] {
+        let options = Options { seeds_max: 100, mutants: Mutants::with(mutant), ..Options::default() };
+        let report = run_within(&options, Scope::NoPremises);
+        assert_eq!((report.violation, report.verdict), (None, Verdict::Pass), "{mutant:?}");
+    }
+}
+
+#[test]
+fn scheduler_without_premises_finds_unsafe_changes() {
+    for mutant in [
+        MutantId::ElectionVoteTwice,
+        MutantId::ElectionVoteWithoutLogCheck,
+        MutantId::ReplicationCommitOldTerm,
+        MutantId::ReplicationNoConsistencyCheck,
+        MutantId::KvReadWithoutBarrier,
+    ] {
+        let mutants = Mutants::with(mutant);
+        let found =
+            run_within(&Options { seeds_max: 2000, mutants, ..Options::default() }, Scope::NoPremises)
+                .violation;
+        let found = found.unwrap_or_else(|| panic!("{mutant:?} is not found"));
+        let replay = Counterexample::of_raft_seed(found.seed, mutants, Scope::NoPremises).replay(mutants);
+        assert_eq!(replay.violation, Some(found.violation), "{mutant:?}");
+        assert!(!replay.diagnosis.is_premise, "{mutant:?}");
     }
 }
 

@@ -137,3 +137,54 @@ fn timeline_shows_nodes_roles_and_the_violation() {
     }
     assert!(!document.contains("data-bands=\"0\""));
 }
+
+const DENSE_RAFT: &str = include_str!("../../../scenarios/dense/raft.toml");
+
+#[test]
+fn no_premises_passes_a_deliberate_change_in_every_command() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    std::fs::write(directory.join("raft.toml"), DENSE_RAFT).unwrap();
+    for line in ["core --seeds-max 5", "run raft.toml", "fuzz raft.toml --seeds 0..1", "fuzz --seeds 0..4"] {
+        let line = format!("{line} --mutant election.no_pre_vote");
+        assert!(row(&sim(directory, &line, 1), "violation").contains("--no-premises"), "{line}");
+        sim(directory, &format!("{line} --no-premises"), 0);
+    }
+}
+
+#[test]
+fn no_premises_is_repeated_by_artifacts_and_printed_commands() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    std::fs::write(directory.join("raft.toml"), DENSE_RAFT).unwrap();
+    for line in [
+        "core --mutant election.vote_without_log_check",
+        "core --machine shard --mutant shardkv.live_write_lost",
+        "fuzz raft.toml --mutant replication.quorum_off_by_one",
+        "fuzz --mutant replication.quorum_off_by_one",
+    ] {
+        let failed = sim(directory, &format!("{line} --no-premises"), 1);
+        let replayed = sim(directory, command(&failed, "reproduce"), 0);
+        assert_eq!(row(&replayed, "violation"), row(&failed, "violation"), "{line}");
+        assert!(!row(&failed, "violation").contains("--no-premises"), "{failed}");
+        let has_flag =
+            failed.lines().any(|text| text.starts_with("reproduce") && text.ends_with(" --no-premises"));
+        assert_eq!(has_flag, line.starts_with("fuzz"), "{failed}");
+    }
+}
+
+#[test]
+fn resume_and_merge_reject_results_with_another_setting_of_no_premises() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    sim(directory, "fuzz --seeds 0..2 --shard 1/2 --out first", 0);
+    sim(directory, "fuzz --seeds 0..2 --shard 2/2 --out second --no-premises", 0);
+    for line in [
+        "fuzz --seeds 0..2 --shard 1/2 --out first --resume --no-premises",
+        "fuzz --seeds 0..2 --shard 2/2 --out second --resume",
+        "merge first second",
+    ] {
+        assert!(sim(directory, line, 2).contains("only one of the two has --no-premises"), "{line}");
+    }
+    sim(directory, "fuzz --seeds 0..2 --shard 2/2 --out second --resume --no-premises", 0);
+}

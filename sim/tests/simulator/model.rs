@@ -7,18 +7,25 @@ use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::model::commit::Flaw;
 use eraft_sim::model::{Brake, Options, Report, run, specs};
 use eraft_sim::outcome::Verdict;
+use eraft_sim_pure::counterexample::Counterexample;
+
+use crate::core_mutants::assert_readable;
 
 /// The time limit of a model; long, because the machine may be busy with other work.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 fn examine(mutants: Mutants, only: &[&str], bounds: &[(&str, u8)]) -> Report {
-    run(&Options {
+    run(&options(mutants, only, bounds))
+}
+
+fn options(mutants: Mutants, only: &[&str], bounds: &[(&str, u8)]) -> Options {
+    Options {
         only: only.iter().map(|name| (*name).to_owned()).collect(),
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
         time_max: Some(PATIENCE),
         bounds: bounds.iter().map(|(name, bound)| ((*name).to_owned(), *bound)).collect(),
         mutants,
-    })
+    }
 }
 
 #[test]
@@ -98,12 +105,15 @@ fn the_exam_is_that_of_the_catalogue() {
 #[test]
 fn every_planted_bug_that_a_model_can_see_is_found_with_the_steps_that_lead_to_it() {
     for (mutant, model, bounds, oracle) in EXAM {
-        let report = examine(Mutants::with(mutant), &[model], bounds);
+        let options = options(Mutants::with(mutant), &[model], bounds);
+        let report = run(&options);
         let violation = report.violation();
         let found = violation.map(|violation| violation.oracle.as_str());
         assert_eq!(found, Some(oracle), "{mutant:?} in {model}");
         assert!(violation.is_some_and(|violation| !violation.steps.is_empty()), "{mutant:?} in {model}");
         assert_eq!(report.verdict, Verdict::Fail);
+        let counterexample = Counterexample::of_model(&report.models[0], &options).expect("the model fails");
+        assert_readable(mutant, &counterexample.replay(options.mutants));
     }
 }
 

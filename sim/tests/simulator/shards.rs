@@ -5,6 +5,7 @@ use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::core::{CoreViolation, Options, Verdict};
 use eraft_sim::shards::{ShardsReport, run};
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::scope::Scope;
 
 /// What finds each bug first, from seed 0 on, and within how many seeds; the catalogue names what finds it most often.
 const EXAM: [(MutantId, &str, u64); 19] = [
@@ -75,7 +76,7 @@ fn assert_readable(found: &CoreViolation, mutants: Mutants) {
         assert!(!["{", "[", "Some(", "None", "Id(", "Num("].iter().any(|mark| text.contains(mark)), "{text}");
     };
     assert_plain(&found.violation.message);
-    let counterexample = Counterexample::of_shard_seed(found.seed, mutants);
+    let counterexample = Counterexample::of_shard_seed(found.seed, mutants, Scope::All);
     if counterexample.steps() == 0 {
         return; // The store workload has failed. Its unit tests check its diagnoses.
     }

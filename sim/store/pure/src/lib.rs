@@ -23,6 +23,8 @@ pub mod model;
 pub mod outcome;
 #[doc(hidden)] // shared with eraft-sim
 pub mod reference;
+#[doc(hidden)] // shared with eraft-sim
+pub mod scope;
 pub mod shards;
 #[doc(hidden)] // a layer of the default campaign
 pub mod transactions;

@@ -5,10 +5,12 @@
 //! round does not fire, and one node times out before the others.
 
 use eraft_base::types::{Index, NodeId};
-use eraft_raft::{Raft, Timer};
+use eraft_raft::{Flow, Progress, Raft, Role, Timer};
 
+use super::words;
 use super::world::World;
-use crate::diagnosis::Breach;
+use crate::diagnosis::{Breach, Statement};
+use crate::statement;
 
 /// Within this many rounds a leader must have committed a new entry, and every member must have applied it.
 const ROUNDS_MAX: usize = 200;
@@ -56,15 +58,52 @@ impl World {
             }
             self.fire_timers(round)?;
         }
-        let stuck = match (self.a_leader(), target) {
-            (None, _) => "no leader is elected",
-            (Some(_), None) => "no proposal is taken",
-            (Some(leader), Some(target)) => {
-                let commit = self.nodes[leader].raft.as_ref().map(Raft::commit);
-                if commit >= Some(target) { "a member stays behind" } else { "nothing is committed" }
+        Err(self.no_progress(target))
+    }
+
+    /// The violation of a group that has not replicated the entry at `target`, or has not accepted one.
+    fn no_progress(&mut self, target: Option<Index>) -> Breach {
+        let leader = self.a_leader();
+        let (kind, problem) = match (leader.and_then(|leader| self.nodes[leader].raft.as_ref()), target) {
+            (None, _) => {
+                let nodes = Vec::from_iter(self.cores().map(Raft::id));
+                ("no leader is elected", statement!("no leader is elected among {nodes}", nodes))
+            }
+            (Some(raft), None) => {
+                ("no proposal is taken", statement!("leader {node} accepts no proposal", node = raft.id()))
+            }
+            (Some(raft), Some(target)) if raft.commit() < target => {
+                let problem = statement!(
+                    "leader {node} does not advance its commit index from {actual} to its new entry at index {expected}",
+                    node = raft.id(),
+                    actual = raft.commit(),
+                    expected = target
+                );
+                ("nothing is committed", problem)
+            }
+            (Some(raft), Some(target)) => {
+                let mut behind = self.members(leader);
+                behind.retain(|node| self.nodes[node.0 as usize - 1].state.applied.index < target);
+                let problem = statement!(
+                    "the entry at index {target}, which leader {node} has committed, is not applied by {behind}",
+                    behind,
+                    target,
+                    node = raft.id()
+                );
+                ("a member stays behind", problem)
             }
         };
-        Err(self.stuck(stuck, &format!("after {ROUNDS_MAX} rounds without a fault")))
+        self.stuck(
+            kind,
+            statement!(
+                "{problem} within {ROUNDS_MAX} rounds of timeouts after all faults have ended",
+                problem
+            ),
+        )
+    }
+
+    fn cores(&self) -> impl Iterator<Item = &Raft> {
+        self.nodes.iter().filter_map(|node| node.raft.as_ref())
     }
 
     fn last_index(&self, node: usize) -> Index {
@@ -100,7 +139,12 @@ impl World {
                 return Ok(());
             }
         }
-        Err(self.stuck("the group never comes to rest", "though no timer fires"))
+        let nodes = Vec::from_iter(self.cores().map(Raft::id));
+        let problem = statement!(
+            "messages between {nodes} do not end after {ACTIONS_PER_ROUND_MAX} deliveries, although no timer fires",
+            nodes
+        );
+        Err(self.stuck("the group never comes to rest", problem))
     }
 
     fn fire_timers(&mut self, round: usize) -> Result<(), Breach> {
@@ -122,38 +166,34 @@ impl World {
         Ok(())
     }
 
-    fn stuck(&self, what: &str, details: &str) -> Breach {
-        let oracle = "raft.liveness";
-        let nodes: Vec<String> = self
-            .nodes
-            .iter()
-            .filter_map(|node| node.raft.as_ref())
-            .map(|raft| {
-                let (hard, last) = (raft.hard(), raft.log().last());
-                format!(
-                    "{}{} {} term {} vote {:?} base {} last {} (term {}) commit {} applied {} durable {}{}",
-                    raft.id(),
-                    if raft.may_lead() {
-                        String::new()
-                    } else {
-                        format!(" (no candidate: {:?})", raft.membership())
-                    },
-                    raft.role().name(),
-                    hard.term,
-                    hard.vote.map(|vote| vote.0),
-                    raft.log().base().index,
-                    last.index,
-                    last.term,
-                    raft.commit(),
-                    raft.applying(),
-                    raft.durable(),
-                    match raft.role() {
-                        eraft_raft::Role::Leader(leader) => format!(" {:?}", leader.progress),
-                        _ => String::new(),
-                    }
-                )
-            })
-            .collect();
-        Breach::of_kind(oracle, what, format!("{what} {details}: {}", nodes.join("; ")))
+    fn stuck(&self, kind: &str, problem: Statement) -> Breach {
+        let rule =
+            "without faults, a group must elect a leader, commit a new entry and apply it on every member";
+        Breach::of_kind("raft.liveness", kind, problem.rule(rule).evidence(self.cores().flat_map(describe)))
     }
+}
+
+/// Sentences about the state of a node and, if it is a leader, about its view of each follower.
+fn describe(raft: &Raft) -> Vec<String> {
+    let node = raft.id();
+    let facts: Vec<String> = words::state(raft).into_iter().map(|(_, fact)| fact).collect();
+    let eligible = if raft.may_lead() { "" } else { "; may not start an election" };
+    let (applied, durable) = (raft.applying(), raft.durable());
+    let mut sentences = vec![format!(
+        "{node}: {}; applied index {applied}; fsynced up to index {durable}{eligible}",
+        facts.join("; ")
+    )];
+    if let Role::Leader(leader) = raft.role() {
+        for (peer, Progress { matched, next, flow, .. }) in &leader.progress {
+            let flow = match flow {
+                Flow::Probe { .. } => "probes it",
+                Flow::Replicate(_) => "pipelines entries to it",
+                Flow::Snapshot => "waits for it to install a snapshot",
+            };
+            sentences.push(format!(
+                "{node} has match index {matched} and next index {next} for {peer}, and {flow}"
+            ));
+        }
+    }
+    sentences
 }

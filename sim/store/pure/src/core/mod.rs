@@ -28,8 +28,10 @@ use std::time::Duration;
 use eraft_base::mutants::Mutants;
 use serde::{Deserialize, Serialize};
 
+use crate::diagnosis::Breach;
 use crate::invariants::{Suite, Violation};
 pub use crate::outcome::Verdict;
+use crate::scope::Scope;
 use seeds::{Searched, Tally, note_step};
 use world::World;
 
@@ -118,7 +120,7 @@ pub struct CoreReport {
 
 /// What one or more runs did.
 #[derive(Clone, Debug, Default)]
-struct Stats {
+pub(crate) struct Stats {
     steps: u64,
     commits: u64,
     elections: u64,
@@ -157,10 +159,10 @@ pub fn suite_of(ids: &[&str]) -> Suite {
 }
 
 /// One seed's run.
-fn run_seed(seed: u64, options: &Options) -> (Stats, Option<CoreViolation>) {
-    seeds::caught(seed, || {
+pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {
+    seeds::caught(|| {
         let suite = if options.oracles.is_empty() { Suite::default() } else { Suite::only(&options.oracles) };
-        let mut world = World::new(seed, options.mutants, suite);
+        let mut world = World::new(seed, options.mutants, suite).within(scope);
         let result = world.run().and_then(|()| world.prove_liveness());
         let mut stats = world.stats;
         stats.judged = world.suite.judged().collect();
@@ -171,7 +173,13 @@ fn run_seed(seed: u64, options: &Options) -> (Stats, Option<CoreViolation>) {
 /// Runs seeds until one fails or a limit is reached. Seeds are started in order, so the smallest failing seed
 /// is reported.
 pub fn run(options: &Options) -> CoreReport {
-    report(seeds::search(options, |seed| run_seed(seed, options)))
+    run_within(options, Scope::All)
+}
+
+/// Like [`run`], but checks only the rules in `scope`.
+#[doc(hidden)] // shared with eraft-sim
+pub fn run_within(options: &Options, scope: Scope) -> CoreReport {
+    report(seeds::search(options, |seed| run_seed(seed, options, scope)))
 }
 
 /// The outcome of a search in which each of `judged` compared something so often.

@@ -45,14 +45,11 @@ pub(crate) fn note_step(step: u64) {
 }
 
 /// Runs one seed; a panic becomes a violation.
-pub(crate) fn caught<T: Tally>(
-    seed: u64,
-    run: impl FnOnce() -> (T, Result<(), Breach>),
-) -> (T, Option<CoreViolation>) {
+pub(crate) fn caught<T: Tally>(run: impl FnOnce() -> (T, Result<(), Breach>)) -> (T, Option<Breach>) {
     note_step(0);
     let (total, result) =
         quiet::catch(run).unwrap_or_else(|message| (T::of_steps(STEP.get()), Err(panic_violation(message))));
-    (total, result.err().map(|breach| CoreViolation { seed, step: STEP.get(), violation: breach.violation }))
+    (total, result.err())
 }
 
 /// The oracle that reports panics.
@@ -64,7 +61,7 @@ pub(crate) fn panic_violation(message: String) -> Breach {
 }
 
 /// `text` with every number replaced by `#`.
-fn without_numbers(text: &str) -> String {
+pub(crate) fn without_numbers(text: &str) -> String {
     let mut words = String::with_capacity(text.len());
     for letter in text.chars() {
         if !letter.is_ascii_digit() {
@@ -83,7 +80,7 @@ const UNSURE_MAX: usize = 4096;
 /// Runs seeds until one fails or a bound is reached. Seeds are begun in order, so the one reported is the smallest.
 pub(crate) fn search<T: Tally>(
     options: &Options,
-    run_seed: impl Fn(u64) -> (T, Option<CoreViolation>) + Sync,
+    run_seed: impl Fn(u64) -> (T, Option<Breach>) + Sync,
 ) -> Searched<T> {
     let started = Instant::now();
     let next = AtomicU64::new(0);
@@ -98,10 +95,15 @@ pub(crate) fn search<T: Tally>(
             if late || offset >= options.seeds_max || offset > failed.load(Ordering::Relaxed) {
                 return (seeds, total, unsure, violation);
             }
-            let (stats, found) = run_seed(options.seed.wrapping_add(offset));
-            if let Some(found) = found {
+            let seed = options.seed.wrapping_add(offset);
+            let (stats, found) = run_seed(seed);
+            if let Some(breach) = found {
                 failed.fetch_min(offset, Ordering::Relaxed);
-                violation.get_or_insert(found);
+                violation.get_or_insert(CoreViolation {
+                    seed,
+                    step: STEP.get(),
+                    violation: breach.violation,
+                });
             }
             // A result counts only if no smaller seed fails. The last few are kept apart, because another thread may
             // still be running a smaller seed that fails.

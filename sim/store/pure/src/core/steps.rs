@@ -16,6 +16,7 @@ use super::words;
 use super::world::{Packet, World};
 use crate::diagnosis::Breach;
 use crate::invariants::Suite;
+use crate::scope::Scope;
 
 /// The maximum number of nodes in a counterexample.
 const NODES_MAX: u64 = 16;
@@ -30,6 +31,8 @@ pub struct Setup {
     outgoing: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     limits: Limits,
+    #[serde(default, skip_serializing_if = "Scope::is_all")]
+    pub(crate) scope: Scope,
 }
 
 /// The limits in [`Config`].
@@ -163,7 +166,7 @@ impl Limits {
 }
 
 impl Setup {
-    fn of(world: &World) -> Self {
+    fn of(world: &World, scope: Scope) -> Self {
         let Membership { voters, outgoing, learners, .. } = world.swarm.membership.clone();
         Self {
             nodes: world.nodes.len() as u64,
@@ -171,6 +174,7 @@ impl Setup {
             outgoing,
             learners,
             limits: Limits::of(&world.config),
+            scope,
         }
     }
 
@@ -186,7 +190,7 @@ impl Setup {
         let mut dice = Dice::new(0);
         let mut swarm = Swarm::draw(&mut dice);
         (swarm.nodes, swarm.membership) = (self.nodes as usize, self.membership());
-        World::with(swarm, dice, self.limits.config(mutants), Suite::default())
+        World::with(swarm, dice, self.limits.config(mutants), Suite::default()).within(self.scope)
     }
 
     fn story(&self, mutants: Mutants) -> Story {
@@ -260,9 +264,9 @@ impl Setup {
 }
 
 /// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
-pub(crate) fn record(seed: u64, mutants: Mutants) -> (Setup, Replayed<Action>) {
-    let mut world = World::new(seed, mutants, Suite::default());
-    let setup = Setup::of(&world);
+pub(crate) fn record(seed: u64, mutants: Mutants, scope: Scope) -> (Setup, Replayed<Action>) {
+    let mut world = World::new(seed, mutants, Suite::default()).within(scope);
+    let setup = Setup::of(&world, scope);
     world.recorder();
     let mut violation = violation_of(|| world.run());
     let mut settled = None;

@@ -18,6 +18,7 @@ use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
 use crate::diagnosis::Breach;
 use crate::invariants::{Kind, Suite};
+use crate::scope::Scope;
 
 /// The maximum number of packets in flight. Beyond it, random packets are dropped.
 const PACKETS_MAX: usize = 128;
@@ -103,6 +104,12 @@ impl World {
             requests: 0,
             recording: None,
         }
+    }
+
+    /// Checks only the rules in `scope`.
+    pub(super) fn within(mut self, scope: Scope) -> Self {
+        self.suite.restrict(scope);
+        self
     }
 
     /// The random phase.

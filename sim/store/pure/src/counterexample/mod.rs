@@ -13,10 +13,11 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::core::replay::{Matching, Replayed, Step};
 use crate::core::steps as raft;
 pub use crate::core::story::{Event, Label, Line, Story, Transmission};
-use crate::diagnosis::Diagnosis;
+use crate::diagnosis::{Breach, Diagnosis};
 use crate::invariants::Violation;
 use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
+use crate::scope::Scope;
 use crate::shards::steps as shard;
 pub use shrink::Shrunk;
 
@@ -48,6 +49,8 @@ enum Plan {
     Seed {
         scheduler: Scheduler,
         seed: u64,
+        #[serde(default, skip_serializing_if = "Scope::is_all")]
+        scope: Scope,
     },
 }
 
@@ -61,14 +64,13 @@ enum Scheduler {
 
 impl Scheduler {
     /// Runs one seed as a campaign does.
-    fn run(self, seed: u64, mutants: Mutants) -> Option<Violation> {
-        let options = crate::core::Options { seed, seeds_max: 1, mutants, ..Default::default() };
-        let found = match self {
-            Self::Raft => crate::core::run(&options).violation,
-            Self::Shard => crate::shards::run(&options).violation,
-            Self::Transactions => crate::transactions::run(&options).1,
-        };
-        found.map(|found| found.violation)
+    fn run(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Breach> {
+        let options = crate::core::Options { mutants, ..Default::default() };
+        match self {
+            Self::Raft => crate::core::run_seed(seed, &options, scope).1,
+            Self::Shard => crate::shards::run_seed(seed, &options, scope).1,
+            Self::Transactions => crate::transactions::run_seed(seed, mutants).1,
+        }
     }
 }
 
@@ -126,38 +128,27 @@ impl Replay {
 
 impl Counterexample {
     /// Records a seed of the Raft scheduler.
-    pub fn of_raft_seed(seed: u64, mutants: Mutants) -> Self {
-        let (setup, recorded) = raft::record(seed, mutants);
-        Self::verified(
-            Scheduler::Raft,
-            seed,
-            mutants,
-            Replay::new(recorded, |steps| Plan::Raft { setup, steps }),
-        )
+    pub fn of_raft_seed(seed: u64, mutants: Mutants, scope: Scope) -> Self {
+        let (setup, recorded) = raft::record(seed, mutants, scope);
+        Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Raft { setup, steps }))
     }
 
     /// Records a seed of the sharding scheduler.
-    pub fn of_shard_seed(seed: u64, mutants: Mutants) -> Self {
-        let (setup, recorded) = shard::record(seed, mutants);
-        Self::verified(
-            Scheduler::Shard,
-            seed,
-            mutants,
-            Replay::new(recorded, |steps| Plan::Shard { setup, steps }),
-        )
+    pub fn of_shard_seed(seed: u64, mutants: Mutants, scope: Scope) -> Self {
+        let (setup, recorded) = shard::record(seed, mutants, scope);
+        Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Shard { setup, steps }))
     }
 
     /// Refers to a seed of the transaction scheduler, whose violations list their own minimized steps.
     pub fn of_transaction_seed(seed: u64) -> Self {
-        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed })
+        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed, scope: Scope::All })
     }
 
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
-    fn verified(scheduler: Scheduler, seed: u64, mutants: Mutants, recorded: Replay) -> Self {
-        match recorded.violation == scheduler.run(seed, mutants) {
-            true => recorded.executed,
-            false => Self(Plan::Seed { scheduler, seed }),
-        }
+    fn verified(seed: u64, mutants: Mutants, recorded: Replay) -> Self {
+        let whole = recorded.executed.with_seed(seed);
+        let differs = |whole: &Self| whole.replay(mutants).violation != recorded.violation;
+        whole.filter(differs).unwrap_or(recorded.executed)
     }
 
     /// The counterexample in `report`, if it has one. `options` are the options with which the model was checked.
@@ -180,13 +171,13 @@ impl Counterexample {
     /// A whole seed of the same scheduler, or `None` for a model.
     #[doc(hidden)]
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
-        let scheduler = match self.0 {
-            Plan::Raft { .. } => Scheduler::Raft,
-            Plan::Shard { .. } => Scheduler::Shard,
-            Plan::Seed { scheduler, .. } => scheduler,
+        let (scheduler, scope) = match &self.0 {
+            Plan::Raft { setup, .. } => (Scheduler::Raft, setup.scope),
+            Plan::Shard { setup, .. } => (Scheduler::Shard, setup.scope),
+            Plan::Seed { scheduler, scope, .. } => (*scheduler, *scope),
             Plan::Model { .. } => return None,
         };
-        Some(Self(Plan::Seed { scheduler, seed }))
+        Some(Self(Plan::Seed { scheduler, seed, scope }))
     }
 
     /// The number of steps.
@@ -236,18 +227,14 @@ impl Counterexample {
 
     fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {
         match &self.0 {
-            Plan::Seed { scheduler, seed } => {
+            Plan::Seed { scheduler, seed, scope } => {
                 let setup =
                     format!("seed {seed} runs as a whole, because the violation has no recorded steps");
                 let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
-                let violation = scheduler.run(*seed, mutants);
-                Replay {
-                    executed: self.clone(),
-                    skipped: Vec::new(),
-                    violation,
-                    diagnosis: Diagnosis::default(),
-                    story,
-                }
+                let violation = scheduler.run(*seed, mutants, *scope);
+                let replayed =
+                    Replayed::<()> { steps: Vec::new(), skipped: Vec::new(), violation, story: Some(story) };
+                Replay::new(replayed, |_| self.0.clone())
             }
             Plan::Raft { setup, steps } => {
                 let replayed = raft::replay(setup, steps, mutants, matching, narrates);

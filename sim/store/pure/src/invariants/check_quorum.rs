@@ -11,6 +11,7 @@ use crate::diagnosis::Breach;
 use crate::statement;
 
 const ID: &str = "raft.check_quorum";
+const RULE: &str = "a leader must step down if no majority replies within an election timeout (CheckQuorum)";
 
 /// What is known of the term that a node leads.
 #[derive(Default)]
@@ -67,7 +68,11 @@ impl Check for CheckQuorum {
                         term = now.term,
                         heard = leading.heard
                     );
-                    return Err(step.violation(ID, "a leader without a quorum leads on", message));
+                    return Err(step.violation(
+                        ID,
+                        "a leader without a quorum leads on",
+                        message.rule(RULE).premise(),
+                    ));
                 }
                 leading.heard.clear();
                 leading.members = members;

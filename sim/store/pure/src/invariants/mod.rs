@@ -40,6 +40,7 @@ use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
 use crate::diagnosis::{Breach, Statement};
 pub use crate::outcome::Violation;
+use crate::scope::Scope;
 use crate::statement;
 use facts::{Facts, NodeFacts};
 
@@ -244,6 +245,11 @@ impl Suite {
             self.invariants.push(Box::new(invariant));
         }
         self
+    }
+
+    /// Removes the invariants that are outside of `scope`.
+    pub(crate) fn restrict(&mut self, scope: Scope) {
+        self.invariants.retain(|invariant| scope.includes(invariant.id()));
     }
 
     /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.

@@ -12,6 +12,7 @@ use crate::diagnosis::Breach;
 use crate::statement;
 
 const ID: &str = "raft.pre_vote";
+const RULE: &str = "a node must increment its term only after it has won a pre-vote, or received TimeoutNow in its current term";
 
 /// Remembers the members that would vote for each node in the next term.
 #[derive(Default)]
@@ -64,7 +65,11 @@ impl Check for PreVote {
                 term,
                 promised
             );
-            return Err(step.violation(ID, "a term was raised without the consent of a quorum", message));
+            return Err(step.violation(
+                ID,
+                "a term was raised without the consent of a quorum",
+                message.rule(RULE).premise(),
+            ));
         }
         Ok(())
     }

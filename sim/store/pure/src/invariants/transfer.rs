@@ -41,7 +41,12 @@ impl Check for Transfer {
                 term = raft.hard().term,
                 base = raft.log().base().index
             );
-            return Err(step.violation(ID, "a node leads that lacks its state", message));
+            let rule = "a node that has lost its state machine must not become the leader";
+            return Err(step.violation(
+                ID,
+                "a node leads that lacks its state",
+                message.rule(rule).premise(),
+            ));
         }
         match input {
             Input::Propose(_) => {
@@ -53,7 +58,12 @@ impl Check for Transfer {
                         node = step.node,
                         term = raft.hard().term
                     );
-                    return Err(step.violation(ID, "a proposal was taken during a transfer", message));
+                    let rule = "a leader must reject proposals during a leadership transfer";
+                    return Err(step.violation(
+                        ID,
+                        "a proposal was taken during a transfer",
+                        message.rule(rule).premise(),
+                    ));
                 }
             }
             Input::Transfer { .. } if matches!(raft.role(), Role::Leader(leader) if leader.transfer.is_some()) =>
@@ -81,10 +91,11 @@ impl Check for Transfer {
                             actual = matched.unwrap_or_default(),
                             expected = last
                         );
+                        let rule = "a leader must send TimeoutNow only to a voter that has acknowledged its whole log";
                         return Err(step.violation(
                             ID,
                             "a member was told to lead that lacks entries",
-                            message,
+                            message.rule(rule).premise(),
                         ));
                     }
                 }

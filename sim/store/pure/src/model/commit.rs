@@ -8,6 +8,8 @@
 //! at most once, and any other stays deliverable forever. A late reply is the same as a delay of the messages that it causes.
 //! The primary may be asked to abort at any time, which covers the recovery by every leader and the coordinator's cleanup.
 
+mod explain;
+
 use stateright::{Model, Property};
 
 use super::steps::Narrate;
@@ -165,25 +167,37 @@ const LOCKS_END: &str = "txn.locks_end";
 
 type Holds = fn(&Commits, &State) -> bool;
 
-/// The name of each property, its condition, and the description of a violation.
+/// The name of each property, its condition, and its rule.
 const ORACLES: [(&str, Holds, &str); 6] = [
     (
         ATOMIC,
         Commits::is_atomic,
-        "a transaction is applied twice, out of order, or at only some of its shards",
+        "a transaction must be applied once, in commit order, and at all of its shards or none",
     ),
-    (ANSWER, Commits::answers_are_true, "a coordinator's answer differs from what the primary has applied"),
+    (
+        ANSWER,
+        Commits::answers_are_true,
+        "a coordinator's answer must be the decision that the primary has applied",
+    ),
     (
         READS,
         |_, state| state.broken != Some(READS),
-        "a read misses a write that is acknowledged or was read before",
+        "a read must see every write that was acknowledged or read before",
     ),
-    (BACKUP, Commits::backup_is_whole, "a backup has passed its check with part of a transaction"),
-    (LOCKS_END, Commits::locks_can_end, "a lock or a record remains after the recovery by all leaders"),
+    (
+        BACKUP,
+        Commits::backup_is_whole,
+        "a backup that passes its check must have all of a transaction or none of it",
+    ),
+    (
+        LOCKS_END,
+        Commits::locks_can_end,
+        "recovery by the leaders alone must remove every lock and commit record",
+    ),
     (
         SERIALIZABLE,
         Commits::is_serializable,
-        "two commits have no serial order, or are attempts of one transaction",
+        "committed transactions must have a serial order, and at most one attempt of each may commit",
     ),
 ];
 
@@ -524,7 +538,8 @@ impl Model for Commits {
             Action::TimeOut(id) => format!("the coordinator of t{id} times out"),
             Action::Recover(id) => format!("the primary is asked to abort t{id}"),
             Action::Resolve(id, shard, decision) => {
-                format!("shard {shard} receives Resolve({decision:?}) of t{id}")
+                let decision = if decision == Decision::Commit { "commit" } else { "abort" };
+                format!("shard {shard} receives the decision to {decision} t{id}")
             }
             Action::Forget(id) => format!("the primary forgets t{id}"),
             Action::Read(shard) => format!("a client reads the key of shard {shard}"),
@@ -544,7 +559,7 @@ pub(super) fn spec(model: Commits) -> Spec<Commits> {
     ];
     let explain = |model: &Commits, state: &State| {
         let violated = ORACLES.iter().find(|(_, holds, _)| !holds(model, state));
-        violated.map_or_else(String::new, |(.., message)| (*message).to_owned())
+        violated.map(|(oracle, _, rule)| model.explain(state, oracle).rule(*rule)).unwrap_or_default()
     };
     let bounds = bounds.map(|(name, bound)| (name.to_owned(), bound)).into();
     Spec { name: model.name, about: model.about, bounds, depth_max: model.depth.into(), explain, model }

@@ -9,15 +9,17 @@
 //! directories, and have not lost all of them. It also checks two premises: only the lowest node bootstraps, with a
 //! store ID for every node, and a node that joins cannot vote in the term in which it was admitted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, StoreId, Term};
 use eraft_raft::founding::{Founding, Standing};
-use eraft_raft::{MemberRecord, Membership, quorum};
+use eraft_raft::{HardState, MemberRecord, Membership, quorum};
 use stateright::{Model, Property};
 
 use super::{Brake, Spec};
+use crate::diagnosis::Statement;
+use crate::statement;
 
 /// The oracle that checks that one initial member list bootstraps at most one group.
 pub const ONE_GROUP: &str = "raft.founding";
@@ -88,7 +90,7 @@ pub struct State {
     /// Whether a node's data directory is outside of a group that has a member with the node's number.
     has_outsider: bool,
     /// The premise that the last step broke, if any.
-    broken: Option<&'static str>,
+    broken: Option<Statement>,
 }
 
 /// A transition of the model.
@@ -163,11 +165,40 @@ impl State {
         self.joined.iter().filter(|(membership, joined)| Self::works(membership, joined)).count()
     }
 
-    /// Whether a node belongs to a group that has recorded another data directory for it.
-    fn has_impostor(&self) -> bool {
-        self.nodes.iter().any(|(id, node)| {
-            node.group.as_ref().is_some_and(|group| group.store_of(*id) != Some(node.store))
+    /// A node that belongs to a group that has recorded another data directory for it, with both store IDs.
+    fn impostor(&self) -> Option<(NodeId, StoreId, Option<StoreId>)> {
+        self.nodes.iter().find_map(|(id, node)| {
+            let recorded = node.group.as_ref()?.store_of(*id);
+            (recorded != Some(node.store)).then_some((*id, node.store, recorded))
         })
+    }
+
+    /// Describes the violation in this state.
+    fn explain(&self) -> Statement {
+        if let Some(premise) = &self.broken {
+            return premise.clone();
+        }
+        if let Some((node, store, recorded)) = self.impostor() {
+            return statement!(
+                "{node} joins its group with disk {actual}, although the group has recorded disk {expected} for it",
+                node,
+                actual = store.0,
+                expected = recorded.map(|store| store.0)
+            )
+            .rule("a node must join a group only with the disk that the group has recorded for it");
+        }
+        let working = self.joined.iter().filter(|(membership, joined)| Self::works(membership, joined));
+        let groups = working.map(|(membership, joined)| {
+            let members = membership.records.iter().filter(|(_, record)| joined.contains_key(&record.store));
+            let disks = members
+                .map(|(node, record)| statement!("{node} on disk {disk}", node, disk = record.store.0));
+            statement!("[{disks}]", disks = Vec::from_iter(disks))
+        });
+        statement!(
+            "one member list has bootstrapped several groups that each have a majority: {groups}",
+            groups = Vec::from_iter(groups)
+        )
+        .rule("one initial member list must bootstrap at most one working group")
     }
 }
 
@@ -257,8 +288,15 @@ impl Model for Beginning {
                 match founding.answered(asked, standing) {
                     Some(place) => {
                         if place.hard.term != TERM || place.hard.vote != Some(asker) {
-                            state.broken =
-                                Some("a node joins, and may vote in a term in which its old disk has voted");
+                            let joins = statement!(
+                                "{asker} joins its group with {actual}, but must start with {expected}, because its old disk may have voted in that term",
+                                asker,
+                                actual = place.hard,
+                                expected = HardState { term: TERM, vote: Some(asker) }
+                            );
+                            let rule =
+                                "a node with an empty disk must not vote in the term in which it joins";
+                            state.broken = Some(joins.rule(rule));
                         }
                         state.join(asker, place.membership);
                     }
@@ -273,8 +311,15 @@ impl Model for Beginning {
                 let place = state.nodes[&id].founding.as_ref()?.founds()?;
                 let members = [place.membership.voters.len(), place.membership.records.len()];
                 if id != NodeId(1) || members != [self.nodes as usize; 2] {
-                    state.broken =
-                        Some("a group is bootstrapped without every node, or not by the lowest one");
+                    let bootstraps = statement!(
+                        "{id} bootstraps a group with the voters {voters} and the disks of {actual}, but only n1 may do so, after it has heard from {expected}",
+                        id,
+                        voters = place.membership.voters,
+                        actual = Vec::from_iter(place.membership.records.keys()),
+                        expected = Vec::from_iter(state.nodes.keys())
+                    );
+                    let rule = "only the lowest node may bootstrap a group, with a store ID from every node";
+                    state.broken = Some(bootstraps.rule(rule));
                 }
                 state.join(id, place.membership);
             }
@@ -295,7 +340,7 @@ impl Model for Beginning {
     fn properties(&self) -> Vec<Property<Self>> {
         let reached = REACHED.into_iter().filter(|(name, _)| self.reaches.contains(name));
         let one_group = Property::always(ONE_GROUP, |_: &Self, state: &State| {
-            state.working_groups() < 2 && !state.has_impostor() && state.broken.is_none()
+            state.working_groups() < 2 && state.impostor().is_none() && state.broken.is_none()
         });
         std::iter::once(one_group)
             .chain(reached.map(|(name, holds)| Property::sometimes(name, holds)))
@@ -321,20 +366,7 @@ pub(super) fn spec(model: Beginning) -> Spec<Beginning> {
         ("replaced", model.replaced.into()),
         ("depth", model.depth as u64),
     ];
-    let explain = |_: &Beginning, state: &State| {
-        if let Some(premise) = state.broken {
-            return premise.to_owned();
-        }
-        let stores: Vec<BTreeSet<String>> = state
-            .joined
-            .values()
-            .map(|joined| joined.keys().map(|store| format!("directory {}", store.0)).collect())
-            .collect();
-        format!(
-            "{} groups work, or a directory is in another one's place: {stores:?}",
-            state.working_groups()
-        )
-    };
+    let explain = |_: &Beginning, state: &State| state.explain();
     let depth_max = model.depth;
     Spec {
         name: model.name,

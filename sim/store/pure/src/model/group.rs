@@ -97,7 +97,7 @@ impl Group {
     }
 
     /// The members that an operator wants.
-    fn wanted(&self) -> Membership {
+    pub(super) fn wanted(&self) -> Membership {
         Membership::of(self.wanted.iter().copied().map(NodeId))
     }
 
@@ -127,7 +127,7 @@ impl Group {
         for effect in effects {
             match node.perform(effect, |to, message| sent.push(Packet { from: id, to, message })) {
                 Some(Effect::Apply(entries)) => entries.iter().for_each(|entry| node.state.apply(entry)),
-                Some(Effect::ReadReady { id, index }) => ghost.read_answered(id, index),
+                Some(Effect::ReadReady { id: read, index }) => ghost.read_answered(id, read, index),
                 _ => {}
             }
         }

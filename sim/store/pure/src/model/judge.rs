@@ -13,8 +13,11 @@ use super::group::Group;
 use super::shared::Shared;
 use super::state::State;
 use crate::core::node::Node;
+use crate::core::words;
+use crate::diagnosis::Statement;
 use crate::invariants::adjacent_majorities;
 use crate::invariants::chain::hash_entry;
+use crate::statement;
 
 /// Whether a state is free of one kind of violation.
 type Holds = fn(&Group, &State) -> bool;
@@ -60,7 +63,7 @@ pub struct Ghost {
     /// The pending reads, each with the commit index at its arrival.
     reads: BTreeMap<RequestId, Index>,
     reads_answered: u8,
-    broken: Option<(&'static str, String)>,
+    broken: Option<(&'static str, Statement)>,
 }
 
 impl Ghost {
@@ -72,7 +75,12 @@ impl Ghost {
 
     /// The violation, if there is one.
     pub fn broken(&self) -> Option<(&'static str, &str)> {
-        self.broken.as_ref().map(|(oracle, message)| (*oracle, message.as_str()))
+        self.broken.as_ref().map(|(oracle, statement)| (*oracle, statement.text()))
+    }
+
+    /// The statement of the violation, if there is one.
+    pub fn statement(&self) -> Option<&Statement> {
+        self.broken.as_ref().map(|(_, statement)| statement)
     }
 
     /// Whether a client's command is committed.
@@ -93,7 +101,7 @@ impl Ghost {
 
     /// Records a panic of the core as a violation.
     pub fn panicked(&mut self, message: String) {
-        self.break_with("sim.panic", message);
+        self.break_with("sim.panic", message.into());
     }
 
     /// Records the arrival of a read.
@@ -102,17 +110,22 @@ impl Ghost {
     }
 
     /// Checks that the read index `index` covers everything committed before the read arrived.
-    pub fn read_answered(&mut self, request: RequestId, index: Index) {
+    pub fn read_answered(&mut self, node: NodeId, request: RequestId, index: Index) {
         self.reads_answered += 1;
         if let Some(committed) = self.reads.remove(&request)
             && index < committed
         {
-            let message = format!("a read is answered at {index}; {committed} was committed when it came");
+            let message = statement!(
+                "{node} serves a read at index {actual}, although the entry at index {expected} was committed before the read arrived",
+                node,
+                actual = index,
+                expected = committed
+            );
             self.break_with("raft.read_index", message);
         }
     }
 
-    fn break_with(&mut self, oracle: &'static str, message: String) {
+    fn break_with(&mut self, oracle: &'static str, message: Statement) {
         if self.oracles.is_empty() || self.oracles.contains(&oracle) {
             self.broken.get_or_insert((oracle, message));
         }
@@ -142,13 +155,25 @@ impl Ghost {
         }
         let has_voted = |node| node == id || has_vote(node, term);
         if !before.is_leader() && !quorum::is_quorum(before.membership(), has_voted) {
-            let message = format!("{id} leads term {term} without the votes of a quorum");
+            let message = statement!(
+                "{id} becomes the leader of term {term} with only the votes of {voted} in that term, which are no majority of its {members}",
+                id,
+                term,
+                voted =
+                    Vec::from_iter(before.membership().members().into_iter().filter(|node| has_voted(*node))),
+                members = words::sets(before.membership())
+            );
             self.break_with("raft.quorum", message);
         }
         let leader = *self.leaders.entry(term).or_insert(id);
         if leader != id {
-            return self
-                .break_with("raft.election_safety", format!("{id} leads term {term}, which {leader} led"));
+            let message = statement!(
+                "{id} is the leader of term {term}, in which {leader} was already the leader",
+                id,
+                term,
+                leader
+            );
+            return self.break_with("raft.election_safety", message);
         }
         self.completeness(raft);
     }
@@ -158,9 +183,9 @@ impl Ghost {
         let is_new = raft.log().membership_index() != before.log().membership_index();
         if raft.is_leader()
             && is_new
-            && let Err((_, message)) = adjacent_majorities::judge(raft)
+            && let Err((_, message)) = adjacent_majorities::diagnose(raft)
         {
-            self.break_with("raft.adjacent_majorities", format!("{}: {message}", raft.id()));
+            self.break_with("raft.adjacent_majorities", message);
         }
     }
 
@@ -171,12 +196,12 @@ impl Ghost {
                 && raft.log().entry(committed.entry.index) != Some(&committed.entry)
         };
         if let Some(lost) = self.committed.iter().find(lacks) {
-            let position = lost.entry.position();
-            let message = format!(
-                "{} leads term {} without {position:?}, which was committed in term {}",
-                raft.id(),
-                raft.hard().term,
-                lost.in_term
+            let message = statement!(
+                "{node} is the leader of term {term}, but its log lacks {expected}, which was committed in term {committed}",
+                node = raft.id(),
+                term = raft.hard().term,
+                expected = lost.entry.position(),
+                committed = lost.in_term
             );
             self.break_with("raft.leader_completeness", message);
         }
@@ -189,15 +214,26 @@ impl Ghost {
         }
         let members = Shared::new(before.membership().clone());
         if raft.is_leader() && raft.log().term_at(commit) != Some(raft.hard().term) {
-            let message = format!("{} commits entry {commit} of another leader by counting", raft.id());
+            let message = statement!(
+                "leader {node} of term {expected} commits entry {commit} of term {actual} by counting its replicas, although it may do so only for entries of its own term",
+                node = raft.id(),
+                commit,
+                expected = raft.hard().term,
+                actual = raft.log().term_at(commit)
+            );
             self.break_with("raft.commit_current_term", message);
         }
         for entry in raft.log().range(before.commit().next(), commit) {
             let known = self.committed.get(entry.index.0 as usize - 1);
-            match known.map(|known| known.entry == *entry) {
-                Some(true) => {}
-                Some(false) => {
-                    let message = format!("{} takes {entry:?} for committed; another one is", raft.id());
+            match known {
+                Some(known) if known.entry == *entry => {}
+                Some(known) => {
+                    let message = statement!(
+                        "{node} commits {actual}, although a different entry, {expected}, is already committed at that index",
+                        node = raft.id(),
+                        actual = entry.position(),
+                        expected = known.entry.position()
+                    );
                     return self.break_with("raft.state_machine_safety", message);
                 }
                 None => {
@@ -228,13 +264,23 @@ impl Ghost {
             .iter()
             .find(|committed| !quorum::is_quorum(&committed.members, |node| holds(node, committed)));
         if let Some(lost) = lost {
-            let message =
-                format!("{:?} is committed, and not on the disks of a quorum", lost.entry.position());
+            let message = statement!(
+                "after a step of {node}, the committed {entry} is not on the disks of a majority of {members}; the disks that have it: {stored}",
+                node = raft.id(),
+                entry = lost.entry.position(),
+                members = words::sets(&lost.members),
+                stored = Vec::from_iter(lost.members.members().into_iter().filter(|node| holds(*node, lost)))
+            );
             return self.break_with("raft.ack_durable", message);
         }
         let (applied, last) = (raft.applying(), nodes[raft.id().0 as usize - 1].disk.last().index);
         if applied > last {
-            let message = format!("{} applies {applied}, and its disk ends at {last}", raft.id());
+            let message = statement!(
+                "{node} applies entry {actual} before it is fsynced: the log on its disk ends at index {expected}",
+                node = raft.id(),
+                actual = applied,
+                expected = last
+            );
             self.break_with("raft.ack_durable", message);
         }
     }
@@ -251,11 +297,14 @@ impl Ghost {
             let Some(shared) = shared else { continue };
             let same = |index| ours.entry(index) == theirs.entry(index);
             if let Some(index) = (1..=shared.index.0).map(Index).find(|index| !same(*index)) {
-                let message = format!(
-                    "{} and {} share {:?} and differ at {index}",
-                    NodeId(at as u64 + 1),
-                    other.id(),
-                    shared.position()
+                let message = statement!(
+                    "{node} and {other} both have {shared}, but their logs differ at index {index}, where {node} has an entry of term {actual} and {other} one of term {expected}",
+                    node = NodeId(at as u64 + 1),
+                    other = other.id(),
+                    shared = shared.position(),
+                    index,
+                    actual = ours.term_at(index),
+                    expected = theirs.term_at(index)
                 );
                 return self.break_with("raft.log_matching", message);
             }

@@ -36,6 +36,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use crate::core::quiet;
 use crate::core::seeds::PANIC;
+use crate::diagnosis::Statement;
 use crate::outcome::Verdict;
 use steps::Narrate;
 
@@ -150,7 +151,7 @@ pub(crate) struct Spec<M: Model> {
     /// The maximum number of steps in one execution; 0 means unlimited.
     pub depth_max: usize,
     /// Describes a state that violates a property.
-    pub explain: fn(&M, &<M as Model>::State) -> String,
+    pub explain: fn(&M, &<M as Model>::State) -> Statement,
 }
 
 impl<M: Model> Spec<M> {
@@ -250,7 +251,7 @@ where
         .find_map(|(oracle, _)| discoveries.get(oracle).map(|path| (oracle, path.clone())))
         .map(|(oracle, path)| ModelViolation {
             oracle: (*oracle).to_owned(),
-            message: explain(checker.model(), path.last_state()),
+            message: explain(checker.model(), path.last_state()).to_string(),
             steps: path.into_actions().iter().map(|action| checker.model().format_action(action)).collect(),
         });
     let reached: BTreeMap<String, bool> = properties

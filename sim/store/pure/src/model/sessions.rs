@@ -22,6 +22,8 @@ use stateright::{Model, Property};
 
 use super::shared::Shared;
 use super::{Brake, Spec};
+use crate::diagnosis::{self, Key, Statement};
+use crate::statement;
 
 /// The key that mutations append to.
 const APPENDED: &[u8] = b"a";
@@ -109,7 +111,7 @@ pub struct State {
     duplicates: u8,
     /// The first result of each number.
     results: BTreeMap<(u64, u64), Vec<u8>>,
-    broken: Option<(&'static str, String)>,
+    broken: Option<(&'static str, Statement)>,
 }
 
 /// A transition of the model.
@@ -167,7 +169,7 @@ impl State {
         self.replies.iter().any(|reply| reply.says == Says::Refused(reason.into()))
     }
 
-    fn break_with(&mut self, oracle: &'static str, message: String) {
+    fn break_with(&mut self, oracle: &'static str, message: Statement) {
         self.broken.get_or_insert((oracle, message));
     }
 }
@@ -202,7 +204,13 @@ impl Sessions {
         let command = self.command(&request, state.time_ms);
         let (batch, reply) = match machine.apply(&*state.view, at, &command) {
             Ok(applied) => applied,
-            Err(error) => return state.break_with("kv.exactly_once", error.to_string()),
+            Err(error) => {
+                let message = statement!(
+                    "the store fails to apply {request}: {error}",
+                    request = describe(request.client, request.sequence)
+                );
+                return state.break_with("kv.exactly_once", message);
+            }
         };
         let mut view = BTreeMap::clone(&state.view);
         for (key, value) in batch.writes {
@@ -217,17 +225,21 @@ impl Sessions {
         let says = match reply {
             Answer::SessionOpened => Says::Opened,
             Answer::SessionClosed => {
-                let message = format!("{request:?} closes a session that nobody asked to close");
+                let message = statement!(
+                    "{request} closes the session, which the client did not ask for",
+                    request = describe(request.client, request.sequence)
+                );
                 return state.break_with("kv.exactly_once", message);
             }
             Answer::Refused { reason, .. } => Says::Refused(reason.into()),
             Answer::Mutation(result) => {
                 let result = result.encode_to_vec();
                 if first.as_ref().is_some_and(|first| *first != result) {
-                    state.break_with(
-                        "kv.exactly_once",
-                        format!("{request:?} gets another result than at first"),
+                    let message = statement!(
+                        "a duplicate of {request} gets a different result than its first execution, but must get the stored reply",
+                        request = describe(request.client, request.sequence)
                     );
+                    state.break_with("kv.exactly_once", message);
                 }
                 state.results.entry(key).or_insert_with(|| result.clone());
                 Says::Result(result)
@@ -235,14 +247,18 @@ impl Sessions {
         };
         let Request { client, sequence, .. } = request;
         state.replies.insert(Reply { client, sequence, says, again: first.is_some() });
-        self.judge(state);
+        self.judge(state, request);
     }
 
     /// Checks that every mutation is in its key at most once, and that the table of sessions keeps its bounds.
-    fn judge(&self, state: &mut State) {
+    fn judge(&self, state: &mut State, request: Request) {
         let appended = state.view.get([b"k/", APPENDED].concat().as_slice()).cloned().unwrap_or_default();
-        if let Some(twice) = (1..appended.len()).find(|at| appended[..*at].contains(&appended[*at])) {
-            let message = format!("mutation {:#x} was executed twice: {appended:x?}", appended[twice]);
+        if (1..appended.len()).any(|at| appended[..at].contains(&appended[at])) {
+            let message = statement!(
+                "{request}, an append to {key}, is executed twice",
+                request = describe(request.client, request.sequence),
+                key = Key(APPENDED)
+            );
             return state.break_with("kv.exactly_once", message);
         }
         let sessions: Vec<_> = state.view.iter().filter(|(key, _)| key.starts_with(b"s/")).collect();
@@ -250,10 +266,27 @@ impl Sessions {
             |record: &Vec<u8>| pb::Session::decode(record.as_slice()).map(|session| session.replies.len());
         let most = sessions.iter().map(|(_, record)| kept(record).unwrap_or(usize::MAX)).max().unwrap_or(0);
         let count = sessions.len() as u64;
-        if count > self.limits.sessions.sessions_max || most as u64 > self.limits.sessions.session_window {
-            let message = format!("{count} sessions are open, and one keeps {most} replies");
-            state.break_with("kv.sessions_bounded", message);
-        }
+        let SessionLimits { sessions_max, session_window, .. } = self.limits.sessions;
+        let excess = if count > sessions_max {
+            statement!(
+                "{actual} sessions are open, but the limit is {expected}",
+                actual = count,
+                expected = sessions_max
+            )
+        } else if most as u64 > session_window {
+            statement!(
+                "a session stores {actual} replies, but the limit is {expected}",
+                actual = most,
+                expected = session_window
+            )
+        } else {
+            return;
+        };
+        let request = describe(request.client, request.sequence);
+        state.break_with(
+            "kv.sessions_bounded",
+            statement!("after the store executes {request}, {excess}", request, excess),
+        );
     }
 
     fn receive(state: &mut State, reply: &Reply) {
@@ -267,12 +300,24 @@ impl Sessions {
             Says::Refused(reason) => {
                 let stale = *reason == i32::from(RefusedReason::RefusedStaleSequence);
                 if stale && !client.answered.contains(&reply.sequence) {
-                    let message = format!("the reply of {reply:?} was forgotten before it was received");
+                    let message = statement!(
+                        "the store has discarded the reply to {request}, although the client has not received it",
+                        request = describe(reply.client, reply.sequence)
+                    );
                     state.break_with("kv.exactly_once", message);
                 }
             }
         }
     }
+}
+
+/// `write 2 of c1`.
+fn describe(client: u64, sequence: u64) -> Statement {
+    statement!(
+        "{request} of {client}",
+        request = story::subject(sequence),
+        client = diagnosis::Client(format!("c{client}"))
+    )
 }
 
 /// The byte that a mutation appends.
@@ -386,7 +431,7 @@ pub(super) fn spec(model: Sessions) -> Spec<Sessions> {
         ("sessions_max", model.limits.sessions.sessions_max),
     ];
     let explain = |_: &Sessions, state: &State| {
-        state.broken.as_ref().map_or_else(String::new, |(_, message)| message.clone())
+        state.broken.as_ref().map(|(_, message)| message.clone()).unwrap_or_default()
     };
     Spec {
         name: model.name,

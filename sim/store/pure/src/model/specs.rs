@@ -97,8 +97,7 @@ fn group_spec(group: Group) -> Spec<Group> {
     let named = Bounds::NAMES.into_iter().zip(group.bounds.values());
     let nodes = ("nodes", group.disks.len() as u64);
     let bounds = named.chain([nodes]).map(|(name, bound)| (name.to_owned(), bound)).collect();
-    let explain =
-        |_: &Group, state: &State| state.broken().map_or_else(String::new, |(_, message)| message.to_owned());
+    let explain = |_: &Group, state: &State| state.ghost.statement().cloned().unwrap_or_default();
     let depth_max = group.bounds.depth.into();
     Spec { name: group.name, about: group.about, bounds, depth_max, explain, model: group }
 }

@@ -106,8 +106,8 @@ fn execute<M: Narrate<Action: Clone>>(
     };
     let (always, mut awaited) = (of_kind(Expectation::Always), of_kind(Expectation::Eventually));
     let violation = |oracle: &str, state: &M::State| match (spec.explain)(model, state) {
-        message if oracle == PANIC => panic_violation(message),
-        message => Breach::new(oracle, message).with_fingerprint(oracle),
+        statement if oracle == PANIC => panic_violation(statement.to_string()),
+        statement => Breach::new(oracle, statement).with_fingerprint(oracle),
     };
     let mut steps = steps.iter();
     loop {
@@ -226,7 +226,7 @@ mod tests {
             about: "counts",
             bounds: Default::default(),
             depth_max: 0,
-            explain: |_, _| String::new(),
+            explain: |_, _| Default::default(),
         };
         let report = super::super::check(spec(), &Brake::default());
         let found = report.violation.expect("the panic is reported");

@@ -30,6 +30,10 @@ impl Narrate for Group {
         let delivered = if let Event::Deliver(packet) = &action.event { Some(label(packet)) } else { None };
         let event = match &delivered {
             Some(label) => words::delivery(label),
+            None if action.event == Event::Change => {
+                let to = words::members(&self.wanted());
+                format!("an operator asks {node} to change the membership to {to}")
+            }
             None => self.format_action(&Action { fate: Fate::Lives, ..action.clone() }),
         };
         let text = match action.fate {

@@ -42,6 +42,7 @@ pub use stats::Stats;
 use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict, verdict};
 use crate::diagnosis::{Breach, Statement};
+use crate::scope::Scope;
 use world::World;
 
 /// A violation: the oracle and its description.
@@ -68,18 +69,24 @@ pub struct ShardsReport {
 
 /// Runs seeds until one fails or a bound is reached. `options.oracles` is ignored.
 pub fn run(options: &Options) -> ShardsReport {
-    let searched = seeds::search(options, |seed| {
-        seeds::caught(seed, || {
-            let mut world = World::new(seed, options.mutants);
-            let result = world.run().and_then(|()| world.prove_liveness());
-            let result = result.and_then(|()| {
-                store::seeds_after(seed).try_for_each(|seed| store::run(seed, options.mutants))
-            });
-            let result = result.and_then(|()| records::run(seed, options.mutants));
-            (world.stats, result.map_err(violation))
-        })
-    });
-    report(searched)
+    run_within(options, Scope::All)
+}
+
+/// Like [`run`], but checks only the rules in `scope`.
+#[doc(hidden)] // shared with eraft-sim
+pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
+    report(seeds::search(options, |seed| run_seed(seed, options, scope)))
+}
+
+pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {
+    seeds::caught(|| {
+        let mut world = World::new(seed, options.mutants).within(scope);
+        let result = world.run().and_then(|()| world.prove_liveness());
+        let result = result
+            .and_then(|()| store::seeds_after(seed).try_for_each(|seed| store::run(seed, options.mutants)));
+        let result = result.and_then(|()| records::run(seed, options.mutants));
+        (world.stats, result.map_err(violation))
+    })
 }
 
 pub(crate) fn violation((oracle, statement): Broken) -> Breach {

@@ -17,6 +17,7 @@ use crate::core::dice::Dice;
 use crate::core::quiet;
 use crate::core::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
 use crate::diagnosis::Breach;
+use crate::scope::Scope;
 
 /// The maximum number of groups, shards and clients in a counterexample.
 const COUNT_MAX: u64 = 64;
@@ -34,6 +35,8 @@ pub struct Setup {
     /// A bit for each group that supports live migration, from the lowest.
     #[serde(default)]
     pub(super) live_groups: u64,
+    #[serde(default, skip_serializing_if = "Scope::is_all")]
+    pub(crate) scope: Scope,
 }
 
 /// The action of a step. Groups and clients are numbered from 1. `stale` selects the lagging controller replica.
@@ -134,7 +137,7 @@ fn within(name: &str, value: u64, first: u64, last: u64) -> Result<(), String> {
 }
 
 impl Setup {
-    fn of(swarm: &Swarm) -> Self {
+    fn of(swarm: &Swarm, scope: Scope) -> Self {
         Self {
             groups: swarm.groups,
             shards: swarm.shards,
@@ -143,6 +146,7 @@ impl Setup {
             per_source_max: swarm.per_source_max as u32,
             history_configs: swarm.history_configs as u32,
             live_groups: swarm.live_groups,
+            scope,
         }
     }
 
@@ -154,7 +158,7 @@ impl Setup {
         (swarm.pairs_max, swarm.per_source_max) = (self.pairs_max as usize, self.per_source_max as usize);
         swarm.history_configs = self.history_configs.into();
         swarm.live_groups = self.live_groups;
-        World::with(swarm, dice, mutants)
+        World::with(swarm, dice, mutants).within(self.scope)
     }
 
     /// Checks a setup that was read from a file.
@@ -202,9 +206,10 @@ impl Setup {
 }
 
 /// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
-pub(crate) fn record(seed: u64, mutants: Mutants) -> (Setup, Replayed<Action>) {
-    let setup = Setup::of(&Swarm::draw(&mut Dice::new(seed)));
-    let actions = quiet::catch(|| World::new(seed, mutants)).map_or_else(|_| Vec::new(), World::run_recorded);
+pub(crate) fn record(seed: u64, mutants: Mutants, scope: Scope) -> (Setup, Replayed<Action>) {
+    let setup = Setup::of(&Swarm::draw(&mut Dice::new(seed)), scope);
+    let actions = quiet::catch(|| World::new(seed, mutants).within(scope))
+        .map_or_else(|_| Vec::new(), World::run_recorded);
     let replayed = replay::name_messages(|| setup.world(mutants), &actions);
     (setup, replayed)
 }

@@ -22,6 +22,7 @@ use super::swarm::{Action, Swarm};
 use super::words::{self, CONTROLLER};
 use crate::core::dice::Dice;
 use crate::core::seeds::note_step;
+use crate::scope::Scope;
 use crate::statement;
 
 /// The maximum number of messages in flight. Further messages are dropped.
@@ -80,8 +81,7 @@ impl World {
 
     pub fn with(swarm: Swarm, dice: Dice, mutants: Mutants) -> Self {
         let worker = Worker { under_way: BTreeSet::new(), behind: None, is_up: true };
-        let mut cluster =
-            Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants).with_premises();
+        let mut cluster = Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants);
         for (place, seen) in cluster.seen.iter_mut().enumerate() {
             seen.group.is_live = swarm.live_groups >> place & 1 == 1;
         }
@@ -95,6 +95,11 @@ impl World {
             swarm,
             dice,
         }
+    }
+
+    /// Also checks the premises, if they are in `scope`. The world must be new.
+    pub fn within(self, scope: Scope) -> Self {
+        if scope.is_all() { Self { cluster: self.cluster.with_premises(), ..self } } else { self }
     }
 
     /// Executes the run's random actions.

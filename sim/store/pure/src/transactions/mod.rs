@@ -15,6 +15,7 @@ use eraft_base::mutants::Mutants;
 
 use crate::core::dice::Dice;
 use crate::core::{CoreViolation, Options, seeds};
+use crate::diagnosis::Breach;
 use crate::shards::Broken;
 use crate::shards::minimize::first_violation;
 use crate::shards::violation;
@@ -56,8 +57,8 @@ pub fn run(options: &Options) -> (Counts, Option<CoreViolation>) {
     (searched.total, searched.violation)
 }
 
-fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<CoreViolation>) {
-    seeds::caught(seed, || match check_seed(seed, mutants) {
+pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Breach>) {
+    seeds::caught(|| match check_seed(seed, mutants) {
         Ok(counts) => (counts, Ok(())),
         Err(broken) => (Counts { schedules: 1, ..Counts::default() }, Err(violation(broken))),
     })

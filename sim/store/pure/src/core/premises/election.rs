@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_raft::{Body, Effect, Entry, HardState, Input, Payload, Position, Raft, Timer};
+use eraft_raft::{Body, Effect, Entry, HardState, Input, Message, Payload, Position, Timer};
 
 use super::leader::Leadership;
 use super::log::Nodes;
@@ -13,23 +13,33 @@ use super::{Checked, LEADER_COMPLETENESS};
 /// A message with this term or a later one is malformed.
 pub(super) const TERM_LIMIT: Term = Term(1 << 62);
 
+pub(super) const HIGHER_TERM: &str =
+    "a node that sees a higher term must adopt it, forget its vote and become a follower";
+const UP_TO_DATE: &str = "a node must deny its vote to a candidate whose log is less up to date than its own";
+
 impl Shadow {
     /// Applies the term of a message or snapshot offer. Returns false if the input must not change the node.
     pub fn admit(&mut self, step: &mut Transition<'_>) -> bool {
         let term = match step.input {
-            Input::Message { message, .. } if message.term >= TERM_LIMIT => return false,
+            Input::Message { message: Message { term, .. }, .. } | Input::SnapshotOffered { term, .. }
+                if *term >= TERM_LIMIT =>
+            {
+                step.rule = "a node must ignore a message whose term is 2^62 or more";
+                return false;
+            }
             Input::Message { from, message } => match message.body {
                 // These carry a proposed term, which no node has reached yet.
                 Body::PreVote { .. } | Body::PreVoteReply { granted: true } => return true,
                 Body::Vote { transfer, .. } if self.hears_leader_other_than(*from) => {
                     if !transfer || message.term <= self.hard.term {
+                        step.rule = "a node that still hears from a leader must ignore RequestVote, except in a leadership transfer (leader stickiness)";
                         return false;
                     }
                     message.term
                 }
                 _ => message.term,
             },
-            Input::SnapshotOffered { term, .. } if *term >= TERM_LIMIT => return false,
+
             Input::SnapshotOffered { term, .. } => *term,
             Input::Persisted(id) => {
                 self.completed = self.completed.max(*id);
@@ -40,8 +50,13 @@ impl Shadow {
         if term > self.hard.term {
             self.step_down(step);
             self.hard = HardState { term, vote: None };
+            step.adopted = Some(term);
+            step.rule = HIGHER_TERM;
         }
         step.is_stale = term < self.hard.term;
+        if step.is_stale {
+            step.rule = "a node must not act on a message from an earlier term, except to reject a request with its current term";
+        }
         !step.is_stale
     }
 
@@ -61,6 +76,7 @@ impl Shadow {
                     },
                     // The sender may lead the current term by now, and must not count this reply for one of its rounds.
                     Body::Heartbeat { .. } => {
+                        step.rule = "a node must answer a heartbeat from an earlier term with its own term and round 0, so that the reply confirms no read";
                         Body::HeartbeatReply { round: 0, lacks_state: self.lacks_state() }
                     }
                     _ => return,
@@ -83,8 +99,10 @@ impl Shadow {
     /// Accepts `from` as the leader of the current term, unless the term has another leader.
     pub fn follow(&mut self, from: NodeId, step: &mut Transition<'_>) -> bool {
         if self.hears_leader_other_than(from) {
+            step.rule = "a node must ignore a second leader of its current term";
             return false;
         }
+        step.rule = "a node that hears from the leader of its term must follow that leader and reset its election timer";
         (self.role, self.leader, self.is_failing_over) = (RoleKind::Follower, Some(from), false);
         step.resets_election_timer = true;
         true
@@ -128,17 +146,28 @@ impl Shadow {
             Body::PreVote { last } => {
                 let is_later = message.term > self.hard.term;
                 let granted = is_later && !self.hears_leader_other_than(from) && !self.is_ahead_of(last);
+                step.rule = if granted {
+                    "a node without a leader must grant a PreVote for a later term and an up-to-date log, and keep its own term, vote and timer"
+                } else if !is_later {
+                    "a node must deny a PreVote for a term that is not later than its own"
+                } else if self.is_ahead_of(last) {
+                    "a node must deny a PreVote from a node whose log is less up to date than its own"
+                } else {
+                    "a node that still hears from a leader must deny a PreVote (leader stickiness)"
+                };
                 let term = if granted { message.term } else { self.hard.term };
                 step.must_send(from, term, Body::PreVoteReply { granted });
                 // In a failover, only the best of several simultaneous pre-candidates continues.
                 let rank = |log: Position, node| (log.term, log.index, Reverse(node));
                 let is_outranked = rank(last, from) > rank(self.log.last, self.id);
                 if granted && is_outranked && self.is_failing_over && self.role == RoleKind::PreCandidate {
+                    step.rule = "in a failover, a pre-candidate must yield to a rival with a more up-to-date log, or with an equal log and a lower ID";
                     self.role = RoleKind::Follower;
                 }
             }
             Body::PreVoteReply { granted } if self.role == RoleKind::PreCandidate => {
                 let is_for_this_poll = !granted || message.term == self.hard.term.next();
+                step.rule = "a pre-candidate must count only pre-votes that were granted for its next term";
                 if is_for_this_poll {
                     self.count(from, granted, step);
                 }
@@ -149,7 +178,8 @@ impl Shadow {
             }
             Body::TimeoutNow => {
                 let follows = self.follow(from, step);
-                if follows && self.is_eligible(step.raft) {
+                if follows && self.is_eligible(step) {
+                    step.rule = "a voter that receives TimeoutNow from its leader must start an election without a pre-vote";
                     self.campaign(true, step);
                 }
             }
@@ -170,10 +200,20 @@ impl Shadow {
             !(self.is_ahead_of(last) && self.hard.vote != Some(from) && step.raft.hard().vote == Some(from)),
             LEADER_COMPLETENESS,
             "a vote for a candidate whose log is behind",
-            "the candidate's log ends at {last}, the voter's at {}",
-            self.log.last
+            UP_TO_DATE,
+            "votes for {from}, whose log ends at {last}, although its own log ends at {own}",
+            from,
+            last,
+            own = self.log.last
         );
         let granted = is_free && !self.is_ahead_of(last);
+        step.rule = match (granted, is_free) {
+            (true, _) => {
+                "a node that has not voted for another candidate in this term must grant its vote to one with an up-to-date log"
+            }
+            (false, true) => UP_TO_DATE,
+            (false, false) => "a node must vote for at most one candidate in a term",
+        };
         if granted {
             (self.role, self.hard.vote) = (RoleKind::Follower, Some(from));
             step.resets_election_timer = true;
@@ -183,7 +223,8 @@ impl Shadow {
     }
 
     /// Whether the node may become leader. A voter that is being removed may, until its removal is committed.
-    fn is_eligible(&self, raft: &Raft) -> bool {
+    fn is_eligible(&self, step: &mut Transition<'_>) -> bool {
+        let raft = step.raft;
         let votes_at = |index: Index| {
             let membership = self.log.membership_at(index).1;
             membership.voters.contains(&self.id) || membership.outgoing.contains(&self.id)
@@ -193,13 +234,26 @@ impl Shadow {
         let record = self.log.membership().records.get(&self.id);
         let has_recorded_disk =
             raft.store().0 == 0 || record.is_none_or(|record| record.store == raft.store());
-        is_voter && has_recorded_disk && !self.is_removed && !self.lacks_state()
+        step.rule = if !is_voter {
+            "a node that is not a voter must not start an election"
+        } else if !has_recorded_disk {
+            "a node must not start an election from a disk other than the one that its group has recorded"
+        } else if self.is_removed {
+            "a node that was removed from its group must not start an election"
+        } else if self.lacks_state() {
+            "a node that has lost its state machine must not start an election before it has installed a snapshot"
+        } else {
+            return true;
+        };
+        false
     }
 
     fn time_out(&mut self, step: &mut Transition<'_>) {
         step.resets_election_timer = true;
         self.leader = None;
-        if self.is_eligible(step.raft) && !self.is_stalled() {
+        if self.is_stalled() {
+            step.rule = "a node that stepped down because of its stalled disk must not start an election before a write completes";
+        } else if self.is_eligible(step) {
             let request = Body::PreVote { last: self.log.last };
             self.poll(RoleKind::PreCandidate, self.hard.term.next(), &request, step);
             self.count(self.id, true, step);
@@ -229,7 +283,13 @@ impl Shadow {
         };
         let quorums = self.log.quorums;
         let may_grant = Nodes::of(quorums.voters.iter().filter(|voter| !self.rejected.has(*voter)));
+        step.rule = if self.role == RoleKind::PreCandidate {
+            "a pre-candidate must ask the voters of its latest membership, and increment its term exactly when a majority of them has granted a pre-vote"
+        } else {
+            "a candidate must become the leader and append a no-op entry exactly when a majority of the voters of its latest membership has voted for it in this term"
+        };
         if !quorums.is_quorum(may_grant) {
+            step.rule = "a candidate or pre-candidate must become a follower when too many voters have denied it for a majority to remain";
             self.role = RoleKind::Follower;
         } else if quorums.is_quorum(self.granted) && self.role == RoleKind::PreCandidate {
             self.campaign(false, step);

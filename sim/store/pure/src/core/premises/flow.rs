@@ -10,6 +10,7 @@ use super::leader::Leadership;
 use super::log::ShadowLog;
 use super::shadow::{Shadow, Transition};
 use super::{ACK_DURABLE, Checked, FLOW_CONTROL, LIVENESS, LOG_MATCHING, MEMBERSHIP, SNAPSHOT};
+use crate::core::words;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
@@ -20,6 +21,18 @@ enum Mode {
     Pipelining,
     /// A snapshot is in flight.
     Snapshot,
+}
+
+impl Mode {
+    /// The situation of the member, for a message.
+    fn situation(self) -> &'static str {
+        match self {
+            Self::Probing => "it has yet to find where their logs match",
+            Self::Probed => "an earlier probe is unanswered",
+            Self::Pipelining => "their logs are known to match",
+            Self::Snapshot => "a snapshot is in flight",
+        }
+    }
 }
 
 /// What the leader has sent to one member and heard from it in this term.
@@ -133,14 +146,26 @@ impl Peer {
             previous.next() == self.next,
             LIVENESS,
             "AppendEntries does not resume where the member's replies point",
-            "sends {to} the entries after {previous}, expected those from {}",
-            self.next
+            match self.mode {
+                Mode::Pipelining =>
+                    "a leader must continue AppendEntries right after the entries that it has already sent",
+                _ =>
+                    "a leader must probe just before the entries that a follower's rejection rules out, and not below its match index",
+            },
+            "sends {to} AppendEntries that starts at index {actual}, but must start at index {expected}",
+            to,
+            actual = previous.next(),
+            expected = self.next
         );
         require!(
             count <= config.append_entries_max && (count <= 1 || bytes <= config.append_bytes_max),
             FLOW_CONTROL,
             "an AppendEntries message is too large",
-            "sends {to} {count} entries of {bytes} bytes"
+            "a leader must keep AppendEntries within its limits on entries and bytes, unless the message has a single entry",
+            "sends {to} {count} entries of {bytes} bytes in one AppendEntries, but the limits are {entries_max} entries and {bytes_max} bytes",
+            to,
+            entries_max = config.append_entries_max,
+            bytes_max = config.append_bytes_max
         );
         let is_allowed = match count {
             0 => self.needs_probe || self.mode == Mode::Probing,
@@ -150,9 +175,16 @@ impl Peer {
             is_allowed,
             FLOW_CONTROL,
             "an AppendEntries message exceeds the window or is not needed",
-            "sends {to} {count} entries in mode {:?} with {:?} in flight",
-            self.mode,
-            self.in_flight
+            match count {
+                0 => "a leader must send an empty AppendEntries only to probe a follower",
+                _ =>
+                    "a leader must not send entries while a probe or snapshot is unanswered, or while the follower's window is full",
+            },
+            "sends {to} AppendEntries with {entries} while {situation}, with {pending} in flight, but must send nothing",
+            to,
+            entries = words::span(entries),
+            situation = self.mode.situation(),
+            pending = words::count(self.in_flight.len(), "pipelined message")
         );
         self.needs_probe = false;
         match (self.mode, entries.last()) {
@@ -175,11 +207,12 @@ impl Peer {
             is_due && log.term_at(Index(self.next.0 - 1)).is_none(),
             SNAPSHOT,
             "a snapshot is sent that is not needed or already in flight",
-            "{} is in mode {:?} and needs the entries from {}; the log starts after {}",
-            self.id,
-            self.mode,
-            self.next,
-            log.base
+            "a leader must send a snapshot only if the follower needs compacted entries or has lost its state, and only one at a time",
+            "offers {to} a snapshot while {situation}, but must not: {to} needs the entries from index {next}, and the log starts after index {base}",
+            to = self.id,
+            situation = self.mode.situation(),
+            next = self.next,
+            base = log.base.index
         );
         self.mode = Mode::Snapshot;
         Ok(())
@@ -192,12 +225,21 @@ impl Peer {
             !lacks_probe && !is_idle,
             LIVENESS,
             "a member is not sent the entries or the probe that it needs",
-            "{} is in mode {:?} and needs the entries from {} to {last}",
-            self.id,
-            self.mode,
-            self.next
+            "a leader must send a follower its missing entries when the window allows, and probe one that makes no progress",
+            "sends {to} no AppendEntries while {situation}, but must send one from index {next}, with a log that ends at index {last}",
+            to = self.id,
+            situation = self.mode.situation(),
+            next = self.next,
+            last
         );
-        require!(!self.needs_state, LIVENESS, "a member without state is sent no snapshot", "{}", self.id);
+        require!(
+            !self.needs_state,
+            LIVENESS,
+            "a member without state is sent no snapshot",
+            "a leader must send a snapshot to a follower that has lost its state machine",
+            "offers {to} no snapshot, although {to} reports that it needs one",
+            to = self.id
+        );
         Ok(())
     }
 }
@@ -248,9 +290,11 @@ impl Shadow {
                 found == Some(peer.matched),
                 ACK_DURABLE,
                 "a match index is not what the member acknowledged in this term",
-                "has {found:?} for {}, expected {}",
-                peer.id,
-                peer.matched
+                "a leader must take a follower's match index only from the entries that the follower has acknowledged in this term",
+                "has match index {actual} for {peer}, which has acknowledged up to index {expected} in this term",
+                actual = found,
+                peer = peer.id,
+                expected = peer.matched
             );
         }
         for effect in step.effects {
@@ -266,7 +310,15 @@ impl Shadow {
                             && *commit == self.commit,
                         LOG_MATCHING,
                         "AppendEntries differs from the leader's log or commit index",
-                        "{effect:?}"
+                        "AppendEntries must carry consecutive entries of the leader's log, the entry before them and the leader's commit index",
+                        "{sends}, but its log has term {term} at index {index} and then {own}, and its commit index is {commit}",
+                        sends = words::does(effect),
+                        term = log.term_at(previous.index),
+                        index = previous.index,
+                        own = words::span(&Vec::from_iter(
+                            log.after(previous.index).take(entries.len()).cloned()
+                        )),
+                        commit = self.commit
                     );
                     (*to, Some((previous.index, entries)))
                 }
@@ -275,14 +327,26 @@ impl Shadow {
                         *term == self.hard.term,
                         SNAPSHOT,
                         "a snapshot has the wrong term",
-                        "{effect:?}"
+                        "a leader must offer a snapshot with its current term",
+                        "offers {to} a snapshot with term {actual}, but its term is {expected}",
+                        to,
+                        actual = term,
+                        expected = self.hard.term
                     );
                     (*to, None)
                 }
                 _ => continue,
             };
             let peer = leadership.peer(to);
-            require!(peer.is_some(), MEMBERSHIP, "the log is sent to a non-member", "{effect:?}");
+            require!(
+                peer.is_some(),
+                MEMBERSHIP,
+                "the log is sent to a non-member",
+                "a leader must send entries and snapshots only to the members of its latest membership",
+                "{sends}, although {to} is not a member",
+                sends = words::does(effect),
+                to
+            );
             peer.map_or(Ok(()), |peer| match append {
                 Some((previous, entries)) => peer.check_append(previous, entries, config),
                 None => peer.check_snapshot(log, config.window),

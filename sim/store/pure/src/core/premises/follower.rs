@@ -14,6 +14,8 @@ impl Shadow {
                     let follows = self.follow(from, step);
                     if follows && self.is_well_formed(previous, entries) {
                         self.append(from, previous, entries, commit, step);
+                    } else if follows {
+                        step.rule = "a follower must ignore AppendEntries whose indexes have a gap, or whose terms no leader of this term can have in its log";
                     }
                 }
                 Body::Heartbeat { commit, round } => self.heartbeat(from, commit, round, step),
@@ -22,7 +24,7 @@ impl Shadow {
             Input::SnapshotOffered { from, position, .. } => self.offer(from, position, step),
             Input::SnapshotReceived { from, term, ref base } => self.install(from, term, base, step),
             Input::Compact { through } => {
-                // Only applied entries may be discarded.
+                step.rule = "a node must compact its log through the requested index, but never beyond its applied index";
                 if let Some(entry) = self.log.entry(through.min(self.applied)) {
                     let membership = self.log.membership_at(entry.index).1.clone();
                     step.write.base = Some(Base { position: entry.position(), membership });
@@ -59,9 +61,10 @@ impl Shadow {
         step: &mut Transition<'_>,
     ) {
         if !self.holds(previous) {
+            step.rule = "a follower must reject AppendEntries unless its log has the preceding entry with the same term (the consistency check), and name the first conflicting index";
             return self.reject(from, previous.index, step);
         }
-        // The log is truncated only at a conflict, and the message proves nothing about the entries after its own.
+        step.rule = "a follower whose log has the preceding entry must append the missing entries, truncate its log only at a conflicting entry, and acknowledge the entries of the message";
         let base = self.log.base.index;
         if let Some(new) =
             entries.iter().position(|entry| entry.index > base && !self.holds(entry.position()))
@@ -90,8 +93,9 @@ impl Shadow {
         if !self.follow(from, step) {
             return;
         }
+        step.rule = "a follower must answer its leader's heartbeat with the same round, and say whether it needs a snapshot";
         if commit > self.log.last.index {
-            // The node has lost entries that it acknowledged, and must tell the leader.
+            step.rule = "a follower whose log ends before a heartbeat's commit index has lost acknowledged entries, and must tell the leader";
             self.reject(from, commit, step);
         } else if self.log.last.term == self.hard.term {
             // A heartbeat has no consistency check. Only an entry from this leader proves that the logs match.
@@ -107,6 +111,9 @@ impl Shadow {
 
     fn offer(&mut self, from: NodeId, position: Position, step: &mut Transition<'_>) {
         let follows = self.follow(from, step);
+        if follows {
+            step.rule = "a follower must accept the offer of a snapshot exactly if it is ahead of its commit index or replaces a lost state, and otherwise acknowledge its committed entries";
+        }
         if follows && self.needs_snapshot(position.index) {
             return step.required.push(Effect::AcceptSnapshot { from, position });
         }
@@ -121,8 +128,10 @@ impl Shadow {
     fn install(&mut self, from: NodeId, term: Term, base: &Base, step: &mut Transition<'_>) {
         let position = base.position;
         if self.role == RoleKind::Leader || !self.needs_snapshot(position.index) {
+            step.rule = "a node must reject a snapshot if it is the leader, or if the snapshot is not ahead of its commit index";
             return step.required.push(Effect::RefuseSnapshot { from, position });
         }
+        step.rule = "a follower must install a snapshot that it needs, and keep the entries after it exactly if its log has the snapshot's last entry with the same term";
         step.required.push(Effect::InstallSnapshot { base: base.clone() });
         step.write.base = Some(base.clone());
         // Entries after a matching position may have been acknowledged and must stay. Any other suffix is in conflict.

@@ -65,9 +65,9 @@ impl Shadow {
             return Ok(());
         };
         step.led = true;
-        let keeps_leading = self.lead_with(&mut leadership, step)?;
+        let keeps_leading = self.lead_with(&mut leadership, step);
         self.leadership = Some(leadership);
-        if !keeps_leading {
+        if !keeps_leading? {
             self.step_down(step);
         }
         Ok(())
@@ -118,19 +118,30 @@ impl Shadow {
             found <= expected || self.log.term_at(found).is_none_or(|term| term == self.hard.term),
             COMMIT_CURRENT_TERM,
             "an entry of an earlier term was committed by counting replicas",
-            "commits {found}"
+            "a leader must commit by counting replicas only entries of its own term",
+            "advances its commit index to {actual} by counting the replicas of an entry of term {old}, but must leave it at {expected} in term {term}",
+            actual = found,
+            old = self.log.term_at(found),
+            expected,
+            term = self.hard.term
         );
         require!(
             found <= expected,
             ACK_DURABLE,
             "an entry was committed without the acknowledgements of a quorum",
-            "commits {found}, but the acknowledgements of this term cover only {expected}"
+            "a leader must commit an entry only when a majority of the voters has fsynced it, in joint consensus a majority of both sets",
+            "advances its commit index to {actual}, although no majority of the voters has fsynced that entry, so it must be {expected}",
+            actual = found,
+            expected
         );
         require!(
             found == expected,
             LIVENESS,
             "an entry that a quorum acknowledged was not committed",
-            "the commit index is {found}, expected {expected}"
+            "a leader must commit an entry of its own term as soon as a majority of the voters has fsynced it",
+            "leaves its commit index at {actual}, although a majority of the voters has fsynced up to index {expected}",
+            actual = found,
+            expected
         );
         Ok(())
     }
@@ -144,6 +155,11 @@ impl Shadow {
             _ if self.issued == self.completed || !quorums.is_quorum(ahead) => None,
             Some((completed, checks)) if completed == self.completed => Some((completed, checks + 1)),
             _ => Some((self.completed, 0)),
+        };
+        step.rule = if self.is_stalled() {
+            "a leader must step down when its disk stalls behind a majority of followers for several election timeouts"
+        } else {
+            "at an election timeout, a leader must step down exactly if no majority has replied since the last one (CheckQuorum), and otherwise abort any leadership transfer"
         };
         if self.is_stalled() || !quorums.is_quorum(leadership.peers_that(|peer| peer.responded).with(self.id))
         {
@@ -181,6 +197,7 @@ impl Shadow {
                 refuse_request(Refusal::Overloaded, step);
             }
             (Input::Propose(commands), _) => {
+                step.rule = "a leader that is neither overloaded nor transferring its leadership must append each proposal to its log";
                 for (id, command) in commands {
                     let position = self.must_append(Payload::Command(command.clone()), step);
                     step.required.push(Effect::Proposed { id: *id, position });
@@ -190,6 +207,7 @@ impl Shadow {
                 refuse_request(Refusal::NotVoter, step);
             }
             (Input::Transfer { id, to }, _) if *to == self.id => {
+                step.rule = "a leader must complete a leadership transfer to itself immediately";
                 step.required.push(Effect::TransferEnded { id: *id, given_up: false });
             }
             (Input::Transfer { id, to }, _) => {
@@ -201,6 +219,7 @@ impl Shadow {
             }
             (Input::Change { to, .. }, _) if to.voters.is_empty() => refuse_request(Refusal::NotVoter, step),
             (Input::Change { id, to }, _) => {
+                step.rule = "a leader must start a membership change with one entry, which is a joint configuration if the voters change";
                 let (current, mut next) = (self.log.membership(), to.clone());
                 if next.voters != current.voters {
                     next.outgoing.clone_from(&current.voters);
@@ -212,6 +231,7 @@ impl Shadow {
                 self.reconfigure(leadership, next, step);
             }
             (Input::Identify { records, replaced }, _) => {
+                step.rule = "a leader must record new disks exactly if it has a record for every member and no membership change is in progress";
                 let current = self.log.membership();
                 let is_complete = self.log.quorums.members.iter().all(|node| records.contains_key(&node));
                 if self.is_settled(leadership) && is_complete && *records != current.records {
@@ -253,6 +273,12 @@ impl Shadow {
     /// if it was removed. Returns whether it remains the leader.
     fn continue_change(&self, leadership: &mut Leadership, step: &mut Transition<'_>) -> bool {
         let quorums = self.log.quorums;
+        if quorums.is_joint() {
+            step.rule =
+                "a leader must leave joint consensus exactly when the joint configuration is committed";
+        } else if !quorums.voters.has(self.id) {
+            step.rule = "a leader that is no longer a voter must step down and send TimeoutNow to the most advanced voter exactly when its removal is committed";
+        }
         if self.log.membership_index > self.commit || (!quorums.is_joint() && quorums.voters.has(self.id)) {
             return true;
         }
@@ -289,6 +315,9 @@ impl Shadow {
             },
             _ => false,
         };
+        if is_due {
+            step.rule = "in a leadership transfer, the leader must send TimeoutNow exactly when the target has acknowledged its whole log";
+        }
         if is_due && leadership.peer(target).is_some_and(|peer| peer.matched == last) {
             step.must_send(target, self.hard.term, Body::TimeoutNow);
         }
@@ -304,6 +333,23 @@ pub(super) fn refuse_request(reason: Refusal, step: &mut Transition<'_>) {
         Input::Read(id) | Input::Transfer { id, .. } | Input::Change { id, .. } => {
             step.required.push(Effect::Refused { id: *id, reason });
         }
-        _ => {}
+        _ => return,
     }
+    step.rule = match reason {
+        Refusal::NotLeader(_) => {
+            "a node that is not the leader must reject every request, and name the leader that it knows"
+        }
+        Refusal::Overloaded => {
+            "a leader must reject a request when its unapplied entries or pending reads have reached their limit"
+        }
+        Refusal::Transferring(_) => {
+            "a leader must reject proposals, membership changes and transfers during a leadership transfer"
+        }
+        Refusal::NotVoter => {
+            "a leader must reject a transfer to a non-voter, and a membership without voters"
+        }
+        Refusal::Changing => {
+            "a leader must reject a membership change until the previous one and an entry of its own term are committed"
+        }
+    };
 }

@@ -8,23 +8,22 @@
 //! Each node has a [`Shadow`], which is computed from the node's inputs and uses none of the core's logic. A broken rule
 //! is reported under the oracle of the property that depends on it.
 
-/// Returns a [`Broken`] rule unless the condition holds.
+/// Returns a [`Broken`] rule unless the condition holds. `$rule` says what a correct node must do. The remaining
+/// arguments are those of a `statement!` that says what this node does, without naming it: "sends …, but must send …".
 macro_rules! require {
-    ($holds:expr, $oracle:expr, $rule:expr, $($detail:tt)+) => {
+    ($holds:expr, $oracle:expr, $kind:expr, $rule:expr, $($deed:tt)+) => {
         let holds: bool = $holds;
         if !holds {
-            return Err(Box::new($crate::core::premises::Broken {
-                oracle: $oracle,
-                rule: $rule,
-                detail: format!($($detail)+),
-            }));
+            return Err($crate::core::premises::Broken::new($oracle, $kind, $crate::statement!($($deed)+).rule($rule)));
         }
     };
 }
 
+mod context;
 mod election;
 mod flow;
 mod follower;
+mod generated;
 mod leader;
 mod log;
 mod outputs;
@@ -34,12 +33,14 @@ mod shadow;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use crate::diagnosis::Breach;
+use crate::diagnosis::{Breach, Statement};
 use crate::invariants::{Check, Kind, Step};
+use crate::statement;
 use shadow::Shadow;
 
 const ACK_DURABLE: &str = "raft.ack_durable";
@@ -63,9 +64,24 @@ const VOTE_ONCE: &str = "raft.vote_once";
 #[derive(Debug)]
 struct Broken {
     oracle: &'static str,
-    /// The kind of violation, in words that do not vary from run to run.
-    rule: &'static str,
-    detail: String,
+    /// The fingerprint, which stored artifacts keep, so it must not be reworded.
+    kind: Cow<'static, str>,
+    statement: Statement,
+    /// Sentences about the state of the node.
+    evidence: Vec<String>,
+}
+
+impl Broken {
+    #[cold]
+    fn new(oracle: &'static str, kind: impl Into<Cow<'static, str>>, statement: Statement) -> Box<Self> {
+        Box::new(Self { oracle, kind: kind.into(), statement, evidence: Vec::new() })
+    }
+
+    /// Completes the statement with the node, and with the event after which the node broke the rule.
+    fn after(mut self: Box<Self>, node: NodeId, event: &Statement) -> Box<Self> {
+        self.statement = statement!("{event}; {node} then {deed}", node, event, deed = self.statement);
+        self
+    }
 }
 
 type Checked = Result<(), Box<Broken>>;
@@ -89,6 +105,7 @@ impl Check for Premises {
                 let checked = shadow.check_opened(raft);
                 self.shadows.insert(step.node, shadow);
                 checked
+                    .map_err(|broken| broken.after(step.node, &statement!("{node} starts", node = step.node)))
             }
             Kind::Stepped { input, effects, raft } => {
                 let Some(shadow) = self.shadows.get_mut(&step.node) else { return Ok(()) };
@@ -98,7 +115,8 @@ impl Check for Premises {
             _ => Ok(()),
         };
         checked.map_err(|broken| {
-            step.violation(broken.oracle, broken.rule, format!("{}: {}", broken.rule, broken.detail).into())
+            let Broken { oracle, kind, statement, evidence } = *broken;
+            step.violation(oracle, &kind, statement.evidence(evidence).premise())
         })
     }
 

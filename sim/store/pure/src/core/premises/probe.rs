@@ -9,14 +9,15 @@
 use bytes::Bytes;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_raft::{
-    Base, Body, Effect, Entry, Input, MemberRecord, Membership, Message, Payload, Position, Raft, RequestId,
-    Timer, WriteId,
+    Base, Body, Entry, Input, MemberRecord, Membership, Message, Payload, Position, Raft, RequestId, Timer,
+    WriteId,
 };
 
+use super::Checked;
 use super::election::TERM_LIMIT;
+use super::generated::{self, Generated, Replica};
 use super::leader::STALL_CHECKS;
 use super::shadow::{RoleKind, Shadow};
-use super::{Checked, PRE_VOTE};
 use crate::core::dice::Dice;
 
 /// One in this many changes of a node's state is probed.
@@ -38,31 +39,24 @@ pub(super) fn sometimes(shadow: &mut Shadow, raft: &Raft) -> Checked {
     if dice.below(PROBE_EVERY) != 0 {
         return Ok(());
     }
-    let mut probe =
-        Probe { shadow: shadow.clone(), raft: raft.clone(), dice, inputs: Vec::new(), effects: Vec::new() };
-    probe.run().map_err(|mut broken| {
-        let earlier = &probe.inputs;
-        broken.detail +=
-            &format!("; it was generated for a copy of the node, after these inputs: {earlier:?}");
-        broken
-    })
+    let mut probe = Probe { copy: Replica::of(shadow, raft), dice, inputs: Vec::new() };
+    generated::caught(|| probe.run()).map_err(|broken| generated::explain(shadow, raft, probe.inputs, broken))
 }
 
 struct Probe {
-    shadow: Shadow,
-    raft: Raft,
+    copy: Replica,
     dice: Dice,
-    inputs: Vec<Input>,
-    effects: Vec<Effect>,
+    /// The inputs so far, including one that breaks a rule.
+    inputs: Vec<Generated>,
 }
 
 impl Probe {
     fn run(&mut self) -> Checked {
-        if self.shadow.role == RoleKind::Leader && self.dice.percent(5) {
+        if self.copy.shadow.role == RoleKind::Leader && self.dice.percent(5) {
             self.stall_disk()?;
         }
         for _ in 0..PROBE_INPUTS {
-            let input = match self.shadow.role {
+            let input = match self.copy.shadow.role {
                 RoleKind::Leader if self.dice.percent(85) => self.leader_input(),
                 RoleKind::PreCandidate | RoleKind::Candidate if self.dice.percent(50) => self.ballot(),
                 _ => self.any_input(),
@@ -73,31 +67,27 @@ impl Probe {
     }
 
     fn feed(&mut self, input: Input) -> Checked {
-        self.effects.clear();
-        self.raft.step(input.clone(), &mut self.effects);
-        self.shadow.step(&input, &self.effects, &self.raft)?;
+        self.give(Generated::Input(input))
+    }
+
+    fn give(&mut self, input: Generated) -> Checked {
         self.inputs.push(input);
-        Ok(())
+        self.inputs.last().map_or(Ok(()), |input| self.copy.take(input))
     }
 
     /// Gives the node evidence against its leader or another node, in a term near its own. If the node accepts
     /// it, its pre-vote crosses that of a rival.
     fn suspect(&mut self) -> Checked {
-        let leader = self.shadow.leader.filter(|_| self.dice.percent(80)).unwrap_or_else(|| self.peer());
-        let term = Term(self.near(self.shadow.hard.term.0));
-        let (accepted, expected) =
-            (self.raft.suspect_leader(leader, term), self.shadow.suspect(leader, term));
-        require!(
-            accepted == expected,
-            PRE_VOTE,
-            "evidence must count against exactly the node's own leader",
-            "accepted: {accepted}, for {leader} in term {term}"
-        );
-        if !accepted {
+        let leader = self.copy.shadow.leader.filter(|_| self.dice.percent(80)).unwrap_or_else(|| self.peer());
+        let term = Term(self.near(self.copy.shadow.hard.term.0));
+        let had_leader = self.copy.shadow.leader.is_some();
+        self.give(Generated::Suspicion { leader, term })?;
+        let is_accepted = had_leader && self.copy.shadow.leader.is_none();
+        if !is_accepted {
             return Ok(());
         }
         self.feed(Input::Timeout(Timer::Election))?;
-        let own = self.shadow.log.last;
+        let own = self.copy.shadow.log.last;
         let body = Body::PreVote { last: Position { index: Index(self.near(own.index.0)), ..own } };
         let from = self.peer();
         self.feed(Input::Message { from, message: Message { term: term.next(), body } })
@@ -106,20 +96,20 @@ impl Probe {
     /// The members acknowledge entries that the leader's disk does not write. One member may only answer heartbeats, and
     /// the disk may complete one write during the stall.
     fn stall_disk(&mut self) -> Checked {
-        let (lagging, term) = (self.dice.percent(50).then(|| self.peer()), self.shadow.hard.term);
+        let (lagging, term) = (self.dice.percent(50).then(|| self.peer()), self.copy.shadow.hard.term);
         let write_at = self.dice.below(4 * STALL_CHECKS as usize) as u32;
         for check in 0..STALL_CHECKS + 3 {
             if check == 0 || check == write_at {
                 let proposal = self.proposal();
                 self.feed(proposal)?;
             }
-            if check == write_at && self.shadow.completed < self.shadow.issued {
-                self.feed(Input::Persisted(WriteId(self.shadow.completed.0 + 1)))?;
+            if check == write_at && self.copy.shadow.completed < self.copy.shadow.issued {
+                self.feed(Input::Persisted(WriteId(self.copy.shadow.completed.0 + 1)))?;
             }
-            for from in self.shadow.log.quorums.voters.without(self.shadow.id).iter() {
+            for from in self.copy.shadow.log.quorums.voters.without(self.copy.shadow.id).iter() {
                 let body = match Some(from) == lagging {
                     true => Body::HeartbeatReply { round: 0, lacks_state: false },
-                    false => Body::AppendAccepted { matched: self.shadow.log.last.index },
+                    false => Body::AppendAccepted { matched: self.copy.shadow.log.last.index },
                 };
                 self.feed(Input::Message { from, message: Message { term, body } })?;
             }
@@ -130,11 +120,11 @@ impl Probe {
 
     /// Another node, which may not be a member.
     fn peer(&mut self) -> NodeId {
-        let highest = self.shadow.log.quorums.members.iter().last().map_or(1, |node| node.0);
+        let highest = self.copy.shadow.log.quorums.members.iter().last().map_or(1, |node| node.0);
         // The IDs of a simulated cluster's groups do not start at 1.
         let candidates = highest.min(PEERS_MAX);
         let node = NodeId(highest - candidates + 1 + self.dice.below(candidates as usize) as u64);
-        if node == self.shadow.id { NodeId(highest.max(node.0) + 1) } else { node }
+        if node == self.copy.shadow.id { NodeId(highest.max(node.0) + 1) } else { node }
     }
 
     fn near(&mut self, number: u64) -> u64 {
@@ -143,7 +133,7 @@ impl Probe {
 
     /// An index at or next to a boundary of the log.
     fn index(&mut self) -> Index {
-        let Shadow { log, commit, applied, .. } = &self.shadow;
+        let Shadow { log, commit, applied, .. } = &self.copy.shadow;
         let boundary = self.dice.pick(&[log.base.index, *applied, *commit, log.last.index, log.last.index]);
         Index(self.near(boundary.0))
     }
@@ -157,12 +147,12 @@ impl Probe {
     }
 
     fn persisted(&mut self) -> Input {
-        let (completed, issued) = (self.shadow.completed.0, self.shadow.issued.0);
+        let (completed, issued) = (self.copy.shadow.completed.0, self.copy.shadow.issued.0);
         Input::Persisted(WriteId(issued.min(completed + self.dice.pick(&[1, 2, 100]))))
     }
 
     fn ballot(&mut self) -> Input {
-        let (granted, term) = (self.dice.percent(70), self.shadow.hard.term.0);
+        let (granted, term) = (self.dice.percent(70), self.copy.shadow.hard.term.0);
         let (term, body) = match self.dice.below(5) {
             0 => return self.persisted(),
             1 | 2 => (term + u64::from(granted), Body::PreVoteReply { granted }),
@@ -172,7 +162,7 @@ impl Probe {
     }
 
     fn leader_input(&mut self) -> Input {
-        let (from, term) = (self.peer(), self.shadow.hard.term);
+        let (from, term) = (self.peer(), self.copy.shadow.hard.term);
         let body = match self.dice.below(20) {
             0..=2 => return Input::Read(self.request()),
             3 => return self.proposal(),
@@ -196,7 +186,8 @@ impl Probe {
                 }
             }
             _ => {
-                let round = self.shadow.leadership.as_ref().map_or(0, |leadership| leadership.reads.round);
+                let round =
+                    self.copy.shadow.leadership.as_ref().map_or(0, |leadership| leadership.reads.round);
                 Body::HeartbeatReply { round: self.near(round), lacks_state: self.dice.percent(10) }
             }
         };
@@ -205,7 +196,7 @@ impl Probe {
 
     /// A request to add or remove `node`, or to record a disk for it.
     fn reconfiguration(&mut self, node: NodeId) -> Input {
-        let mut to = Membership { outgoing: Default::default(), ..self.shadow.log.membership().clone() };
+        let mut to = Membership { outgoing: Default::default(), ..self.copy.shadow.log.membership().clone() };
         let record = MemberRecord { store: StoreId(self.near(node.0)), address: String::new() };
         match self.dice.below(4) {
             0 => {
@@ -217,7 +208,7 @@ impl Probe {
                 Input::Identify { records: to.records, replaced: self.dice.percent(70).then_some(node) }
             }
             _ => {
-                let node = self.dice.pick(&[node, node, self.shadow.id]);
+                let node = self.dice.pick(&[node, node, self.copy.shadow.id]);
                 to.learners.remove(&node);
                 if to.voters.remove(&node) {
                     to.records.remove(&node);
@@ -232,11 +223,11 @@ impl Probe {
     }
 
     fn any_input(&mut self) -> Input {
-        let Shadow { hard, leader, id, .. } = self.shadow;
+        let Shadow { hard, leader, id, .. } = self.copy.shadow;
         let from =
             leader.filter(|leader| *leader != id && self.dice.percent(70)).unwrap_or_else(|| self.peer());
         let term = if self.dice.percent(2) { TERM_LIMIT } else { Term(self.near(hard.term.0)) };
-        let last = self.shadow.log.last;
+        let last = self.copy.shadow.log.last;
         let last = Position { index: Index(self.near(last.index.0)), term: Term(self.near(last.term.0)) };
         let body = match self.dice.below(24) {
             0 | 1 => return Input::Timeout(Timer::Election),
@@ -247,7 +238,7 @@ impl Probe {
             7 => return Input::SnapshotOffered { from, term, position: self.position(term) },
             8 | 9 => {
                 let position = self.position(hard.term);
-                let membership = self.shadow.log.membership_at(position.index).1.clone();
+                let membership = self.copy.shadow.log.membership_at(position.index).1.clone();
                 return Input::SnapshotReceived {
                     from,
                     term: term.min(hard.term),
@@ -266,8 +257,8 @@ impl Probe {
     /// A position in the log of a leader of `term`, which shares at least the committed entries with this node.
     fn position(&mut self, term: Term) -> Position {
         let index = self.index();
-        let log = &self.shadow.log;
-        let is_shared = index <= self.shadow.commit || self.dice.percent(60);
+        let log = &self.copy.shadow.log;
+        let is_shared = index <= self.copy.shadow.commit || self.dice.percent(60);
         let own = log.term_at(index.max(log.base.index)).filter(|_| is_shared);
         Position { index, term: own.unwrap_or(term) }
     }
@@ -276,8 +267,8 @@ impl Probe {
         let previous = self.position(term);
         let (mut entries, mut is_shared) = (Vec::new(), true);
         for index in (previous.index.0 + 1..).map(Index).take(self.dice.below(4)) {
-            let log = &self.shadow.log;
-            is_shared &= index <= self.shadow.commit || self.dice.percent(60);
+            let log = &self.copy.shadow.log;
+            is_shared &= index <= self.copy.shadow.commit || self.dice.percent(60);
             let term = log.term_at(index.max(log.base.index)).filter(|_| is_shared).unwrap_or(term);
             entries.push(Entry { index, term, payload: Payload::Noop });
         }

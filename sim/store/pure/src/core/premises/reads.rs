@@ -71,7 +71,11 @@ impl Shadow {
                 Some(*commit) == expected,
                 STATE_MACHINE_SAFETY,
                 "a heartbeat's commit index is not the committed part of what the member acknowledged",
-                "sends {commit} to {to}, expected {expected:?}"
+                "a heartbeat has no consistency check, so its commit index must be the lower of the leader's commit index and the member's match index",
+                "sends {to} a heartbeat with commit index {actual}, but must send {expected}",
+                to,
+                actual = commit,
+                expected
             );
         }
         require!(
@@ -79,8 +83,10 @@ impl Shadow {
                 || reached == self.log.quorums.members.without(self.id),
             LIVENESS,
             "a member gets no heartbeat",
-            "sends heartbeats to {:?}",
-            reached.iter().collect::<Vec<_>>()
+            "a leader must send a heartbeat to every other member when its heartbeat timer fires",
+            "sends heartbeats to {actual}, but must send them to {expected}",
+            actual = Vec::from_iter(reached.iter()),
+            expected = Vec::from_iter(self.log.quorums.members.without(self.id).iter())
         );
         Ok(())
     }
@@ -121,8 +127,11 @@ impl Shadow {
                         round >= pending.round,
                         READ_INDEX,
                         "a heartbeat repeats an outdated round",
-                        "sends round {round} after round {}",
-                        pending.round
+                        "a leader's heartbeat rounds must not decrease within a term",
+                        "sends {to} a heartbeat of round {actual}, although it has already sent round {expected}",
+                        to,
+                        actual = round,
+                        expected = pending.round
                     );
                     pending.sent(round);
                     asked = asked.with(to);
@@ -135,19 +144,29 @@ impl Shadow {
             pending.round == round_before || quorums.voters.iter().all(|voter| asked.has(voter)),
             LIVENESS,
             "a heartbeat round omits a voter",
-            "round {}",
-            pending.round
+            "a leader must send each new heartbeat round to every voter",
+            "starts heartbeat round {round} without sending it to {omitted}",
+            round = pending.round,
+            omitted = Vec::from_iter(quorums.voters.iter().filter(|voter| !asked.has(*voter)))
         );
         if let Some(oldest) = pending.reads.first().filter(|_| must_advance && self.commit >= first_index) {
             let is_confirmed = quorums.is_quorum(pending.confirmed_by(*oldest).with(self.id));
-            require!(!is_confirmed, LIVENESS, "a confirmed read is not answered", "read {}", oldest.id.0);
+            require!(
+                !is_confirmed,
+                LIVENESS,
+                "a confirmed read is not answered",
+                "a leader must serve a read as soon as a majority has confirmed its leadership and an entry of its term is committed",
+                "does not serve read {id}, although a majority has answered a heartbeat that was sent after the read arrived",
+                id = oldest.id.0
+            );
             let has_round = pending.round > oldest.round_before;
             require!(
                 has_round,
                 LIVENESS,
                 "no heartbeat round was started for a read",
-                "read {}",
-                oldest.id.0
+                "a leader must confirm each read with a heartbeat round that starts after the read arrived",
+                "leaves read {id} waiting, but must start a new heartbeat round for it",
+                id = oldest.id.0
             );
         }
         Ok(())
@@ -161,25 +180,37 @@ impl Shadow {
         index: Index,
     ) -> Checked {
         let at = pending.reads.iter().position(|read| read.id == id);
-        require!(at.is_some(), READ_INDEX, "a read that is not pending was answered", "read {}", id.0);
+        require!(
+            at.is_some(),
+            READ_INDEX,
+            "a read that is not pending was answered",
+            "a leader must serve each read once, in the term in which the read arrived",
+            "serves read {id}, which is not pending",
+            id = id.0
+        );
         let read = pending.reads.remove(at.unwrap_or_default());
         let confirmed_by = pending.confirmed_by(read).with(self.id);
         require!(
             self.log.quorums.is_quorum(confirmed_by),
             READ_INDEX,
             "a read was answered before a quorum confirmed the leader",
-            "read {} arrived after round {} was sent, and only {:?} confirmed a later round",
-            id.0,
-            read.round_before,
-            confirmed_by.iter().collect::<Vec<_>>()
+            "a leader must serve a read only after a majority has answered a heartbeat that was sent after the read arrived (ReadIndex)",
+            "serves read {id}, which arrived after heartbeat round {round} was sent, although no majority has answered a later round: it is confirmed only by {confirmed}",
+            id = id.0,
+            round = read.round_before,
+            confirmed = Vec::from_iter(confirmed_by.iter())
         );
         require!(
             (read.commit.max(first_index)..=self.commit).contains(&index),
             READ_INDEX,
             "a read index is outdated or not committed",
-            "reads at {index}; the commit index was {} at arrival and is {}, and the term starts at {first_index}",
-            read.commit,
-            self.commit
+            "a read index must be committed, and must cover both the commit index at the read's arrival and the first entry of the leader's term",
+            "serves read {id} at index {actual} with commit index {commit}, but the read index must be committed and at least {expected}: its term starts at index {first_index}",
+            id = id.0,
+            actual = index,
+            commit = self.commit,
+            expected = read.commit.max(first_index),
+            first_index
         );
         Ok(())
     }

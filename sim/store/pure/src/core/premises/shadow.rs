@@ -3,12 +3,18 @@
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Effect, HardState, Input, Message, Raft, Role, Timer, WriteId};
 
+use super::context::Overview;
+use super::election::HIGHER_TERM;
 use super::leader::Leadership;
 use super::log::{LogWrite, Nodes, ShadowLog};
 use super::{
     ACK_DURABLE, CHECK_QUORUM, Checked, ELECTION_SAFETY, FLOW_CONTROL, LOG_MATCHING, MEMBERSHIP, PRE_VOTE,
     QUORUM, READ_INDEX, SNAPSHOT, STATE_MACHINE_SAFETY, TRANSFER, VOTE_ONCE,
 };
+use crate::core::words;
+use crate::statement;
+
+const COMMIT_RULE: &str = "a follower must advance its commit index towards the leader's, but only over entries that are known to match the leader's log";
 
 /// A [`Role`] without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +32,15 @@ impl RoleKind {
             Role::PreCandidate { .. } => Self::PreCandidate,
             Role::Candidate { .. } => Self::Candidate,
             Role::Leader(_) => Self::Leader,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Follower => "follower",
+            Self::PreCandidate => "pre-candidate",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
         }
     }
 }
@@ -69,10 +84,15 @@ pub(super) struct Transition<'a> {
     pub raft: &'a Raft,
     /// The oracle of the mechanism that handles the input.
     pub oracle: &'static str,
+    /// The rule that decided what the step must do. It explains a wrong role, effect or log write.
+    pub rule: &'static str,
+    pub before: Overview,
     /// The replies, vote requests and request outcomes that the step must produce. It may produce no others.
     pub required: Vec<Effect>,
     pub write: LogWrite,
     pub resets_election_timer: bool,
+    /// The higher term that the input makes the node adopt.
+    pub adopted: Option<Term>,
     /// Whether the input is a message from an earlier term.
     pub is_stale: bool,
     /// Whether the node handled the input as the leader. It may have stepped down afterwards.
@@ -112,8 +132,11 @@ impl Shadow {
     }
 
     pub fn check_opened(&self, raft: &Raft) -> Checked {
-        self.check_role(raft, ELECTION_SAFETY)?;
-        self.check_commit(raft)?;
+        self.check_role(raft, ELECTION_SAFETY, "a node must start as a follower that knows no leader")?;
+        self.check_commit(
+            raft,
+            "a node must start with the commit index that its state machine or snapshot proves",
+        )?;
         self.check_log(raft, true)
     }
 
@@ -124,20 +147,24 @@ impl Shadow {
             effects,
             raft,
             oracle: self.oracle_of(input),
+            rule: "a node must not change its role, send a message or write an entry unless its input calls for it",
+            before: self.overview(),
             required: Vec::new(),
             write: LogWrite::default(),
             resets_election_timer: false,
+            adopted: None,
             is_stale: false,
             led: false,
         };
         self.apply_rules(&mut step).map_err(|mut broken| {
-            broken.detail += &format!("; the input was {input:?}");
-            broken
+            broken.evidence = self.evidence(step.before);
+            broken.after(self.id, &words::input(self.id, input))
         })
     }
 
     fn apply_rules(&mut self, step: &mut Transition<'_>) -> Checked {
-        let (hard, was_leader) = (self.hard, self.role == RoleKind::Leader);
+        let hard = step.before.hard;
+        let was_leader = step.before.role == RoleKind::Leader;
         if self.admit(step) {
             self.elect(step)?;
             self.replicate(step);
@@ -146,10 +173,14 @@ impl Shadow {
             self.refuse(step);
         }
         let deposed = was_leader && self.hard.term > hard.term;
-        self.check_role(step.raft, if deposed { ELECTION_SAFETY } else { step.oracle })?;
+        let keeps_role =
+            step.before.role != RoleKind::Follower && RoleKind::of(step.raft) == step.before.role;
+        let ignores_term = step.adopted.is_some_and(|term| step.raft.hard().term < term || keeps_role);
+        let rule = if ignores_term { HIGHER_TERM } else { step.rule };
+        self.check_role(step.raft, if deposed { ELECTION_SAFETY } else { step.oracle }, rule)?;
         self.check_required(step)?;
         self.check_writes(step, hard)?;
-        self.check_commit(step.raft)?;
+        self.check_commit(step.raft, COMMIT_RULE)?;
         self.check_flow(step)?;
         self.check_applied(step)?;
         self.check_timers(step, was_leader)
@@ -184,28 +215,49 @@ impl Shadow {
         }
     }
 
-    fn check_role(&self, raft: &Raft, oracle: &'static str) -> Checked {
+    fn check_role(&self, raft: &Raft, oracle: &'static str, rule: &str) -> Checked {
         let (role, hard, leader) = (RoleKind::of(raft), raft.hard(), raft.leader());
-        require!(role == self.role, oracle, "wrong role", "is {role:?}, expected {:?}", self.role);
-        require!(hard == self.hard, oracle, "wrong term or vote", "has {hard}, expected {}", self.hard);
+        require!(
+            role == self.role,
+            oracle,
+            "wrong role",
+            rule,
+            "ends up as a {actual} in term {term}, but must be a {expected} in term {due}",
+            actual = role.name(),
+            term = hard.term,
+            expected = self.role.name(),
+            due = self.hard.term
+        );
+        require!(
+            hard == self.hard,
+            oracle,
+            "wrong term or vote",
+            rule,
+            "has {actual}, but must have {expected}",
+            actual = hard,
+            expected = self.hard
+        );
         require!(
             leader == self.leader,
             oracle,
             "wrong known leader",
-            "knows {leader:?}, expected {:?}",
-            self.leader
+            rule,
+            "has {actual} as its known leader, but must have {expected}",
+            actual = leader,
+            expected = self.leader
         );
         Ok(())
     }
 
-    fn check_commit(&self, raft: &Raft) -> Checked {
+    fn check_commit(&self, raft: &Raft, rule: &str) -> Checked {
         require!(
             raft.commit() == self.commit,
             STATE_MACHINE_SAFETY,
             "the commit index is not the end of the prefix that is known to be committed",
-            "the commit index is {}, expected {}",
-            raft.commit(),
-            self.commit
+            rule,
+            "has commit index {actual}, but must have {expected}",
+            actual = raft.commit(),
+            expected = self.commit
         );
         Ok(())
     }
@@ -217,18 +269,19 @@ impl Shadow {
             log.base() == self.log.base && log.last() == self.log.last,
             LOG_MATCHING,
             "the log in memory differs from the log that was written",
-            "it spans {} to {}, expected {} to {}",
-            log.base(),
-            log.last(),
-            self.log.base,
-            self.log.last
+            "a node must write every change of its log to disk",
+            "has a log in memory that spans {actual}, but its disk writes leave one that spans {expected}",
+            actual = statement!("{base} to {last}", base = log.base(), last = log.last()),
+            expected = statement!("{base} to {last}", base = self.log.base, last = self.log.last)
         );
         require!(
             raft.durable() == durable,
             ACK_DURABLE,
             "wrong durable index",
-            "counts {} as durable, expected {durable}",
-            raft.durable()
+            "a node must count an entry as durable exactly when its write has been fsynced",
+            "counts its log as durable up to index {actual}, but its disk has fsynced up to index {expected}",
+            actual = raft.durable(),
+            expected = durable
         );
         if !thorough {
             return Ok(());
@@ -239,11 +292,28 @@ impl Shadow {
                 found == expected,
                 MEMBERSHIP,
                 "the membership is not that of the latest membership entry",
-                "has {found:?} at {index}, expected {expected:?}"
+                "a node must use the latest membership entry in its log, whether or not that entry is committed",
+                "uses {actual} at index {index}, but its log has {expected}{records}",
+                actual = words::sets(found),
+                index,
+                expected = words::sets(expected),
+                records = if words::members(found) == words::members(expected) {
+                    " with other records"
+                } else {
+                    ""
+                }
             );
         }
         let bytes: usize = self.log.after(Index(0)).map(|entry| entry.bytes()).sum();
-        require!(log.bytes() == bytes, SNAPSHOT, "wrong log size", "{} bytes, expected {bytes}", log.bytes());
+        require!(
+            log.bytes() == bytes,
+            SNAPSHOT,
+            "wrong log size",
+            "a node must count the size of exactly the entries in its log, because the size triggers compaction",
+            "counts {actual} bytes in its log, but its entries have {expected}",
+            actual = log.bytes(),
+            expected = bytes
+        );
         Ok(())
     }
 

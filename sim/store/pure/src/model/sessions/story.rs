@@ -10,7 +10,7 @@ use crate::model::steps::Narrate;
 /// The lane of the state machine.
 const STORE: &str = "store";
 
-fn subject(sequence: u64) -> String {
+pub(super) fn subject(sequence: u64) -> String {
     if sequence == 0 { "OpenSession".to_owned() } else { format!("write {sequence}") }
 }
 
@@ -21,7 +21,13 @@ fn request_label(request: &Request) -> Label {
 
 fn reply_label(reply: &Reply) -> Label {
     let outcome = match reply.says {
-        Says::Refused(reason) => RefusedReason::try_from(reason).map_or("refused", |it| it.as_str_name()),
+        Says::Refused(reason) => match RefusedReason::try_from(reason) {
+            Ok(RefusedReason::RefusedSessionExpired) => "rejected: the session has expired",
+            Ok(RefusedReason::RefusedStaleSequence) => "rejected: stale sequence number",
+            Ok(RefusedReason::RefusedAboveWindow) => "rejected: beyond the session's window",
+            Ok(RefusedReason::RefusedSessionsFull) => "rejected: no session is free",
+            _ => "rejected",
+        },
         _ => "success",
     };
     let text = format!("the reply to {} ({outcome})", subject(reply.sequence));

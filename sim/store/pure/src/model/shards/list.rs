@@ -16,10 +16,12 @@ pub(in crate::model) fn spec(model: Shards) -> Spec<Shards> {
         ("configs", configs),
         ("appends", model.appends),
     ];
-    let explain = |model: &Shards, state: &State| match &state.broken {
-        Some((_, message)) => message.to_string(),
-        None => judge::settled(&state.cluster.seen, state.cluster.controllers.latest())
-            .map_or_else(|(_, message)| message, |()| format!("{} commands were given", model.name)),
+    let explain = |_: &Shards, state: &State| match &state.broken {
+        Some((_, statement)) => statement.clone(),
+        None => match judge::check_settled(&state.cluster.seen, state.cluster.controllers.latest()) {
+            Err((_, statement)) => statement,
+            Ok(()) => "no further step is possible, although an operator's command is still pending".into(),
+        },
     };
     Spec {
         name: model.name,
