@@ -306,14 +306,7 @@ fn who_is_apart(watcher: &Watcher, healthy: &[NodeId]) -> Statement {
             )
         }
     };
-    let state = |id: &NodeId| match view(id) {
-        view if view.is_up => format!(
-            "{id} is in term {}, its log ends at entry {}, and it has applied entry {}.",
-            view.term, view.last, view.applied
-        ),
-        _ => format!("{id} has not started its Raft core."),
-    };
-    who.evidence(healthy.iter().map(state))
+    who.evidence(healthy.iter().map(|id| wording::node_state(*id, &view(id))))
 }
 
 /// The last entry that the leader among the `healthy` nodes of a group has applied.

@@ -22,6 +22,9 @@ use crate::schedule::{Leak, Memory, Operation, OperationKind};
 use crate::world::{AGAIN, Outstanding};
 pub use crate::world::{Phase, Phases};
 
+/// The number of nodes whose states a liveness violation lists.
+const SHOWN_NODES_MAX: usize = 15;
+
 /// The progress of a client. It survives the client's process: the next process resumes from here, and in-flight
 /// operations are lost.
 pub struct Progress {
@@ -160,6 +163,10 @@ impl Work {
                     time = wording::ms(waited),
                     why
                 );
+                let views = self.watcher.views();
+                let states =
+                    views.iter().take(SHOWN_NODES_MAX).map(|(node, view)| wording::node_state(*node, view));
+                let message = message.evidence(states);
                 if self.watcher.checks("sim.liveness") {
                     self.watcher.report(Breach::of_kind("sim.liveness", "not acknowledged", message));
                 }

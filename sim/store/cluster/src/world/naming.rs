@@ -10,12 +10,16 @@ use crate::scenario::places::Place;
 
 #[doc(hidden)]
 impl World {
-    /// `g100 (leader g100n2)`, or the group with its voters if it has no leader.
+    /// `g100 (now led by g100n2)`, or the group with its voters if it has no leader.
     pub fn group_with_leader(&self, place: Place) -> Statement {
         let group = wording::group(place);
         match self.leader_of(&self.nodes_of(place)) {
-            Some(leader) => statement!("{group} (leader {leader})", group, leader),
-            None => statement!("{group} (no leader among {voters})", group, voters = self.voters(place)),
+            Some(leader) => statement!("{group} (now led by {leader})", group, leader),
+            None => statement!(
+                "{group} (now without a leader among {voters})",
+                group,
+                voters = self.voters(place)
+            ),
         }
     }
 

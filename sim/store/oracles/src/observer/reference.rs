@@ -116,7 +116,7 @@ impl Reference {
             let Payload::Command(bytes) = &entry.payload else { unreachable!("only commands are checked") };
             let command = words(place, bytes);
             let message = statement!(
-                "{node} applied entry {index} ({command}) and {difference}",
+                "{node} applies entry {index} ({command}) and {difference}",
                 node,
                 index = entry.index,
                 difference
@@ -244,7 +244,7 @@ impl GroupState {
             let old = || self.pairs.get(&[&prefix[..], key].concat());
             let [actual, expected] =
                 [&actual, &expected].map(|new| new.get(key).map_or_else(old, Option::as_ref));
-            compare(key, actual, expected).map_err(|difference| difference.to_string())?;
+            compare(key, actual, expected)?;
         }
         let written = expected
             .into_iter()
@@ -368,11 +368,14 @@ mod tests {
         let mutation = Some(kv::Mutation { operation });
         let put = command::Operation::Execute(kv::Execute { client, mutation, ..Default::default() });
         let lost = apply(&mut copy, put.clone(), |batch| batch.delete("k/a"));
-        assert_eq!(lost.unwrap_err().text(), "left `k/a` as missing, but it must be \"\"");
-        let extra = apply(&mut copy, put.clone(), |batch| batch.put("k/b", "1"));
-        assert_eq!(extra.unwrap_err().text(), "left `k/b` as \"1\", but it must be missing");
+        let lost = lost.unwrap_err();
+        assert_eq!(lost.diagnosis().keys, ["a"]);
+        assert_eq!(lost.diagnosis().expected.as_deref(), Some("\"\""));
+        let extra = apply(&mut copy, put.clone(), |batch| batch.put("k/b", "1")).unwrap_err();
+        assert_eq!(extra.diagnosis().keys, ["b"]);
+        assert_eq!(extra.diagnosis().actual.as_deref(), Some("\"1\""));
         let forgotten = apply(&mut copy, put.clone(), |batch| batch.writes.retain(|(key, _)| key[0] != b's'));
-        assert!(forgotten.unwrap_err().text().contains("as Session {"));
+        assert!(forgotten.unwrap_err().text().contains("session"));
         apply(&mut copy, put, |_| {}).unwrap();
         assert_eq!((copy.sizes.keys, copy.sizes.sessions), (1, 1));
     }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use eraft_base::types::NodeId;
 use eraft_client::Outcome;
 use eraft_client::history::{Operation as Call, OperationResult};
 use eraft_proto::kv::mutation::Operation;
@@ -12,6 +13,7 @@ use eraft_proto::kv::{RefusedReason, WriteKind, done, reply};
 use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
 use eraft_sim_pure::statement;
 
+use super::NodeView;
 use crate::scenario::places::{self, Place};
 
 /// A violation whose fingerprint is its oracle, for messages whose keys and values differ from seed to seed.
@@ -38,9 +40,21 @@ pub fn group(place: Place) -> Statement {
     }
 }
 
+/// A sentence about the present state of `node`, as evidence for a liveness violation.
+pub fn node_state(node: NodeId, view: &NodeView) -> String {
+    let role = match view.leader {
+        _ if !view.is_up => return format!("{node} is down, or has not joined its group."),
+        _ if view.is_leader => "leads".to_owned(),
+        Some(leader) => format!("follows {leader}"),
+        None => "knows no leader".to_owned(),
+    };
+    let NodeView { term, last, applied, .. } = view;
+    format!("{node} {role} in term {term}; its log ends at entry {last}, and it has applied entry {applied}.")
+}
+
 /// `the get of "k1"`.
 pub fn call(call: &Call) -> Statement {
-    let name = call.name();
+    let name = if let Call::Cas { .. } = call { "compare-and-swap" } else { call.name() };
     statement!("the {name} of {key}", key = Key(call.key()))
 }
 

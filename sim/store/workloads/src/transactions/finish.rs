@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
@@ -100,9 +99,8 @@ impl Caller {
         let expiring = || {
             if let Some(key) = self.world.watcher.applied(without_lease).filter(|_| self.now() >= audited) {
                 let message = statement!(
-                    "{key} still exists after {time} without faults, although the record of its lease is \
-                     gone; its shard must find that out and delete the key",
-                    key = Key(key),
+                    "{key}, and still exists after {time} without faults",
+                    key,
                     time = wording::ms(AUDIT_MAX)
                 );
                 self.report((LEASE_EXPIRES, message));
@@ -273,11 +271,20 @@ impl Caller {
     }
 }
 
-/// Names a key whose lease no longer exists.
-fn without_lease(applied: &Applied) -> Option<Bytes> {
-    let is_gone = |lease| applied.leases.get(&lease).is_some_and(|life| life.removed.is_some());
-    let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, changes.last()?)));
-    latest.find(|(_, last)| is_gone(last.written.lease)).map(|(key, _)| key.clone())
+/// Describes a key whose lease no longer exists.
+fn without_lease(applied: &Applied) -> Option<Statement> {
+    applied.keys.iter().find_map(|(key, changes)| {
+        let last = changes.last()?;
+        let lease = last.written.lease;
+        let removed = applied.leases.get(&lease)?.removed?;
+        Some(statement!(
+            "{key} was attached to lease {lease:016x} at {attached}, whose record was removed or lost at \
+             {removed}",
+            key = Key(key),
+            attached = wording::ms(last.at),
+            removed = wording::ms(removed)
+        ))
+    })
 }
 
 /// Names a lease or a key that has yet to expire.
