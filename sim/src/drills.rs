@@ -49,17 +49,6 @@ fn build() -> Result<PathBuf, String> {
     binary.ok_or_else(|| format!("cargo did not build them ({})", output.status))
 }
 
-/// The number of characters of a failed assertion that a violation shows.
-const ASSERTION_CHARS_MAX: usize = 400;
-
-/// Returns the first failed assertion in the `report` of a test binary. The drills' harness prints it after the seed.
-fn assertion(report: &str, seed: u64) -> Option<String> {
-    let prefix = format!("DRILL_SEEDS={seed}: ");
-    let text = report.lines().find_map(|line| line.strip_prefix(&prefix))?;
-    let ellipsis = if text.chars().count() > ASSERTION_CHARS_MAX { "…" } else { "" };
-    Some(format!("Its assertion says: {text:.ASSERTION_CHARS_MAX$}{ellipsis}"))
-}
-
 /// Runs the tests of `module` with the request's seed and mutant. Returns a message if one of them fails.
 pub(crate) fn run(module: &str, request: &RunRequest) -> Result<Option<Statement>, RunError> {
     static BINARY: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| prebuilt().map_or_else(build, Ok));
@@ -84,28 +73,13 @@ pub(crate) fn run(module: &str, request: &RunRequest) -> Result<Option<Statement
         Some(test) => {
             let mutant = request.mutant.as_ref().map(|id| format!("DRILL_MUTANT={id} ")).unwrap_or_default();
             let message = statement!(
-                "the drill {test} failed; to repeat it, run `{mutant}DRILL_SEEDS={seed} make drills \
+                "the drill {test} failed; for details, run `{mutant}DRILL_SEEDS={seed} make drills \
                  ONLY={test}`",
                 seed = request.seed
             );
-            Ok(Some(message.evidence(assertion(&report, request.seed))))
+            Ok(Some(message))
         }
         None if output.status.success() && tests(" ... ok").next().is_some() => Ok(None),
         None => Err(error(&format!("{} reported no result ({})", binary.display(), output.status))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn assertion_is_taken_from_the_report_and_bounded() {
-        let report =
-            |text: &str| format!("thread 'a' panicked at a.rs:1:1:\nDRILL_SEEDS=7: {text}\nnote: more\n");
-        assert_eq!(assertion(&report("no reply"), 7).unwrap(), "Its assertion says: no reply");
-        assert_eq!(assertion(&report("no reply"), 8), None);
-        let long = assertion(&report(&"x".repeat(9_000)), 7).unwrap();
-        assert!(long.len() < 2 * ASSERTION_CHARS_MAX && long.ends_with('…'), "{long}");
     }
 }

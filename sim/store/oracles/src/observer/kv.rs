@@ -164,7 +164,7 @@ mod tests {
         once.applied(&entry(2, 7), &writes("s/session")).unwrap();
         once.applied(&entry(3, 8), &writes("k/a")).unwrap();
         let violation = once.applied(&entry(4, 7), &writes("k/a")).unwrap_err();
-        assert_eq!(violation.oracle, "kv.exactly_once");
+        assert_eq!(violation.violation.oracle, "kv.exactly_once");
         assert!(violation.violation.message.contains("indexes 1 and 4"), "{violation:?}");
     }
 
@@ -177,7 +177,7 @@ mod tests {
         replicas.compare(NodeId(1), "applying", at(2), 20).unwrap();
         assert_eq!(replicas.judged, 1);
         assert_eq!(
-            replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().oracle,
+            replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().violation.oracle,
             "kv.replicas_equal"
         );
     }
