@@ -127,10 +127,10 @@ pub fn short_hash(hash: &[u8]) -> String {
 pub fn result(result: &MutationResult) -> Statement {
     let outcome = match &result.result {
         Some(Did::Done(_)) => "success".into(),
-        Some(Did::CasMismatch(_)) => "a failed condition".into(),
-        Some(Did::DeleteMissing(_)) => "a key that was not found".into(),
+        Some(Did::CasMismatch(_)) => "the result \"condition failed\"".into(),
+        Some(Did::DeleteMissing(_)) => "the result \"key not found\"".into(),
         Some(Did::Refused(why)) => format!("the error {why:?}").into(),
-        Some(Did::IdempotencyKeyReused(_)) => "an error for a reused idempotency key".into(),
+        Some(Did::IdempotencyKeyReused(_)) => "the error \"idempotency key reused\"".into(),
         Some(Did::Step(_)) => "the result of a transaction step".into(),
         Some(Did::Config(num)) => statement!("config {num}", num = ConfigNum(*num)),
         Some(Did::Application(reply)) => {

@@ -97,8 +97,11 @@ impl Cluster {
         };
         retention.check_reports()?;
         let (adopted, before) = (self.seen[place].adopted, &self.seen[place].held.clone());
-        let entered =
-            self.apply(place, operation.clone()).map_err(|broken| with_copies(broken, &self.seen))?;
+        let entered = self.apply(place, operation.clone()).map_err(|(oracle, statement)| {
+            let cause =
+                format!("g{} has just applied {}", self.seen[place].group.id, words::entry(&operation));
+            with_copies((oracle, statement.evidence([cause])), &self.seen)
+        })?;
         let (seen, operation) = (&self.seen[place], &operation);
         let cluster = ClusterView {
             groups: &self.seen,

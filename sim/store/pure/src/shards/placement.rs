@@ -114,8 +114,8 @@ fn balanced(before: &Config, after: &Config) -> Result<(), Broken> {
         return Ok(());
     }
     let excess = statement!(
-        "the controller creates config {num}, which moves {actual} between groups that stay, but an even distribution needs \
-         {expected}",
+        "the controller creates config {num}, which takes {actual} from groups that have not left, but an even \
+         distribution needs {expected}",
         num = after.num,
         actual = count(moves, "shard"),
         expected = count(least, "move")

@@ -206,8 +206,8 @@ impl Model {
         require!(
             result.is_ok() == is_valid,
             "ctrler.refused",
-            "the {controller} {actual} a command to {command} at config {config}, with {stops} of {group}; \
-             it must {expected} it",
+            "the {controller} is at config {config} with {stops} of {group}, and {actual} a command to {command}, which \
+             it must {expected}",
             controller = CONTROLLER,
             actual = if is_valid { "rejects" } else { "accepts" },
             command = configs::change(&change),

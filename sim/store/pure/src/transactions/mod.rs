@@ -95,7 +95,8 @@ fn explore(setup: Setup, mutants: Mutants, dice: &mut Dice, steps: &mut Vec<Step
 fn replay(setup: Setup, mutants: Mutants, steps: &[Step]) -> Result<(), Broken> {
     let mut shard = Shard::new(setup, mutants)?;
     steps.iter().try_for_each(|step| shard.take(step))?;
-    shard.settle()
+    let phase = "the violation occurs after the last step, while prepared transactions finish, watches read and time passes";
+    shard.settle().map_err(|(oracle, statement)| (oracle, statement.evidence([phase.to_owned()])))
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ impl Applied<'_> {
         require!(
             outcome.failure() == expected,
             "lease.expires",
-            "answers a transaction with {actual} instead of {expected}; {cause}",
+            "answers with {actual} instead of {expected}; {cause}",
             actual = words::outcome(outcome.failure()),
             expected = words::outcome(expected),
             cause = if has_leases {

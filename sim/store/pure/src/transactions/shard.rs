@@ -180,14 +180,18 @@ impl Shard {
         }
         let Stored { records, leases, pending, .. } = &self.stored;
         let expiring = records.iter().filter(|(_, record)| record.lease != 0 || record.deadline_ms != 0);
+        let keys = expiring.map(|(key, _)| statement!("the expiring key {key}", key = Key(key)));
+        let leases = leases.keys().map(|id| statement!("lease {id}"));
+        let overdue = pending
+            .overdue
+            .iter()
+            .map(|it| statement!("the overdue deletion of key {key}", key = Key(&it.key)));
+        let undecided = pending.claims.iter().filter(|claim| claim.decision() == Decision::None);
+        let locks = undecided
+            .map(|claim| statement!("the locks of transaction {id}", id = claim.id.unwrap_or_default().low));
         let leftover = statement!(
-            "still has {leases}, {keys} and {overdue} minutes after all deadlines have passed",
-            leases = words::leases(&Vec::from_iter(leases.keys().copied())),
-            keys = words::list(
-                expiring.map(|(key, _)| statement!("the expiring key {key}", key = Key(key))),
-                "no expiring key"
-            ),
-            overdue = count(pending.overdue.len(), "overdue deletion")
+            "still has {actual}, minutes after all transactions were decided and all deadlines have passed",
+            actual = words::list(locks.chain(leases).chain(keys).chain(overdue), "waiters for a lock")
         );
         Err(("lease.expires", leftover))
     }
@@ -213,9 +217,13 @@ impl Shard {
         require!(
             decision == expected,
             "txn.serializable",
-            "reports {actual} for transaction {id}, but as its primary has decided on {expected}",
+            "reports {actual} for transaction {id} instead of {expected}, {cause}",
             actual = words::decision(decision),
-            expected = words::decision(expected)
+            expected = words::decision(expected),
+            cause = match self.decided.contains_key(&id) {
+                true => "which it has decided as the primary",
+                false => "which is the outcome of a transaction that the primary does not know",
+            }
         );
         Ok(())
     }
@@ -339,10 +347,10 @@ impl Shard {
         require!(
             (from_ms..=from_ms + waited_ms).contains(&to_ms),
             "lease.not_early",
-            "moves its lease clock from {from_ms} ms to {actual} ms, although {waited_ms} ms have passed, \
-             so the clock must be {expected}",
+            "moves its lease clock from {from_ms} ms to {actual} ms while {waited_ms} ms pass; the clock must neither go \
+             back nor exceed {expected} ms",
             actual = to_ms,
-            expected = format!("from {from_ms} to {} ms", from_ms + waited_ms)
+            expected = from_ms + waited_ms
         );
         self.check_entry(kind, &result, &before)?;
         for key in KEYS {

@@ -170,8 +170,7 @@ impl Retention {
 
     fn check(&self, controllers: &Controllers) -> Result<(), Broken> {
         let latest = controllers.latest().num;
-        let answer =
-            controllers.checked_ask(&CtrlerQuery::Num(self.oldest), false).map_err(breaks(RETENTION))?;
+        let answer = controllers.checked_ask(&CtrlerQuery::Num(self.oldest), false)?;
         let CtrlerAnswer::Config { config, oldest, latest: reported } = answer else {
             unreachable!("the answer does not match the query")
         };

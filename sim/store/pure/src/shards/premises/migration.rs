@@ -161,12 +161,12 @@ impl Applied<'_> {
                     if serves { matches!(reply, ShardReply::Kv(..)) } else { *reply == refusal },
                     "shard.single_owner",
                     "a group executes client commands exactly for the shards that are Serving, GCing or Leaving",
-                    "{me} answers a client command with {actual} instead of {expected}, while it is at \
-                     config {adopted} and has {copies}",
+                    "{me} has {copies} and is at config {adopted}, but answers a client's write with {actual} instead of \
+                     {expected}",
                     me,
                     actual = words::reply(reply),
                     expected =
-                        if serves { "a reply from the shard's data".into() } else { words::reply(&refusal) },
+                        if serves { "the result of executing it".into() } else { words::reply(&refusal) },
                     adopted,
                     copies = held_of(self.before, shard)
                 );

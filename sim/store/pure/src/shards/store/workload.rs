@@ -9,7 +9,6 @@ use eraft_machine::view::PageLimit;
 use eraft_proto::kv::{self as pb, command, mutation};
 
 use crate::core::dice::Dice;
-use crate::core::words::count;
 use crate::reference::words;
 
 const KEYS: [&[u8]; 10] = [b"a", b"a", b"a", b"ab", b"ab", b"", b"b", b"a\0", b"a\xff", b"abcd"];
@@ -111,11 +110,7 @@ impl fmt::Display for Step {
                 if let Some(command::Operation::Execute(execute)) = &command.operation
                     && execute.acknowledged_below > 0
                 {
-                    write!(
-                        f,
-                        ", which acknowledges the client's first {}",
-                        count(execute.acknowledged_below as usize, "request")
-                    )?;
+                    write!(f, ", which acknowledges the requests below {}", execute.acknowledged_below)?;
                 }
                 command
                     .limits

@@ -82,7 +82,12 @@ pub(super) fn copy(held: &Held) -> Statement {
     if epoch == born {
         statement!("copy of shard {shard} from config {born}", shard, born)
     } else {
-        statement!("copy of shard {shard} from configs {born} and {epoch}", shard, born, epoch)
+        statement!(
+            "copy of shard {shard} from config {born} (owned again from config {epoch})",
+            shard,
+            born,
+            epoch
+        )
     }
 }
 
@@ -181,7 +186,7 @@ pub(super) fn entry(operation: &Operation) -> Statement {
 /// A group's reply to a log entry.
 pub(super) fn reply(reply: &ShardReply) -> Statement {
     match reply {
-        ShardReply::Kv(_, position) => format!("a reply from the shard's data at position {position}").into(),
+        ShardReply::Kv(_, position) => format!("the result of executing it at position {position}").into(),
         ShardReply::NotServed { why: NotServed::Elsewhere, config } => {
             statement!("a redirect to the shard's owner in config {config}", config)
         }
