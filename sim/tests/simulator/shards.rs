@@ -77,9 +77,6 @@ fn assert_readable(found: &CoreViolation, mutants: Mutants) {
     };
     assert_plain(&found.violation.message);
     let counterexample = Counterexample::of_shard_seed(found.seed, mutants, Scope::All);
-    if counterexample.steps() == 0 {
-        return; // The store workload has failed. Its unit tests check its diagnoses.
-    }
     let diagnosis = counterexample.replay(mutants).diagnosis;
     diagnosis.generated_inputs.iter().chain(&diagnosis.evidence).for_each(assert_plain);
     assert!(!diagnosis.nodes.is_empty() || !diagnosis.groups.is_empty(), "{found:?} names no party");
