@@ -181,7 +181,7 @@ fn message_and_timeline_name_the_failed_write_whose_value_was_read() {
     let page =
         page_of(directory.path(), "sim/tests/data/failed_write.toml", "gateway.unknown_as_not_executed");
     let opened = document(&browser, &page, "");
-    assert!(opened.contains("only a failed write had this value: c"), "the message names no failed write");
+    assert!(opened.contains("was reported as failed had this value: c"), "the message names no failed write");
     let conflicts = opened.split("id=\"conflict\"").nth(1).unwrap().split("</ol>").next().unwrap();
     assert!(conflicts.contains("(failed, but its value was read)"), "{conflicts}");
 }
@@ -212,7 +212,7 @@ fn of_a_shard_that_is_served_too_early_the_config_that_moved_it_is_evidence() {
     let directory = tempfile::tempdir().unwrap();
     let page = page_of(directory.path(), "scenarios/swarm/shardkv.toml", "shardkv.serve_before_arrival");
     let opened = document(&browser, &page, "");
-    assert!(opened.contains("whose data is not there yet"), "the page is about something else");
+    assert!(opened.contains("data has not arrived"), "the page is about something else");
     let evidence = opened.split("id=\"evidence\"").nth(1).unwrap().split("</ol>").next().unwrap();
     assert!(evidence.contains("adopt config "), "{evidence}");
 }
