@@ -371,7 +371,8 @@ impl Watcher {
         let held = {
             let state = &mut *self.lock();
             let checks = |oracle: &str| state.checks.contains(oracle);
-            state.configs.check_told(open, told, &checks)
+            let held = state.configs.check_told(open, told, &checks);
+            held.map_err(|breach| naming::detected_on(breach, naming::leading_controller(&state.views)))
         };
         if let Err(breach) = held {
             self.report(breach);

@@ -1,8 +1,11 @@
 //! Relates a violation to the nodes of a simulated cluster.
 
+use std::collections::BTreeMap;
+
 use eraft_base::types::{GroupId, NodeId};
 use eraft_sim_pure::diagnosis::{Breach, Diagnosis, Mention};
 
+use super::NodeView;
 use crate::scenario::places::{self, Place};
 use crate::scene::Scene;
 
@@ -14,6 +17,12 @@ pub(super) fn detected_on(mut breach: Breach, node: NodeId) -> Breach {
         breach.violation.message.insert_str(0, &format!("on {name}, "));
     }
     breach
+}
+
+/// The controller that leads the latest term, and so answers the operators. It is the first one during an election.
+pub(super) fn leading_controller(views: &BTreeMap<NodeId, NodeView>) -> NodeId {
+    let leaders = views.iter().filter(|(node, view)| Place::of(**node) == Place::Ctrlers && view.is_leader);
+    leaders.max_by_key(|(_, view)| view.term).map_or(Place::Ctrlers.node(1), |(node, _)| *node)
 }
 
 /// Writes nodes as `s1` and `g100n1`. The product's own texts and the pure oracles know only their IDs.
@@ -34,4 +43,38 @@ pub(super) fn lane_of(diagnosis: &Diagnosis, scene: &Scene) -> String {
         || diagnosis.groups.first().map(|group| places::name(Place::Group(GroupId(*group)).node(1)));
     let party = diagnosis.parties().find(has_lane).map(str::to_owned);
     party.or_else(of_group).unwrap_or_else(|| "world".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use eraft_sim_pure::statement;
+
+    use super::*;
+
+    fn lane(breach: &Breach) -> String {
+        lane_of(&breach.diagnosis, &Scene::new(["s1", "g100n1", "g101n1", "g101n2"].map(str::to_owned)))
+    }
+
+    /// Regression: a write that was lost between two groups was drawn on a controller.
+    #[test]
+    fn violation_of_a_group_names_the_node_that_revealed_it_and_is_drawn_there() {
+        let breach = Breach::new("shard.no_loss", statement!("{group} lacks a key", group = GroupId(101)));
+        assert_eq!(lane(&breach), "g101n1");
+        let located = with_node_names(detected_on(breach, NodeId(1012)));
+        assert_eq!(located.violation.message, "on g101n2, g101 lacks a key");
+        assert_eq!(lane(&located), "g101n2");
+    }
+
+    #[test]
+    fn violation_without_a_party_is_not_drawn_on_a_node() {
+        assert_eq!(lane(&Breach::new("sim.no_lost_wakeup", "every task is blocked")), "world");
+    }
+
+    #[test]
+    fn leading_controller_ignores_deposed_leaders_and_other_groups() {
+        let leader =
+            |term| NodeView { is_leader: true, term: eraft_base::types::Term(term), ..NodeView::default() };
+        let views = [(501, 1), (502, 2), (1001, 3)].map(|(node, term)| (NodeId(node), leader(term)));
+        assert_eq!(leading_controller(&views.into()), NodeId(502));
+    }
 }
