@@ -90,16 +90,10 @@ fn scene(replay: &Replay) -> Scene {
     scene.flights.sort_by_key(|flight| flight.ended);
     if let Some(violation) = &replay.violation {
         let groups = replay.diagnosis.groups.iter().map(|group| format!("g{group}"));
-        let mut named = replay.diagnosis.parties().map(str::to_owned).chain(groups);
-        let lane = named.find(|name| story.nodes.contains(name) || story.parties.contains(name));
-        scene.happened(
-            story.now,
-            lane.as_ref().unwrap_or(&story.lane),
-            "violation",
-            &violation.message,
-            0,
-            (0, 0),
-        );
+        let named: Vec<String> = replay.diagnosis.parties().map(str::to_owned).chain(groups).collect();
+        let has_lane = |name: &&String| story.nodes.contains(name) || story.parties.contains(name);
+        let lane = named.iter().find(has_lane).or(named.first());
+        scene.happened(story.now, lane.unwrap_or(&story.lane), "violation", &violation.message, 0, (0, 0));
     }
     scene.replicas = Some(replicas(story));
     scene.close(story.now + LOST_AFTER);

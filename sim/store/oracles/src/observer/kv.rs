@@ -10,7 +10,7 @@ use eraft_sim_pure::diagnosis::{Breach, Key};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
-use super::calls::describe;
+use super::wording;
 
 /// State hashes that are kept for comparison. A replica that is further behind is compared at its next entries.
 const HASHES_MAX: usize = 100_000;
@@ -111,9 +111,10 @@ impl ExactlyOnce {
         match self.executed.insert(number, entry.index) {
             Some(first) if first != entry.index => {
                 let operation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
-                let request = operation.map(describe).unwrap_or_default();
+                let request = operation.map(wording::mutation).unwrap_or_default();
                 let mut message = statement!(
-                    "request {sequence} of a client's session ({request}) is applied twice, at log indexes {first} and {second}",
+                    "request {sequence} of a client's session, {request}, is applied twice, at log indexes {first} and {second}",
+                    request,
                     sequence = execute.sequence,
                     first,
                     second = entry.index

@@ -41,7 +41,7 @@ pub(super) fn lane_of(diagnosis: &Diagnosis, scene: &Scene) -> String {
     let has_lane = |name: &&str| scene.lanes.iter().any(|lane| lane == *name);
     let of_group =
         || diagnosis.groups.first().map(|group| places::name(Place::Group(GroupId(*group)).node(1)));
-    let party = diagnosis.parties().find(has_lane).map(str::to_owned);
+    let party = diagnosis.parties().find(has_lane).or(diagnosis.parties().next()).map(str::to_owned);
     party.or_else(of_group).unwrap_or_else(|| "world".to_owned())
 }
 
@@ -63,6 +63,12 @@ mod tests {
         let located = with_node_names(detected_on(breach, NodeId(1012)));
         assert_eq!(located.violation.message, "on g101n2, g101 lacks a key");
         assert_eq!(lane(&located), "g101n2");
+    }
+
+    #[test]
+    fn violation_of_an_operator_without_events_gets_its_lane() {
+        let operator = eraft_sim_pure::diagnosis::Client("o98");
+        assert_eq!(lane(&Breach::new("version.rises", statement!("{operator} restores", operator))), "o98");
     }
 
     #[test]

@@ -8,12 +8,13 @@ use eraft_base::types::NodeId;
 use eraft_client::Outcome;
 use eraft_client::history::{Operation as Call, OperationResult};
 use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{RefusedReason, WriteKind, done, reply};
+use eraft_proto::kv::{done, reply};
 use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
 use eraft_sim_pure::statement;
 
 use super::NodeView;
+use crate::reference::words;
+pub use crate::reference::words::{outcome as result, rejection};
 use crate::scenario::places::{self, Place};
 
 /// A violation whose fingerprint is its oracle, for messages whose keys and values differ from seed to seed.
@@ -70,61 +71,9 @@ pub fn outcome(outcome: &Outcome<OperationResult>) -> Statement {
     }
 }
 
-/// `the put of "v" to "k1"`.
+/// ``the write `put "k1" = "v"` ``.
 pub fn mutation(operation: &Operation) -> Statement {
-    let write = |verb: &str, key: &[u8], value: &[u8]| {
-        statement!("{verb} of {value} to {key}", value = Value(Some(value)), key = Key(key))
-    };
-    let delete = |key: &[u8]| statement!("delete of {key}", key = Key(key));
-    let what = match operation {
-        Operation::Put(put) => write("put", &put.key, &put.value),
-        Operation::Append(append) => write("append", &append.key, &append.value),
-        Operation::Delete(it) => delete(&it.key),
-        Operation::Cas(cas) => write("compare-and-swap", &cas.key, &cas.new),
-        Operation::PutBatch(batch) => format!("put of {} keys", batch.puts.len()).into(),
-        Operation::Step(step) => format!("transaction step `{}`", eraft_machine::txn::words_of(step)).into(),
-        Operation::Write(it) => {
-            let plain = match it.kind() {
-                WriteKind::WritePut => write("put", &it.key, &it.value),
-                WriteKind::WriteAppend => write("append", &it.key, &it.value),
-                WriteKind::WriteDelete => delete(&it.key),
-            };
-            let condition =
-                if it.if_match.is_some() || it.if_none_match.is_some() { "conditional " } else { "" };
-            let keyed = it
-                .idempotency
-                .as_ref()
-                .map(|it| statement!(" with idempotency key {id}", id = Value(Some(&it.key))));
-            statement!("{condition}{plain}{keyed}", plain, keyed = keyed.unwrap_or_default())
-        }
-        Operation::Application(command) => {
-            statement!("application command {command}", command = Value(Some(command)))
-        }
-        Operation::Change(_) => "config change".into(),
-    };
-    statement!("the {what}", what)
-}
-
-/// The result of a mutation.
-pub fn result(result: Option<&Did>) -> String {
-    match result {
-        None => "no result".to_owned(),
-        Some(Did::Done(_)) => "success".to_owned(),
-        Some(Did::CasMismatch(_)) => "a failed condition".to_owned(),
-        Some(Did::DeleteMissing(_)) => "a missing key".to_owned(),
-        Some(Did::Refused(why)) => format!("a rejection ({why})"),
-        Some(Did::IdempotencyKeyReused(_)) => "a reused idempotency key".to_owned(),
-        Some(Did::Step(_)) => "the result of a transaction step".to_owned(),
-        Some(Did::Config(num)) => format!("config {num}"),
-        Some(Did::Application(reply)) => {
-            statement!("the reply {reply}", reply = Value(Some(reply))).to_string()
-        }
-    }
-}
-
-/// A rejection for `reason`, which has its name in the protocol.
-pub fn rejection(reason: RefusedReason) -> String {
-    format!("the error {}", reason.as_str_name())
+    statement!("the write `{what}`", what = words::mutation(operation))
 }
 
 /// A node's reply in the session protocol.

@@ -81,7 +81,9 @@ pub fn mutation(operation: &Operation) -> Statement {
                 keys
             )
         }
-        Operation::Step(_) => "a transaction step".into(),
+        Operation::Step(step) => {
+            format!("the transaction step: {}", eraft_machine::txn::words_of(step)).into()
+        }
         Operation::Change(_) => "a config change".into(),
         Operation::Application(bytes) => {
             statement!("the application command {bytes}", bytes = Value(Some(bytes)))
@@ -125,7 +127,16 @@ pub fn short_hash(hash: &[u8]) -> String {
 
 /// `success (executed at position 5)`.
 pub fn result(result: &MutationResult) -> Statement {
-    let outcome = match &result.result {
+    statement!(
+        "{outcome} (executed at position {position})",
+        outcome = outcome(result.result.as_ref()),
+        position = result.index
+    )
+}
+
+/// `success`, or another result of a mutation.
+pub fn outcome(result: Option<&Did>) -> Statement {
+    match result {
         Some(Did::Done(_)) => "success".into(),
         Some(Did::CasMismatch(_)) => "the result \"condition failed\"".into(),
         Some(Did::DeleteMissing(_)) => "the result \"key not found\"".into(),
@@ -137,8 +148,7 @@ pub fn result(result: &MutationResult) -> Statement {
             statement!("the application's reply {reply}", reply = Value(Some(reply)))
         }
         None => "an empty result".into(),
-    };
-    statement!("{outcome} (executed at position {position})", outcome, position = result.index)
+    }
 }
 
 /// `a rejection (the session is not open)`.
