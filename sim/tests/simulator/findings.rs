@@ -129,7 +129,7 @@ fn timeline_shows_nodes_roles_and_the_violation() {
     for expected in [
         "data-ready=\"yes\"",
         "data-selected=\"event\"",
-        "<th>role</th>",
+        "<span class=\"role follower",
         "election timer fires",
         "is violated",
     ] {

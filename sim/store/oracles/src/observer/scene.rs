@@ -2,6 +2,7 @@
 
 use eraft_env::observe::Event;
 use eraft_raft::{Body, Effect, Input, Payload, Position, Raft, Role};
+use eraft_sim_pure::diagnosis::{Diagnosis, Mention as _};
 
 use super::canonical;
 use super::replicas::{Recorder, payload_words};
@@ -22,8 +23,13 @@ pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
     }
     match event {
         Event::Opened { raft, applied, .. } => {
-            let text =
-                format!("recovered from disk: term {}, applied {}", raft.hard().term.0, applied.index.0);
+            let text = format!(
+                "recovers {hard} from its disk, with a log up to index {last} and the state at index {applied}",
+                hard = raft.hard().mention(&mut Diagnosis::default()),
+                last = raft.log().last().index,
+                applied = applied.index
+            );
+            let text = places::renamed(&text);
             scene.happened(at, lane, "opened", &text, raft.hard().term.0, (applied.index.0, applied.index.0));
             scene.state(at, lane, numbers(raft));
         }
