@@ -247,6 +247,7 @@ impl Artifact {
             Some(scenario_words(&self.scenario, &self.scenario_file)),
             Some(self.found_by().to_string()),
             self.mutant.clone(),
+            self.scope().file_word(),
             Some(oracle.to_owned()),
         ];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join("-");

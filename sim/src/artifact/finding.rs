@@ -96,6 +96,7 @@ impl Finding {
             Some(self.counterexample.source()),
             self.seed.map(|seed| seed.to_string()),
             self.mutant.clone(),
+            self.counterexample.scope().file_word(),
             Some(self.violation.oracle.clone()),
         ];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join("-");

@@ -116,6 +116,12 @@ pub(super) fn execute(
 
 fn run(arguments: &Arguments, jobs: usize, simulate: Simulate, out: &mut impl Write) -> Result<u8, Failure> {
     let entries = corpus::entries(&arguments.dir)?;
+    if entries.is_empty() {
+        let directory = arguments.dir.display();
+        return Err(Failure::usage(format!(
+            "{directory} has no artifacts; check --dir, or add one with `corpus add`"
+        )));
+    }
     for entry in &entries {
         super::check_mutant_of(&entry.path, entry.artifact.mutant.as_deref())?;
     }

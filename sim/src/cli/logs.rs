@@ -21,6 +21,8 @@ use crate::scenario::places::{self, Place};
 const WORLD: &str = "world";
 
 static IS_MUTED: AtomicBool = AtomicBool::new(false);
+/// Set while logs have been requested, but none of their lines has been printed.
+static AWAITS_LINE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, Args)]
 pub(super) struct Logs {
@@ -50,8 +52,17 @@ impl Logs {
                 "--log-level {level}: {error}; use a level, or a filter such as info,raft=debug"
             ))
         })?;
+        AWAITS_LINE.store(true, Ordering::Relaxed);
         let subscriber = tracing_subscriber::registry().with(filter).with(Printer { only: self.log_node });
         subscriber.try_init().map_err(|error| Failure::usage(format!("--log-level {level}: {error}")))
+    }
+}
+
+/// Tells the user if the filters have matched no line, as after a typo in a component or with a node of another cluster.
+pub(super) fn finish() {
+    if AWAITS_LINE.load(Ordering::Relaxed) {
+        let note = "eraft-sim: no log line matched; check the names in --log-level and --log-node, or try --log-level info alone";
+        let _ = output::line(&mut std::io::stderr().lock(), note);
     }
 }
 
@@ -111,6 +122,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Printer {
             field => words.push(format!("{field}={value:?}")),
         });
         if self.shows(&name) {
+            AWAITS_LINE.store(false, Ordering::Relaxed);
             let seconds = TimeHandle::try_current().map_or(0.0, |time| time.elapsed().as_secs_f64());
             let (level, target) = (event.metadata().level(), event.metadata().target());
             let text = places::renamed(words.join(" ").trim_end());

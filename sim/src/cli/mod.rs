@@ -139,7 +139,10 @@ pub fn main(simulate: Simulate) -> ExitCode {
         Err(Failure::internal(format!("internal error: {} at {}", panic.message, panic.location)))
     });
     match result {
-        Ok(code) => ExitCode::from(code),
+        Ok(code) => {
+            logs::finish();
+            ExitCode::from(code)
+        }
         Err(failure) => {
             let _ = writeln!(std::io::stderr(), "eraft-sim: {}", untrusted::message(&failure.message));
             ExitCode::from(failure.code)

@@ -8,7 +8,7 @@ use eraft_testbed_core::timeline::Trials;
 use serde_json::json;
 
 use super::Failure;
-use super::recurrence::{parse_millis, parse_seeds, reseeded_fact};
+use super::recurrence::{check_moments, parse_millis, parse_seeds, reseeded_fact};
 use crate::artifact::{Artifact, RunRequest};
 use crate::parallel;
 use crate::recurrence::{Ending, Trial, Variant};
@@ -47,6 +47,7 @@ impl Options {
         artifact: &Artifact,
         request: &RunRequest,
     ) -> Result<Plot, Failure> {
+        check_moments(&self.from, artifact)?;
         let end_ms = (artifact.sim_seconds * 1_000.0) as u64;
         let moments: BTreeSet<u64> = match &self.from[..] {
             [] => (0..=INTERVALS).map(|part| end_ms.saturating_mul(part) / INTERVALS).collect(),

@@ -1,5 +1,6 @@
 //! `replay --seeds` and `replay --check-fix`, which run an artifact's plan under many seeds.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::recurrence::{Conclusion, Ending, Trial, Variant};
 use crate::runner::{RunOptions, Simulate};
 
 /// The seeds of `--check-fix` without `--seeds`. A scheduler's seeds are cheap, and share nothing with the recorded steps.
-const CLUSTER_SEEDS: Range<u64> = 0..50;
+const CLUSTER_SEEDS: Range<u64> = 0..200;
 const SCHEDULER_SEEDS: Range<u64> = 0..1_000;
 /// The results of all seeds are kept in memory.
 const SEEDS_MAX: u64 = 1_000_000;
@@ -111,6 +112,7 @@ impl Options {
         simulate: Simulate,
     ) -> Result<Report, Failure> {
         let request = super::request_of(path, artifact)?;
+        check_moments(&self.from, artifact)?;
         let moments: Vec<Option<u64>> = match &self.from[..] {
             // Some failures need the recorded targets and calls, and others need new ones once the code has changed.
             [] if self.check_fix => vec![None, Some(0)],
@@ -201,7 +203,31 @@ impl Options {
             }
         };
         facts.push(("bug", conclusion.to_owned()));
+        if report.bug == Conclusion::Absent && self.from.is_empty() {
+            facts.extend(escape_note(&report.runs).map(|note| ("note", note)));
+        }
         facts
+    }
+}
+
+/// Says how rare a failure must be to escape the seeds of `runs`: the upper end of the 95% confidence interval of its rate.
+fn escape_note(runs: &[Trial]) -> Option<String> {
+    let passed = runs.iter().filter(|trial| trial.ending == Ending::Pass);
+    let seeds = passed.filter_map(|trial| trial.variant.seed).collect::<BTreeSet<u64>>().len();
+    let percent = 100.0 * (1.0 - 0.05_f64.powf(1.0 / seeds as f64));
+    (seeds > 0).then(|| {
+        format!("a failure that recurs under fewer than {percent:.1}% of seeds can escape these runs; pass more --seeds to rule it out")
+    })
+}
+
+/// Refuses a moment after the end of the recorded run, at which a new seed would change nothing.
+pub(super) fn check_moments(moments_ms: &[u64], artifact: &Artifact) -> Result<(), Failure> {
+    let end = artifact.sim_seconds;
+    match moments_ms.iter().find(|ms| **ms as f64 > (end * 1_000.0).ceil()) {
+        Some(ms) => Err(Failure::usage(format!(
+            "--from {ms}ms: the recorded run ends at {end:.3} s; choose an earlier time"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -16,7 +16,7 @@ use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
-use crate::artifact::{Artifact, RunRequest, Versions, shell_word};
+use crate::artifact::{Artifact, Versions, shell_word};
 use crate::diagnosis::{self, Diagnosis};
 use crate::explain;
 use crate::fuzz::replay_command;
@@ -160,7 +160,9 @@ pub(super) fn execute(
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
     let bar = progress();
-    let violation = current_wording(simulate, &request, &artifact, violation)?;
+    let violation = current_wording(&artifact.versions, violation, || {
+        Ok(runner::run(simulate, &request, &RunOptions::default())?.violation)
+    })?;
     let result = shrink(simulate, &request, &violation.fingerprint, effort, &|runs, plan| {
         let (faults, operations) = (plan.faults.len(), operations_of(plan));
         bar.set_message(format!("{runs} runs, {faults} faults, up to {operations} operations"));
@@ -210,16 +212,14 @@ pub(super) fn execute(
 
 /// The `recorded` violation as this build reports it. A build that words it differently gives it another fingerprint.
 fn current_wording(
-    simulate: Simulate,
-    request: &RunRequest,
-    artifact: &Artifact,
+    recorded_by: &Versions,
     recorded: &Violation,
+    rerun: impl FnOnce() -> Result<Option<Violation>, Failure>,
 ) -> Result<Violation, Failure> {
-    if artifact.versions == Versions::current() {
+    if *recorded_by == Versions::current() {
         return Ok(recorded.clone());
     }
-    let found = runner::run(simulate, request, &RunOptions::default())?.violation;
-    Ok(found.filter(|found| found.oracle == recorded.oracle).unwrap_or_else(|| recorded.clone()))
+    Ok(rerun()?.filter(|found| found.oracle == recorded.oracle).unwrap_or_else(|| recorded.clone()))
 }
 
 fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
@@ -230,7 +230,10 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
     let bar = progress();
-    let shrunk = finding.counterexample.shrink(mutants, &finding.violation.fingerprint, &|runs, steps| {
+    let violation = current_wording(&finding.versions, &finding.violation, || {
+        Ok(finding.counterexample.replay(mutants).violation)
+    })?;
+    let shrunk = finding.counterexample.shrink(mutants, &violation.fingerprint, &|runs, steps| {
         bar.set_message(format!("{runs} runs, {steps} steps"));
         let is_late = stop.load(Ordering::Relaxed) || begun.elapsed().as_secs() >= arguments.seconds;
         if is_late || runs >= runs_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -336,6 +339,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::artifact::RunRequest;
     use crate::explain::{Scene, page};
     use crate::outcome::Outcome;
     use crate::runner::RunError;

@@ -543,6 +543,9 @@ fn check_fix_tells_a_fixed_bug_from_one_that_moved_to_another_seed() {
     let (_, said) = replay("--seeds 0..40", moved);
     assert!(said.contains("2 of 40 runs") && said.contains("--seeds 8\n"), "{said}");
     assert_eq!(replay("--seeds 0..2 --trace @run.trace", fake).0, 2);
+    assert_eq!(replay("--seeds 0..2 --from 0s,1000s", fake).0, 2);
+    let (_, absent) = replay("--check-fix --seeds 0..100", fixed);
+    assert!(absent.contains("fewer than 3.0% of seeds"), "{absent}");
     let path = place.path("out/fake-13-sim-panic.json");
     let mut artifact = Artifact::read(&path).unwrap();
     artifact.plan.configuration.checks.push("sim.unknown".to_owned());
@@ -563,6 +566,8 @@ fn corpus_artifact_with_a_mutant_fails_only_under_it_and_can_be_renewed() {
     let code = |words: &str, simulate: Simulate| {
         place.run(words, simulate, &mut Vec::new()).unwrap_or_else(|failure| failure.code)
     };
+    std::fs::create_dir(place.path("out")).unwrap();
+    assert_eq!(code("corpus run --dir @out", fake), 2, "an empty corpus checks nothing");
     code("run @fake.toml --seed 13 --out @out", fake);
     let (run, renew) = ("corpus run --dir @out", "corpus renew @out/fake-13-sim-panic.json");
     assert_eq!(code(renew, fixed::<0>), 2);

@@ -86,7 +86,7 @@ fn latest(mut events: Vec<Occurrence>, until: u64, count_max: usize, kind: &str)
     events.sort_by_key(|event| event.at_us);
     let omitted = events.len().saturating_sub(count_max);
     if omitted > 0 {
-        let text = format!("the list of {kind} starts; the timeline has {omitted} earlier ones");
+        let text = format!("this list of {kind} begins (the timeline has {omitted} more)");
         events.splice(..omitted, [Occurrence { at_us: events[omitted].at_us, text }]);
     }
     events
@@ -218,6 +218,6 @@ mod tests {
     fn latest_counts_what_it_omits_and_ends_at_the_violation() {
         let events = (0..10).map(|at_us| Occurrence { at_us, text: at_us.to_string() }).collect();
         let texts: Vec<String> = latest(events, 7, 2, "calls").into_iter().map(|event| event.text).collect();
-        assert_eq!(texts, ["the list of calls starts; the timeline has 6 earlier ones", "6", "7"]);
+        assert_eq!(texts, ["this list of calls begins (the timeline has 6 more)", "6", "7"]);
     }
 }

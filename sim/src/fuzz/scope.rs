@@ -5,7 +5,7 @@
 use eraft_sim_pure::scope::Scope;
 
 use super::{Campaign, Source};
-use crate::artifact::RunRequest;
+use crate::artifact::{Artifact, RunRequest};
 use crate::scenario::Scenario;
 
 /// The scope that turns the checks of the scenario `text` into `checks`.
@@ -25,6 +25,12 @@ impl Source {
 }
 
 impl RunRequest {
+    pub(crate) fn scope(&self) -> Scope {
+        scope_of(&self.scenario_file, &self.scenario_text, &self.plan.configuration.checks)
+    }
+}
+
+impl Artifact {
     pub(crate) fn scope(&self) -> Scope {
         scope_of(&self.scenario_file, &self.scenario_text, &self.plan.configuration.checks)
     }

@@ -367,6 +367,7 @@ fn logs_have_elections_with_run_time_and_node_names_and_change_no_digest() {
         let words: Vec<&str> = line.split_whitespace().collect();
         assert!(words[0].parse::<f64>().unwrap() < 600.0 && words[1].starts_with("g100n"), "{line}");
     }
+    assert!(logged(&["--log-node", "n9"]).contains("no log line matched"));
     assert_eq!(eraft_sim(&["run", scenario, "--log-node", "leader"]).status.code(), Some(2));
 }
 

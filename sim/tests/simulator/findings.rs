@@ -167,6 +167,7 @@ fn no_premises_is_repeated_by_artifacts_and_printed_commands() {
         let replayed = sim(directory, command(&failed, "reproduce"), 0);
         assert_eq!(row(&replayed, "violation"), row(&failed, "violation"), "{line}");
         assert!(!row(&failed, "violation").contains("--no-premises"), "{failed}");
+        assert!(command(&failed, "reproduce").contains("-no-premises-"), "{failed}");
         let has_flag =
             failed.lines().any(|text| text.starts_with("reproduce") && text.ends_with(" --no-premises"));
         assert_eq!(has_flag, line.starts_with("fuzz"), "{failed}");

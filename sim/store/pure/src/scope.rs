@@ -32,6 +32,11 @@ impl Scope {
         *self == Self::All
     }
 
+    /// The part of a file name that keeps a run's artifact apart from that of the same seed in another scope.
+    pub fn file_word(self) -> Option<String> {
+        (!self.is_all()).then(|| "no-premises".to_owned())
+    }
+
     /// The text that selects this scope at the end of a command line.
     pub fn flag(self) -> &'static str {
         if self.is_all() { "" } else { " --no-premises" }

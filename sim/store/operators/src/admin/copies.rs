@@ -170,7 +170,7 @@ impl Admin {
                     let ttl = if *expires { "with" } else { "without" };
                     statement!("{value} {ttl} a time to live", value = Value(Some(value)))
                 };
-                let shards: Vec<_> = options.shards.iter().copied().collect();
+                let shards = options.shards.to_vec();
                 let scope = if shards.is_empty() {
                     "all shards".into()
                 } else {

@@ -573,8 +573,8 @@ impl State {
         }
         if let (Event::Applied { entry, batch, .. }, Some(mirror)) = (event, &mut self.mirror) {
             match Place::of(node) {
-                Place::Ctrlers => mirror.controller_applied(entry, self.configs.kept())?,
-                Place::Group(group) => mirror.group_applied(group, entry, batch)?,
+                Place::Ctrlers => mirror.check_controller(entry, self.configs.kept())?,
+                Place::Group(group) => mirror.check_group(group, entry, batch)?,
                 Place::Alone => {}
             }
         }

@@ -121,7 +121,9 @@ impl Reference {
                 index = entry.index,
                 difference
             );
-            wording::breach(KV_MODEL, message)
+            // The key leads an account to the client's attempts, also if only the session's record differs.
+            let command = copy.client_command(place, entry).map(|(.., command)| command);
+            wording::breach(KV_MODEL, message.about(command.as_ref().and_then(written_key).map(Key)))
         })?;
         self.judged += u64::from(served.is_some());
         let other = served.is_none().then(|| copy.client_command(place, entry)).flatten();
@@ -295,6 +297,12 @@ impl GroupState {
             };
         }
     }
+}
+
+/// The key of a command that mutates a single one.
+fn written_key(command: &Command) -> Option<&[u8]> {
+    let Some(command::Operation::Execute(execute)) = &command.operation else { return None };
+    key_of(execute.mutation.as_ref()?.operation.as_ref()?)
 }
 
 fn data_prefix(shard: u16, born: u64) -> Vec<u8> {

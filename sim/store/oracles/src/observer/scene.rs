@@ -122,7 +122,7 @@ fn step(scene: &mut Scene, at: u64, lane: &str, input: Option<&Input>, effects: 
         scene.happened(at, lane, "role", &format!("{word} in term {term}"), term, (0, 0));
     }
     if now[COMMIT] > before[COMMIT] {
-        let text = format!("commit {} -> {}", before[COMMIT], now[COMMIT]);
+        let text = format!("advances its commit index from {} to {}", before[COMMIT], now[COMMIT]);
         scene.happened(at, lane, "commit", &text, term, (before[COMMIT] + 1, now[COMMIT]));
     }
     for effect in effects {

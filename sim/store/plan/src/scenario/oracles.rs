@@ -268,7 +268,7 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "shard.no_loss",
-        about: "the old owner keeps a shard's data until the new one has committed it",
+        about: "a shard's data is never lost: it arrives unchanged, and the old owner keeps it until the new one has committed it",
         source: "MIT 6.824, lab 4B, challenge 1",
     },
     Oracle {

@@ -171,13 +171,24 @@ impl Counterexample {
     /// A whole seed of the same scheduler, or `None` for a model.
     #[doc(hidden)]
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
-        let (scheduler, scope) = match &self.0 {
-            Plan::Raft { setup, .. } => (Scheduler::Raft, setup.scope),
-            Plan::Shard { setup, .. } => (Scheduler::Shard, setup.scope),
-            Plan::Seed { scheduler, scope, .. } => (*scheduler, *scope),
+        let scheduler = match &self.0 {
+            Plan::Raft { .. } => Scheduler::Raft,
+            Plan::Shard { .. } => Scheduler::Shard,
+            Plan::Seed { scheduler, .. } => *scheduler,
             Plan::Model { .. } => return None,
         };
-        Some(Self(Plan::Seed { scheduler, seed, scope }))
+        Some(Self(Plan::Seed { scheduler, seed, scope: self.scope() }))
+    }
+
+    /// The rules that a replay checks.
+    #[doc(hidden)] // shared with eraft-sim
+    pub fn scope(&self) -> Scope {
+        match &self.0 {
+            Plan::Raft { setup, .. } => setup.scope,
+            Plan::Shard { setup, .. } => setup.scope,
+            Plan::Seed { scope, .. } => *scope,
+            Plan::Model { .. } => Scope::All,
+        }
     }
 
     /// The number of steps.

@@ -15,7 +15,8 @@ use crate::outcome::Violation;
 pub use mention::{Client, Key, Mention, Value};
 
 /// The end of the message of a broken premise.
-const PREMISE_ADVICE: &str = " (a premise; --no-premises checks only safety and liveness)";
+const PREMISE_ADVICE: &str =
+    " (a premise; to check only safety and liveness, start a new run with --no-premises)";
 
 /// Formats a [`Statement`]. The arguments are `name` or `name = value`, and implement [`Mention`].
 ///

@@ -11,7 +11,7 @@ use eraft_raft::{Body, Effect, Input, Message, Raft};
 
 use super::facts::members_before;
 use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use crate::diagnosis::{Breach, Statement};
 use crate::statement;
 
 const ID: &str = "raft.quorum";
@@ -66,9 +66,10 @@ impl Quorum {
         let Answers { votes, acknowledged, .. } = answers.unwrap_or(&none);
         if is_elected && !is_quorum(members, |node| node == own_id || votes.contains(&node)) {
             let message = statement!(
-                "{node} becomes the leader of term {term} without a majority of the voters {voters}; the other nodes that voted for it in that term: {votes}",
+                "{node} becomes the leader of term {term}{cause} without a majority of the voters {voters}; besides its own, it has received votes for that term from: {votes}",
                 node = own_id,
                 term = me.now.term,
+                cause = deciding_vote(step),
                 voters = members.voters,
                 votes
             );
@@ -90,6 +91,18 @@ impl Quorum {
             return Err(step.violation(ID, "a node without a vote was counted", message));
         }
         Ok(())
+    }
+}
+
+/// The vote that the node has just received, as part of a sentence. It is empty for any other input.
+fn deciding_vote(step: &Step<'_>) -> Statement {
+    match step.kind {
+        Kind::Stepped { input: Input::Message { from, message }, .. }
+            if message.body == (Body::VoteReply { granted: true }) =>
+        {
+            statement!(" on receiving the vote of {from} for term {term},", from, term = message.term)
+        }
+        _ => Statement::default(),
     }
 }
 

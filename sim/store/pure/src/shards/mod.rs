@@ -89,8 +89,13 @@ pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Op
     })
 }
 
+/// The messages vary too much to be fingerprints. A named rule is part of the fingerprint, so that shrinking keeps it.
 pub(crate) fn violation((oracle, statement): Broken) -> Breach {
-    Breach::new(oracle, statement).with_fingerprint(oracle)
+    let fingerprint = match &statement.diagnosis().rule[..] {
+        "" => oracle.to_owned(),
+        rule => format!("{oracle}: {rule}"),
+    };
+    Breach::new(oracle, statement).with_fingerprint(fingerprint)
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {

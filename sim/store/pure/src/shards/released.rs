@@ -3,16 +3,20 @@
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery};
 use eraft_machine::shardkv::{Answered, Held, Question};
+use eraft_machine::view::Batch;
 use eraft_proto::ctrler::change::Change;
 use eraft_proto::kv::MutationResult;
 use eraft_proto::shardkv::command::Operation;
+use eraft_raft::Entry;
 
 use super::clients::{Clients, Request};
 use super::cluster::{Cluster, Entered, Served};
 use super::controllers::Controllers;
 use super::group::Map;
 use super::judge::{Ledger, Seen, check_order, check_settled, check_stored};
-use super::{Broken, placement};
+use super::{Broken, Mirror, placement};
+use crate::invariants::configs::Kept;
+use crate::outcome::Violation;
 
 /// A violation: the oracle and its message.
 pub type Wrong = (&'static str, String);
@@ -112,6 +116,18 @@ impl Ledger {
         shard: ShardId,
     ) -> Result<Option<bool>, Wrong> {
         self.check_changed(all, place, before, shard).map_err(text)
+    }
+}
+
+impl Mirror {
+    /// Checks the configs in `kept` that a controller has just created by applying `entry`.
+    pub fn controller_applied(&mut self, entry: &Entry, kept: &Kept) -> Result<(), Violation> {
+        Ok(self.check_controller(entry, kept)?)
+    }
+
+    /// Checks `entry`, which has written `batch` at a replica of `group`, unless another replica has applied it before.
+    pub fn group_applied(&mut self, group: GroupId, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
+        Ok(self.check_group(group, entry, batch)?)
     }
 }
 

@@ -212,7 +212,7 @@ catalogue! {
         about: "reset and refuse the connections between the target and its leader, or one follower if the target leads",
         ends: Ends::ByUndo(Required),
         rules: Rules { random_targets: &[Follower], is_opt_in: true, ..NODES },
-        describe: |target| format!("a firewall refuses connections on one link of {target}"),
+        describe: |target| format!("a firewall refuses connections between {target} and its leader, or else its first peer"),
     }
     141: "net.stale" NetStale {
         about: "hold the target's control messages until the config, ownership, leadership, membership or epoch that they describe has changed",

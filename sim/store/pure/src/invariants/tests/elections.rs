@@ -24,6 +24,8 @@ fn a_leader_by_the_vote_of_a_learner_or_of_another_term() {
     {
         let (mut bench, mut raft) = candidate_beside_a_learner(mutant);
         let result = bench.step(&mut raft, from(voter, term, granted.clone()), |_| {});
+        let message = &result.as_ref().unwrap_err().message;
+        assert!(message.contains(&format!("on receiving the vote of {voter} for term {term}")), "{message}");
         assert_eq!(fingerprint(result), "raft.quorum: a leader without the votes of a quorum");
     }
 }
