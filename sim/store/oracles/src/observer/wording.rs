@@ -92,7 +92,7 @@ pub fn reply(outcome: &reply::Outcome) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eraft_proto::kv::{Idempotency, Tags, Write};
+    use eraft_proto::kv::{Idempotency, Tags, Write, WriteKind};
 
     use super::*;
 
