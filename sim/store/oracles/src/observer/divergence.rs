@@ -68,7 +68,7 @@ mod tests {
     fn differences_list_only_the_records_that_two_replicas_write_differently() {
         let batch = |pairs: &[(&str, &str)]| {
             let mut batch = Batch::new();
-            pairs.iter().for_each(|(key, value)| _ = batch.put(key.as_bytes(), value.as_bytes().to_vec()));
+            pairs.iter().for_each(|(key, value)| batch.put(key.as_bytes(), value.as_bytes().to_vec()));
             batch
         };
         let mut writes = FirstWrites::default();
