@@ -1,6 +1,7 @@
 //! Brings the data of a violation from a run to its readers.
 //!
-//! [`Outcome`] and [`RunOptions`] are released structs that cannot grow, so the diagnosis leaves a run through its [`Stage`].
+//! [`Outcome`] and [`RunOptions`] are released structs that cannot grow, so the diagnosis leaves a run through its
+//! [`Stage`](crate::scene::Stage).
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,12 +12,14 @@ use crate::artifact::RunRequest;
 use crate::outcome::{Outcome, Violation};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::oracles::ORACLES;
+#[cfg(madsim)]
 use crate::scene::Stage;
 
 /// The attachment of a stage in which a run leaves its diagnosis.
 struct Slot {
     diagnosis: OnceLock<Diagnosis>,
     /// Whether the caller also wants the scene, which slows a run down.
+    #[cfg_attr(not(madsim), allow(dead_code, reason = "only the simulation build runs a cluster"))]
     is_drawn: bool,
 }
 
