@@ -117,7 +117,7 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
     &["digest", "trace", "cpu", "coverage", "outcome"],
-    &["diagnosis", "scope"],
+    &["statement", "diagnosis", "scope"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
     &["counterexample"],
