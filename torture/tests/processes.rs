@@ -136,7 +136,7 @@ fn script_runs_until_its_first_false_assertion() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(said["violation"]["oracle"], "sim.script", "{errors}{said:#}");
     let message = said["violation"]["message"].as_str().expect("a violation has a message");
-    assert_eq!(message, r#"step 13, round 2, 1, `get`: `get of k by client` read Some("vw"), not "v""#);
+    assert_eq!(message, r#"step 13, round 2, 1, `get`: the get of "k" by c201 returned "vw" instead of "v""#);
 }
 
 #[test]
