@@ -100,12 +100,12 @@ pub(crate) enum Conclusion {
 }
 
 impl Conclusion {
-    /// `knows_plan` is false if this build lacks a setting or an oracle of the plan, so that a pass proves nothing.
-    pub fn of(trials: &[Trial], knows_plan: bool) -> Self {
+    /// `is_complete` is false if runs were skipped, or this build lacks a setting or an oracle of the plan. A pass then proves nothing.
+    pub fn of(trials: &[Trial], is_complete: bool) -> Self {
         let has = |ending| trials.iter().any(|trial| trial.ending == ending);
         if has(Ending::Recurs) {
             Self::Present
-        } else if knows_plan && has(Ending::Pass) && !has(Ending::Other) {
+        } else if is_complete && has(Ending::Pass) && !has(Ending::Other) {
             Self::Absent
         } else {
             Self::Unknown

@@ -10,7 +10,7 @@ use super::Failure;
 use super::output::{self, Output};
 use super::plot::{self, Plot};
 use super::premises::Premises;
-use super::records::check_writable;
+use super::records::check_output;
 use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::explain::{self, Drawing};
 use crate::runner::Simulate;
@@ -88,7 +88,7 @@ fn explain_seed(
     super::check_mutant(arguments.mutant.as_deref())?;
     let source = super::read_scenario(&arguments.artifact)?.within(arguments.premises.scope());
     let sources = super::drills::runnable(vec![source])?;
-    check_writable(&arguments.html)?;
+    check_output(&arguments.html, &arguments.artifact)?;
     let request = sources[0].request(seed, arguments.mutant.as_deref());
     write(arguments, &explain::draw_run(simulate, &request, None, Vec::new())?, &[], &Plot::default(), out)
 }
@@ -99,7 +99,7 @@ fn explain_artifact(arguments: &Arguments, simulate: Simulate, out: &mut impl Wr
         AnyArtifact::Finding(finding) => return explain_finding(arguments, &finding, out),
     };
     let request = super::request_of(&arguments.artifact, &artifact)?;
-    check_writable(&arguments.html)?;
+    check_output(&arguments.html, &arguments.artifact)?;
     let plot = arguments.plot.run(simulate, &artifact, &request)?;
     let label = arguments.artifact.display().to_string();
     let drawing = explain::draw_run(simulate, &request, Some((&artifact, &label)), plot.points())?;
@@ -112,7 +112,7 @@ fn explain_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Writ
         return Err(Failure::usage(format!("{path}: --seeds applies only to simulated clusters; omit it")));
     }
     let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
-    check_writable(&arguments.html)?;
+    check_output(&arguments.html, &arguments.artifact)?;
     let replay = finding.counterexample.replay(mutants);
     let (page, messages) = explain::finding::timeline(finding, &replay, &arguments.artifact);
     let drawing =

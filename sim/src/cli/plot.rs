@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use eraft_testbed_core::timeline::Trials;
@@ -40,7 +42,7 @@ impl Options {
         self.seeds.is_some()
     }
 
-    /// Runs each seed from each moment on. The plot is empty without `--seeds`.
+    /// Runs each seed from each moment on. The plot is empty without `--seeds`, and has the runs so far after Ctrl-C.
     pub fn run(
         &self,
         simulate: Simulate,
@@ -56,15 +58,24 @@ impl Options {
         let seeds = self.seeds.clone().unwrap_or_default();
         let runs: Vec<(u64, u64)> =
             seeds.flat_map(|seed| moments.iter().map(move |from_ms| (seed, *from_ms))).collect();
+        let stop = Arc::<AtomicBool>::default();
+        if self.is_requested() {
+            super::end_on_interrupt(&stop)?;
+        }
         let trials = parallel::map(runs.len(), super::jobs(self.jobs), |place| {
+            if stop.load(Ordering::Relaxed) {
+                return None;
+            }
             let (seed, from_ms) = runs[place];
             let variant = Variant { seed: Some(seed), from_ms: Some(from_ms) };
             let outcome = variant.run(simulate, request, &RunOptions::default());
-            outcome.map(|outcome| Trial::of_cluster(artifact, variant, &outcome))
+            Some(outcome.map(|outcome| Trial::of_cluster(artifact, variant, &outcome)))
         });
         let mut plot = Plot::default();
         for ((_, from_ms), trial) in runs.iter().zip(trials) {
-            plot.0.entry(*from_ms).or_default().push(trial?);
+            if let Some(trial) = trial {
+                plot.0.entry(*from_ms).or_default().push(trial?);
+            }
         }
         Ok(plot)
     }

@@ -19,6 +19,20 @@ pub(super) fn check_writable(path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Like [`check_writable`], and refuses to overwrite the command's `input`.
+pub(super) fn check_output(path: &Path, input: &Path) -> Result<(), Failure> {
+    if path
+        .canonicalize()
+        .is_ok_and(|path| path.is_file() && input.canonicalize().is_ok_and(|input| input == path))
+    {
+        return Err(Failure::usage(format!(
+            "{}: the output would overwrite the input; choose another file",
+            path.display()
+        )));
+    }
+    check_writable(path)
+}
+
 #[derive(Debug, Args)]
 pub(super) struct Records {
     /// Write a binary trace of every event to this file, for `diff` and `trace`.
@@ -35,9 +49,9 @@ impl Records {
         self.trace.is_some() || self.history.is_some()
     }
 
-    /// Checks that the output files are writable before the run starts.
-    pub(super) fn check(&self) -> Result<(), Failure> {
-        [&self.trace, &self.history].into_iter().flatten().try_for_each(|path| check_writable(path))
+    /// Checks the output files before the run of `input` starts.
+    pub(super) fn check(&self, input: &Path) -> Result<(), Failure> {
+        [&self.trace, &self.history].into_iter().flatten().try_for_each(|path| check_output(path, input))
     }
 
     /// Writes the history of a run that is over.

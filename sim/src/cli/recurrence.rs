@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use clap::Args;
 use eraft_testbed_core::seeds::Seeds;
@@ -66,11 +67,18 @@ struct Report {
     /// The parts of the plan that this build does not know.
     unmatched: Vec<String>,
     runs: Vec<Trial>,
+    /// Whether Ctrl-C or SIGTERM has ended the command before all runs.
+    interrupted: bool,
 }
 
 impl Report {
-    fn new(runs: Vec<Trial>, unmatched: Vec<String>) -> Self {
-        Self { bug: Conclusion::of(&runs, unmatched.is_empty()), unmatched, runs }
+    fn new((runs, interrupted): (Vec<Trial>, bool), unmatched: Vec<String>) -> Self {
+        Self {
+            bug: Conclusion::of(&runs, unmatched.is_empty() && !interrupted),
+            unmatched,
+            runs,
+            interrupted,
+        }
     }
 }
 
@@ -127,7 +135,7 @@ impl Options {
                 "--trace and --history record a single run; pass one seed, such as --seeds 7, and at most one time",
             ));
         }
-        records.check()?;
+        records.check(path)?;
         let options = RunOptions { trace: records.trace.clone(), ..RunOptions::default() };
         let runs = self.run_all(variants, |variant| {
             let outcome = variant.run(simulate, &request, &options)?;
@@ -157,17 +165,21 @@ impl Options {
     }
 
     /// Runs the variants. `--check-fix` begins with the recorded run and ends at the first recurrence, for any number of jobs.
+    /// Also returns whether a signal has interrupted the runs.
     fn run_all(
         &self,
         mut variants: Vec<Variant>,
         run: impl Fn(Variant) -> Result<Trial, Failure> + Sync,
-    ) -> Result<Vec<Trial>, Failure> {
+    ) -> Result<(Vec<Trial>, bool), Failure> {
+        let stop = Arc::<AtomicBool>::default();
+        super::end_on_interrupt(&stop)?;
         if self.check_fix {
             variants.insert(0, Variant::default());
         }
         let end = AtomicUsize::new(variants.len());
         let results = parallel::map(variants.len(), super::jobs(self.jobs), |place| {
-            let result = (place < end.load(Ordering::Relaxed)).then(|| run(variants[place]))?;
+            let is_due = place < end.load(Ordering::Relaxed) && !stop.load(Ordering::Relaxed);
+            let result = is_due.then(|| run(variants[place]))?;
             let continues =
                 result.as_ref().is_ok_and(|trial| !self.check_fix || trial.ending != Ending::Recurs);
             if !continues {
@@ -175,7 +187,10 @@ impl Options {
             }
             Some(result)
         });
-        results.into_iter().take(end.into_inner()).flatten().collect()
+        let due = end.into_inner();
+        let trials: Vec<Trial> = results.into_iter().take(due).flatten().collect::<Result<_, _>>()?;
+        let is_interrupted = trials.len() < due;
+        Ok((trials, is_interrupted))
     }
 
     fn facts(&self, path: &Path, report: &Report) -> Vec<(&'static str, String)> {
@@ -195,15 +210,23 @@ impl Options {
             }
         }
         facts.extend(report.unmatched.iter().map(|what| ("no longer matches", what.clone())));
+        if report.interrupted {
+            facts.push(("interrupted", "the remaining runs were skipped".to_owned()));
+        }
+        // Runs that share the recorded start locate a cause, and say little about the bug if they pass.
+        if !self.from.is_empty() {
+            return facts;
+        }
         let conclusion = match report.bug {
             Conclusion::Present => "present",
             Conclusion::Absent => "absent from these runs",
+            Conclusion::Unknown if report.interrupted => "unknown",
             Conclusion::Unknown => {
                 "unknown: the failure did not recur, but runs failed otherwise or missed a part of the plan"
             }
         };
         facts.push(("bug", conclusion.to_owned()));
-        if report.bug == Conclusion::Absent && self.from.is_empty() {
+        if report.bug == Conclusion::Absent {
             facts.extend(escape_note(&report.runs).map(|note| ("note", note)));
         }
         facts

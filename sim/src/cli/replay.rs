@@ -104,7 +104,7 @@ pub(super) fn execute(
         }
     };
     let request = super::request_of(&arguments.artifact, &artifact)?;
-    arguments.records.check()?;
+    arguments.records.check(&arguments.artifact)?;
     let trace = arguments.records.trace.clone();
     let options = RunOptions { trace, until_ms: arguments.until.map(Until::millis), ..RunOptions::default() };
     let (outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;

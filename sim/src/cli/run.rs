@@ -56,7 +56,7 @@ pub(super) fn execute(
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     check_mutant(arguments.mutant.as_deref())?;
-    arguments.records.check()?;
+    arguments.records.check(&arguments.scenario)?;
     let sources = super::drills::runnable(vec![
         read_scenario(&arguments.scenario)?.within(arguments.premises.scope()),
     ])?;

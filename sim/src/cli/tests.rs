@@ -544,6 +544,8 @@ fn check_fix_tells_a_fixed_bug_from_one_that_moved_to_another_seed() {
     assert!(said.contains("2 of 40 runs") && said.contains("--seeds 8\n"), "{said}");
     assert_eq!(replay("--seeds 0..2 --trace @run.trace", fake).0, 2);
     assert_eq!(replay("--seeds 0..2 --from 0s,1000s", fake).0, 2);
+    assert_eq!(replay("--trace @out/fake-13-sim-panic.json", fake).0, 2);
+    assert!(!replay("--seeds 0..2 --from 0s", fixed).1.contains("absent"));
     let (_, absent) = replay("--check-fix --seeds 0..100", fixed);
     assert!(absent.contains("fewer than 3.0% of seeds"), "{absent}");
     let path = place.path("out/fake-13-sim-panic.json");

@@ -29,7 +29,8 @@ pub(super) struct Subjects<'a> {
     places: BTreeSet<Place>,
     /// Whether only events on the named nodes are evidence, because the violation is about one disk.
     is_own: bool,
-    /// The time in which writes to its keys matter: that of the operations that contradict each other, or else the whole run.
+    /// The time in which writes to its keys matter: that of the operations that contradict each other, or else the run up to the
+    /// offending event.
     period: RangeInclusive<u64>,
 }
 
@@ -42,7 +43,7 @@ impl<'a> Subjects<'a> {
             diagnosis,
             places: of_nodes.chain(groups).collect(),
             is_own: violation.oracle == "sim.exit",
-            period: disputed.unwrap_or(0..=u64::MAX),
+            period: disputed.unwrap_or(0..=diagnosis.at_us.unwrap_or(u64::MAX)),
         }
     }
 
@@ -87,7 +88,8 @@ impl<'a> Subjects<'a> {
 
     fn is_of_key(&self, scene: &Scene, happening: &Happening) -> bool {
         let is_key = |word: &str| self.diagnosis.keys.iter().any(|key| key == word);
-        self.period.contains(&happening.at) && scene.texts.word(happening.text).split(' ').any(is_key)
+        let mut words = scene.texts.word(happening.text).split([' ', ',', ';', '(', ')']);
+        self.period.contains(&happening.at) && words.any(is_key)
     }
 }
 
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
     use crate::scene::command::About;
     use eraft::types::{ConfigNum, Index, NodeId, ShardId, Term};
-    use eraft_sim_pure::diagnosis::{Client, Key, Statement};
+    use eraft_sim_pure::diagnosis::{At, Client, Key, Statement};
 
     /// The evidence of a violation of `oracle`, whose message says nothing.
     fn evidence(scene: &Scene, oracle: &str, stated: &Statement, operations: &[Asked]) -> Vec<usize> {
@@ -164,6 +166,16 @@ mod tests {
 
     fn about(subject: impl eraft_sim_pure::diagnosis::Mention) -> Statement {
         Statement::default().about(subject)
+    }
+
+    #[test]
+    fn evidence_has_the_writes_of_a_key_in_any_position_up_to_the_offending_event() {
+        let mut scene = Scene::new(["n1".to_owned()]);
+        for (index, text) in [(1, "put k4, get k3"), (2, "put k40"), (3, "get k3, put k4"), (4, "put k4")] {
+            scene.happened(index * 1_000, "n1", "applied", text, 1, (index, index));
+        }
+        let stated = about(Key("k4")).about(At(std::time::Duration::from_millis(3)));
+        assert_eq!(evidence(&scene, "lease.not_early", &stated, &[]), [0, 2]);
     }
 
     #[test]

@@ -76,9 +76,18 @@ pub(crate) fn draw_run(
         stall::Stall::find(&scene, violation, &subjects, phases, &outcome.history)
     });
     let actions = take_operator_actions(&mut scene);
+    let unplaceable_at = unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin);
+    if let Some(at) = diagnosis.at_us {
+        let Scene { happenings, kinds, .. } = &mut *scene;
+        happenings
+            .iter_mut()
+            .filter(|event| kinds.word(event.kind) == "violation")
+            .for_each(|event| event.at = at);
+        happenings.sort_by_key(|event| event.at);
+    }
     match stall {
         Some(stall) => stall.focus(&mut scene),
-        None => scene.trim(unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin)),
+        None => scene.trim(diagnosis.at_us.or(unplaceable_at)),
     }
     for (at, lane, text) in actions {
         scene.happened(at, &lane, self::label::OPERATOR_ACTION, &text, 0, (0, 0));

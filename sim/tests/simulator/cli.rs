@@ -330,6 +330,23 @@ fn check_fix_accepts_the_artifacts_of_clusters_and_schedulers() {
 }
 
 #[test]
+fn check_fix_reports_its_runs_but_no_absence_after_a_signal() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixed = fixed_artifact(&["run", SCENARIO], directory.path());
+    let mut timeout = Command::new("timeout");
+    timeout.args([
+        "--preserve-status",
+        "3",
+        env!("CARGO_BIN_EXE_eraft-sim"),
+        "replay",
+        &fixed,
+        "--check-fix",
+    ]);
+    let output = timeout.args(["--seeds", "0..100000", "--jobs", "1", "-o", "json"]).output().unwrap();
+    assert_eq!((output.status.code(), &lines(&output)[0]["interrupted"]), (Some(125), &Value::Bool(true)));
+}
+
+#[test]
 fn replay_from_a_moment_changes_only_later_events_and_repeats() {
     let directory = tempfile::tempdir().unwrap();
     let artifact = fixed_artifact(&["run", SCENARIO], directory.path());

@@ -235,6 +235,7 @@ pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::T
         compares.iter().map(|it| format!("{} matches", it.key.escape_ascii())).collect();
     let [then, otherwise] =
         [then, otherwise].map(|branch| branch.iter().map(operation).collect::<Vec<_>>().join(", "));
+    let then = if then.is_empty() && !compared.is_empty() { "nothing" } else { &then };
     let condition = (!compared.is_empty()).then(|| format!("if {} then ", compared.join(" and ")));
     let otherwise = (!otherwise.is_empty()).then(|| format!(" else {otherwise}"));
     format!("{}{then}{}", condition.unwrap_or_default(), otherwise.unwrap_or_default())

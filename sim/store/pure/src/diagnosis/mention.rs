@@ -1,6 +1,7 @@
 //! The values that a statement can mention, and how each is written.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use eraft_base::types::{ConfigNum, GroupId, Index, NodeId, ShardId, Term};
 use eraft_raft::{HardState, Position};
@@ -27,6 +28,17 @@ pub struct Value<T>(pub Option<T>);
 /// The name of a client or an operator, such as `c1`.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<T>(pub T);
+
+/// The time of the offending event since the start of the run. It is written as `250 ms`.
+#[derive(Clone, Copy, Debug)]
+pub struct At(pub Duration);
+
+impl Mention for At {
+    fn mention(&self, diagnosis: &mut Diagnosis) -> String {
+        diagnosis.at_us.get_or_insert(self.0.as_micros() as u64);
+        format!("{} ms", self.0.as_millis())
+    }
+}
 
 /// `bytes` in quotes, with unprintable bytes escaped. Values grow by appends, so a long one keeps both of its ends.
 fn quoted(bytes: &[u8]) -> String {

@@ -12,7 +12,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Violation;
-pub use mention::{Client, Key, Mention, Value};
+pub use mention::{At, Client, Key, Mention, Value};
 
 /// The end of the message of a broken premise.
 const PREMISE_ADVICE: &str =
@@ -63,6 +63,8 @@ pub struct Diagnosis {
     pub configs: Vec<u64>,
     /// Keys of the store.
     pub keys: Vec<String>,
+    /// The time of the offending event in microseconds, if the violation was noticed only later.
+    pub at_us: Option<u64>,
     /// The value that the rule requires.
     pub expected: Option<String>,
     /// The value that was found.
@@ -109,6 +111,7 @@ impl Diagnosis {
         add_all(&mut self.shards, &other.shards);
         add_all(&mut self.configs, &other.configs);
         add_all(&mut self.keys, &other.keys);
+        self.at_us = self.at_us.or(other.at_us);
         self.expected = self.expected.take().or_else(|| other.expected.clone());
         self.actual = self.actual.take().or_else(|| other.actual.clone());
         self.generated_inputs.extend_from_slice(&other.generated_inputs);

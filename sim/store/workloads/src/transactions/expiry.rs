@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use eraft_base::types::ShardId;
-use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::diagnosis::{At, Key, Statement};
 use eraft_sim_pure::statement;
 
 use super::{Caller, Failure, Lease, Outcome, Record, words};
@@ -94,7 +94,7 @@ impl Caller {
                          ms, but ended after only {actual}, at {at}",
                         expected = wording::ms(lease.ttl),
                         actual = wording::ms(at.saturating_sub(lease.renewed)),
-                        at = wording::ms(at)
+                        at = At(at)
                     );
                     return Err((LEASE_NOT_EARLY, in_shard(message)));
                 }
@@ -223,7 +223,7 @@ impl Caller {
             };
             return Err((
                 LEASE_NOT_EARLY,
-                statement!("was deleted as expired at {at}, although {why}", at = wording::ms(until)),
+                statement!("was deleted as expired at {at}, although {why}", at = At(until)),
             ));
         }
         let lived_ms = applied.measured_ms(change.shard, put, until);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
-use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::diagnosis::{At, Key, Statement};
 use eraft_sim_pure::statement;
 
 use super::calls::LEASE_OF_LOCK;
@@ -200,12 +200,13 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
         explained.extend(first.map(|number| (key, number)));
     }
     for (key, changes) in &applied.keys {
-        if let Some(Change { written, .. }) = changes.iter().find(|change| change.was_locked) {
+        if let Some(Change { written, at, .. }) = changes.iter().find(|change| change.was_locked) {
             let message = statement!(
-                "{key} was set to {actual} while another transaction had locked it, between that \
+                "{key} was set to {actual} at {at} while another transaction had locked it, between that \
                  transaction's prepare and its decision",
                 key = Key(key),
-                actual = words::state(written)
+                actual = words::state(written),
+                at = At(*at)
             );
             return Err((TXN_SERIALIZABLE, message));
         }
@@ -235,7 +236,7 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
                 "{key} was set to {actual} at {at}, {what}",
                 key = Key(key),
                 actual = words::state(&change.written),
-                at = wording::ms(change.at),
+                at = At(change.at),
                 what
             );
             return Err((TXN_SERIALIZABLE, message));
