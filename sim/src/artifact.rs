@@ -2,6 +2,7 @@
 //!
 //! It contains the full plan as well as the seed, because the plan that a seed generates can change between commits.
 
+pub(crate) mod diagnosed;
 #[cfg(madsim)]
 pub(crate) mod finding;
 
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use eraft::untrusted::excerpt;
 use eraft_sim_plan::invocation::program;
+use eraft_sim_pure::diagnosis::Diagnosis;
 pub(crate) use eraft_testbed_core::files::file_word;
 pub use eraft_testbed_core::files::{ArtifactError, shell_word};
 use eraft_testbed_core::files::{create_directory, json_text, malformed_at, read_text, write_text};
@@ -17,7 +19,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::diagnosis::{Diagnosed, Diagnosis};
+use self::diagnosed::Diagnosed;
 use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
 use crate::scenario;

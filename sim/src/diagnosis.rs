@@ -6,12 +6,14 @@
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use eraft_sim_pure::diagnosis::Diagnosis;
-use serde::Serialize;
 
 use crate::artifact::RunRequest;
-use crate::outcome::{Outcome, Violation};
+use crate::artifact::diagnosed::with_rule;
+#[cfg(madsim)]
+pub(crate) use crate::artifact::diagnosed::{Diagnosed, in_artifact, of_replay};
+use crate::outcome::Outcome;
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::oracles::ORACLES;
+
 #[cfg(madsim)]
 use crate::scene::Stage;
 
@@ -51,32 +53,6 @@ pub(crate) fn deliver(options: &RunOptions, diagnosis: &Diagnosis) {
     }
 }
 
-/// The diagnosis of a scheduler's or model's replay, if it has a violation.
-#[cfg(madsim)]
-pub(crate) fn of_replay(replay: &eraft_sim_pure::counterexample::Replay) -> Option<Diagnosis> {
-    replay.violation.as_ref().map(|violation| with_rule(replay.diagnosis.clone(), violation))
-}
-
-/// The diagnosis in the artifact of either kind at `path`. Artifacts of earlier releases have none.
-#[cfg(madsim)]
-pub(crate) fn in_artifact(path: &std::path::Path) -> Option<Diagnosis> {
-    #[derive(serde::Deserialize)]
-    struct Stored {
-        diagnosis: Diagnosis,
-    }
-    let text = eraft_testbed_core::files::read_text(path).ok()?;
-    serde_json::from_str::<Stored>(&text).ok().map(|stored| stored.diagnosis)
-}
-
-/// Gives `diagnosis` the description of its oracle as the rule, unless it has a more specific one.
-fn with_rule(mut diagnosis: Diagnosis, violation: &Violation) -> Diagnosis {
-    let oracle = ORACLES.iter().find(|oracle| oracle.id == violation.oracle);
-    if let Some(oracle) = oracle.filter(|_| diagnosis.rule.is_empty()) {
-        oracle.about.clone_into(&mut diagnosis.rule);
-    }
-    diagnosis
-}
-
 /// The parts of `diagnosis` that are shown below the message, each with its label.
 pub(crate) fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
     let Diagnosis { rule, expected, actual, generated_inputs, evidence, .. } = diagnosis;
@@ -89,21 +65,13 @@ pub(crate) fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
     single.chain(evidence).chain(inputs).collect()
 }
 
-/// The JSON object of `report`, with the additional key `diagnosis`.
-#[derive(Serialize)]
-pub(crate) struct Diagnosed<'a, R> {
-    #[serde(flatten)]
-    pub report: &'a R,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub diagnosis: Option<&'a Diagnosis>,
-}
-
 #[cfg(test)]
 mod tests {
     use eraft::types::{NodeId, Term};
     use eraft_sim_pure::statement;
 
     use super::*;
+    use crate::outcome::Violation;
 
     #[test]
     fn lines_start_with_the_rule_of_the_oracle_and_number_the_generated_inputs() {

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use eraft::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
+use eraft_sim_pure::diagnosis::Diagnosis;
 use serde::{Deserialize, Serialize};
 
 use super::{ARTIFACT_FORMAT, Artifact, ArtifactError, Head, Versions, file_word, malformed_at};
-use crate::diagnosis::{self, Diagnosis};
 use crate::digest::hex;
 use crate::outcome::Violation;
 
@@ -63,7 +63,7 @@ impl Finding {
             seed,
             mutant,
             violation: replay.violation.clone()?,
-            diagnosis: diagnosis::of_replay(&replay)?,
+            diagnosis: super::diagnosed::of_replay(&replay)?,
             digest: replay.digest(),
             shrunk_from: None,
             counterexample,

@@ -7,6 +7,7 @@ use eraft_raft::{Body, Effect, Entry, Input, Membership, Message, Payload, Posit
 
 use super::story::Label;
 use crate::diagnosis::Statement;
+pub(crate) use crate::diagnosis::words::count;
 use crate::statement;
 
 /// The name of a message's type.
@@ -243,11 +244,6 @@ pub(crate) fn delivery(label: &Label) -> String {
 
 pub(crate) fn position(position: Position) -> String {
     format!("{}@{}", position.index, position.term)
-}
-
-/// A number with its noun: `1 write`, `2 writes`.
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 pub(crate) fn members(members: &Membership) -> String {

@@ -5,9 +5,11 @@
 //!
 //! [`Violation`] is a released struct that cannot grow, so a [`Breach`] carries the diagnosis beside it.
 
+pub(crate) mod configs;
 mod mention;
 #[cfg(test)]
 mod tests;
+pub(crate) mod words;
 
 use serde::{Deserialize, Serialize};
 

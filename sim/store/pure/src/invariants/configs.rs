@@ -18,8 +18,8 @@ use super::ctrler_deterministic::Deterministic;
 use super::ctrler_linearizable::Linearizable;
 use super::ctrler_minimal::Minimal;
 use super::ctrler_refused::Refused;
+use crate::diagnosis::configs as words;
 use crate::diagnosis::{Breach, Statement};
-use crate::shards::words::configs as words;
 use crate::statement;
 
 /// The keys of configs begin with this.

@@ -9,7 +9,7 @@ use eraft_base::types::GroupId;
 
 use super::configs::{Made, level_shares};
 use crate::diagnosis::Statement;
-use crate::shards::words::configs as words;
+use crate::diagnosis::configs as words;
 use crate::statement;
 
 /// The invariant.

@@ -8,7 +8,7 @@ use eraft_machine::ctrler::{Config, SHARDS_DEFAULT};
 
 use super::configs::{Asked, Kept, Told};
 use crate::diagnosis::Statement;
-use crate::shards::words::configs as words;
+use crate::diagnosis::configs as words;
 use crate::statement;
 
 /// The invariant.

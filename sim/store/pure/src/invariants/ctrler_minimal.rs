@@ -10,9 +10,9 @@ use eraft_machine::ctrler::Placement;
 use eraft_proto::ctrler::change::Change as Of;
 
 use super::configs::{Made, level_shares, pins};
-use crate::core::words::count;
 use crate::diagnosis::Statement;
-use crate::shards::words::configs as words;
+use crate::diagnosis::configs as words;
+use crate::diagnosis::words::count;
 use crate::statement;
 
 /// The invariant.

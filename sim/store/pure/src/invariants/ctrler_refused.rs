@@ -12,9 +12,9 @@ use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::ctrler::{Change, Group};
 
 use super::configs::{Kept, Made, pins};
-use crate::core::words::count;
 use crate::diagnosis::Statement;
-use crate::shards::words::configs as words;
+use crate::diagnosis::configs as words;
+use crate::diagnosis::words::count;
 use crate::statement;
 
 /// The invariant.

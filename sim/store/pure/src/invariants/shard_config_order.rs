@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use super::shards::{Known, Step, is_deleting};
 use crate::diagnosis::Statement;
-use crate::shards::words::configs as words;
+use crate::diagnosis::configs as words;
 use crate::statement;
 
 /// The invariant.

@@ -7,7 +7,7 @@ use prost::Message as _;
 use super::step::{APPLICATION, QUEUE, RECORDS, SESSIONS, TABLE, USERS};
 use super::words::{self, Names, short_hash};
 use super::{KEY_RECORDS, LEASES, PENDING, STATE};
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::diagnosis::{Key, Statement, Value};
 use crate::statement;
 

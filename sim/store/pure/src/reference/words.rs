@@ -8,7 +8,7 @@ use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{self as pb, ClientId, MutationResult, RefusedReason, WriteKind, command};
 
 use super::Reply;
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::diagnosis::{Client, Key, Statement, Value};
 use crate::statement;
 

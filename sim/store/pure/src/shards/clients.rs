@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::group::SESSION_WINDOW;
 pub use super::released::Wrong;
 use super::{Broken, words};
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::diagnosis::{Client, Key, Statement};
 use crate::reference::words::result as result_words;
 use crate::statement;

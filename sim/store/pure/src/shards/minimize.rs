@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::shards::Broken;
 use crate::statement;
 

@@ -10,7 +10,7 @@ use eraft_proto::ctrler::{self as pb, change::Change as Of};
 use super::Broken;
 pub use super::released::{Wrong, judge};
 use super::words::configs;
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::statement;
 
 /// Returns a reason if `change` definitely must be rejected. Not every invalid change is detected.

@@ -13,7 +13,7 @@ use super::Broken;
 use super::controllers::Controllers;
 use super::words::{CONTROLLER, configs};
 use crate::core::dice::Dice;
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::shards::minimize::first_violation;
 
 /// The group whose records are checked.

@@ -12,7 +12,7 @@ use super::words::{self, configs};
 use super::world::{Mail, World};
 use crate::core::replay::Route;
 use crate::core::story::{Event, Label, Story};
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 
 /// The controllers' lane.
 pub(crate) const CONTROLLERS: &str = "controller";

@@ -17,7 +17,7 @@ use super::rules::{Applied, Branch, uses_lease, writes};
 use super::stored::Stored;
 use super::words;
 use super::workload::{KEYS, REMOTE_LEASES, Setup, Step, Targets};
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::diagnosis::{Key, Value};
 use crate::reference::words::reply as reply_words;
 use crate::shards::Broken;

@@ -8,8 +8,8 @@ use eraft_proto::txn::{self as pb, Decision};
 use prost::Message;
 
 use super::words::{self, list};
-use crate::core::words::count;
 use crate::diagnosis;
+use crate::diagnosis::words::count;
 use crate::reference::transaction::KeyState;
 use crate::shards::Broken;
 use crate::shards::group::Map;

@@ -3,10 +3,10 @@
 use eraft_proto::txn::{self as pb, Action, Decision, Failure, compare::Expected, step::Kind};
 
 use super::stored;
+pub(super) use crate::diagnosis::words::list;
 use crate::diagnosis::{Key, Statement, Value};
 use crate::reference::transaction::KeyState;
 use crate::reference::words::short_hash;
-pub(super) use crate::shards::words::list;
 use crate::statement;
 
 /// `if "a" exists then put "a" = "1", else get "b"`.

@@ -11,7 +11,7 @@ use eraft_proto::shardkv::{self as pb, command::Operation};
 
 use super::migration::{ClusterView, pairs, successor};
 use super::{READABLE, breaks};
-use crate::core::words::count;
+use crate::diagnosis::words::count;
 use crate::diagnosis::{Key, Statement};
 use crate::shards::Broken;
 use crate::shards::clients::{Request, Wants};

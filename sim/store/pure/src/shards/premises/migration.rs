@@ -10,8 +10,8 @@ use eraft_proto::shardkv::{Chunk, command::Operation};
 use prost::Message as _;
 
 use super::{breaks, guards, live};
-use crate::core::words::count;
 use crate::diagnosis::Statement;
+use crate::diagnosis::words::count;
 use crate::reference::records;
 use crate::shards::Broken;
 use crate::shards::group::{Group, is_served, is_whole};

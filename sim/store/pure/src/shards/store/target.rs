@@ -17,8 +17,8 @@ use eraft_proto::shardkv::{self as pb, command::Operation};
 use prost::Message as _;
 
 use super::workload::{Setup, client_name};
-use crate::core::words::count;
 use crate::diagnosis::Statement;
+use crate::diagnosis::words::count;
 use crate::invariants::shards::is_journal;
 use crate::reference::words::page_limit;
 use crate::reference::{first_page, records};

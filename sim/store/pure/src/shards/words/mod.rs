@@ -1,7 +1,5 @@
 //! Describes the copies of shards, the commands of a migration, and the parties of a violation.
 
-pub(crate) mod configs;
-
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::Content;
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, TenureId};
@@ -14,7 +12,9 @@ use super::Broken;
 use super::clients::{Request, Wants};
 use super::judge::Seen;
 use super::story::CONTROLLERS;
-use crate::core::words::count;
+pub(super) use crate::diagnosis::configs;
+use crate::diagnosis::words::count;
+pub(super) use crate::diagnosis::words::{list, owner};
 use crate::diagnosis::{Client, Diagnosis, Mention, Statement};
 use crate::reference::records;
 use crate::statement;
@@ -70,12 +70,6 @@ pub(super) fn unreadable(group: GroupId, error: &str) -> Broken {
     ("shard.no_loss", statement!("{group} cannot read its state store: {error}", group))
 }
 
-/// `a, b and c`, or `empty` if there are no `items`.
-pub(crate) fn list<T: Mention>(items: impl IntoIterator<Item = T>, empty: &str) -> Statement {
-    let items = Vec::from_iter(items);
-    if items.is_empty() { empty.into() } else { statement!("{items}", items) }
-}
-
 /// `copy of shard 0 from config 1`.
 pub(super) fn copy(held: &Held) -> Statement {
     let Held { shard, born, epoch, .. } = *held;
@@ -99,12 +93,6 @@ pub(super) fn copy_in_state(held: &Held) -> Statement {
 /// `a Serving copy of shard 0 from config 1`, or `no copy`.
 pub(super) fn copies<'a>(copies: impl IntoIterator<Item = &'a Held>) -> Statement {
     list(copies.into_iter().map(|held| statement!("a {copy}", copy = copy_in_state(held))), "no copy")
-}
-
-/// `g2 (owner from config 3)`.
-pub(crate) fn owner(period: impl Into<TenureId>) -> Statement {
-    let TenureId { group, epoch } = period.into();
-    statement!("{group} (owner from config {epoch})", group, epoch)
 }
 
 /// `3 records (44 bytes, hash 1f2e3d4c)`.

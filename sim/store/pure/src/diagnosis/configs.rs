@@ -7,9 +7,8 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, Source};
 use eraft_proto::ctrler::{self as pb, StopPhase, change::Change as Of};
 
-use super::list;
-use crate::core::words::count;
-use crate::diagnosis::Statement;
+use super::Statement;
+use super::words::{self, count, list};
 use crate::statement;
 
 /// The number of moves of a plan that a message shows.
@@ -41,7 +40,7 @@ pub(crate) fn pins(pins: &BTreeMap<ShardId, GroupId>) -> Statement {
 
 /// The group from which a shard is pulled.
 pub(crate) fn source(source: Option<Source>) -> Statement {
-    list(source.map(super::owner), "no group")
+    list(source.map(words::owner), "no group")
 }
 
 /// An operator's command, as the words that follow "a command to".
