@@ -198,7 +198,8 @@ fn whom(target: &Target, hit: Option<&Hit>) -> String {
     let parties = hit.map(|hit| hit.parties.join(" and ")).filter(|parties| !parties.is_empty());
     match (target, parties) {
         (Target::Nodes(_) | Target::Clients(_) | Target::Random | Target::Client, Some(parties)) => parties,
-        (Target::Leader, Some(parties)) => format!("the leader ({parties})"),
+        // Without a leader, such a fault hits another node.
+        (Target::Leader, Some(parties)) => format!("{parties} (the leader, if there is one)"),
         (Target::There, Some(parties)) => format!("that node ({parties})"),
         (Target::All, _) => "every node".to_owned(),
         (role, Some(parties)) => format!("{parties} (a {role})"),
@@ -296,7 +297,7 @@ mod tests {
             [
                 "A group of 3 nodes.",
                 "At 0.310 s, 7 ms after a vote, that node (n2) loses power, with no scheduled recovery.",
-                "At 2.500 s, the leader (n3) can send to the other nodes but not receive from them, for 0.040 s.",
+                "At 2.500 s, n3 (the leader, if there is one) can send to the other nodes but not receive from them, for 0.040 s.",
                 "After the faults client c1 runs: put k0 after 0ms, get k1 after 3ms.",
                 "At the end 2 keys are read.",
                 "At 2.600 s raft.vote_once is violated: n2 voted twice.",

@@ -128,6 +128,8 @@ fn write(
     plot: &Plot,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
+    // As for an incomplete campaign.
+    let code = if plot.is_interrupted { 5 } else { 0 };
     let html = arguments.html.display();
     std::fs::write(&arguments.html, &drawing.page)
         .map_err(|error| Failure::usage(format!("{html}: {error}")))?;
@@ -142,7 +144,7 @@ fn write(
             reseeded: plot.json(),
         };
         output::json(out, &report)?;
-        return Ok(0);
+        return Ok(code);
     }
     schedule.iter().try_for_each(|line| output::line(out, line))?;
     output::facts(out, &plot.facts())?;
@@ -160,5 +162,5 @@ fn write(
             "This run differs from the recorded one: the code or the build has changed since the artifact was written."
         )?;
     }
-    Ok(0)
+    Ok(code)
 }

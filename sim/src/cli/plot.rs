@@ -10,7 +10,7 @@ use eraft_testbed_core::timeline::Trials;
 use serde_json::json;
 
 use super::Failure;
-use super::recurrence::{check_moments, parse_millis, parse_seeds, reseeded_fact};
+use super::recurrence::{check_moments, interrupted_fact, parse_millis, parse_seeds, reseeded_fact};
 use crate::artifact::{Artifact, RunRequest};
 use crate::parallel;
 use crate::recurrence::{Ending, Trial, Variant};
@@ -33,9 +33,13 @@ pub(super) struct Options {
     jobs: Option<u16>,
 }
 
-/// The runs by their moment of reseeding, in milliseconds.
 #[derive(Default)]
-pub(super) struct Plot(BTreeMap<u64, Vec<Trial>>);
+pub(super) struct Plot {
+    /// The runs by their moment of reseeding, in milliseconds.
+    trials: BTreeMap<u64, Vec<Trial>>,
+    /// Whether Ctrl-C or SIGTERM has ended the command before all runs.
+    pub is_interrupted: bool,
+}
 
 impl Options {
     pub fn is_requested(&self) -> bool {
@@ -71,10 +75,10 @@ impl Options {
             let outcome = variant.run(simulate, request, &RunOptions::default());
             Some(outcome.map(|outcome| Trial::of_cluster(artifact, variant, &outcome)))
         });
-        let mut plot = Plot::default();
+        let mut plot = Plot { is_interrupted: trials.iter().any(Option::is_none), ..Plot::default() };
         for ((_, from_ms), trial) in runs.iter().zip(trials) {
             if let Some(trial) = trial {
-                plot.0.entry(*from_ms).or_default().push(trial?);
+                plot.trials.entry(*from_ms).or_default().push(trial?);
             }
         }
         Ok(plot)
@@ -87,7 +91,7 @@ impl Plot {
             let failures: Vec<bool> = trials.iter().map(|trial| trial.ending == Ending::Recurs).collect();
             Trials::new(from_ms.saturating_mul(1_000), &failures)
         };
-        self.0.iter().map(point).collect()
+        self.trials.iter().map(point).collect()
     }
 
     pub fn json(&self) -> Vec<serde_json::Value> {
@@ -96,6 +100,7 @@ impl Plot {
     }
 
     pub fn facts(&self) -> Vec<(&'static str, String)> {
-        self.0.iter().map(|(from_ms, trials)| reseeded_fact(*from_ms, trials.iter())).collect()
+        let shares = self.trials.iter().map(|(from_ms, trials)| reseeded_fact(*from_ms, trials.iter()));
+        shares.chain(self.is_interrupted.then(interrupted_fact)).collect()
     }
 }

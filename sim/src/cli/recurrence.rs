@@ -211,7 +211,7 @@ impl Options {
         }
         facts.extend(report.unmatched.iter().map(|what| ("no longer matches", what.clone())));
         if report.interrupted {
-            facts.push(("interrupted", "the remaining runs were skipped".to_owned()));
+            facts.push(interrupted_fact());
         }
         // Runs that share the recorded start locate a cause, and say little about the bug if they pass.
         if !self.from.is_empty() {
@@ -252,6 +252,11 @@ pub(super) fn check_moments(moments_ms: &[u64], artifact: &Artifact) -> Result<(
         ))),
         None => Ok(()),
     }
+}
+
+/// The line that follows the results of an interrupted command.
+pub(super) fn interrupted_fact() -> (&'static str, String) {
+    ("interrupted", "the remaining runs were skipped".to_owned())
 }
 
 /// The line about the runs that were reseeded at one moment.

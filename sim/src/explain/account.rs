@@ -13,7 +13,7 @@ use crate::diagnosis::{self, Diagnosis};
 use crate::outcome::Violation;
 use crate::runner::{RunError, RunOptions, Simulate};
 use crate::scenario::places;
-use crate::scene::Scene;
+use crate::scene::{Happening, Scene};
 use crate::words::Occurrence;
 
 /// How many of each kind of event are listed. The last ones are the closest to the violation.
@@ -77,6 +77,10 @@ fn before_violation(
     ]
     .concat();
     events.sort_by_key(|event| event.at_us);
+    // Both a node and the simulator report its exit.
+    events.dedup_by(|later, earlier| {
+        (later.at_us / 1_000, &later.text) == (earlier.at_us / 1_000, &earlier.text)
+    });
     events
 }
 
@@ -97,8 +101,12 @@ fn node_events(scene: &Scene, subjects: &Subjects<'_>) -> Vec<Occurrence> {
     let mut events = Vec::new();
     for (lane, samples) in &scene.states {
         let node = scene.lanes.word(*lane);
+        let is_start = |it: &&Happening| it.lane == *lane && scene.kinds.word(it.kind) == "opened";
+        let starts: BTreeSet<u64> = scene.happenings.iter().filter(is_start).map(|it| it.at).collect();
         let mut before = None;
         for (at_us, state) in samples {
+            // A leadership has ended with its process, which the account has listed then.
+            before = before.filter(|_| !starts.contains(at_us));
             let now = (state[ROLE], state[TERM]);
             let change = role_change(before.replace(now), now).filter(|_| subjects.includes_group_of(node));
             events
@@ -198,6 +206,23 @@ mod tests {
                 "g100n1 commits entry 3",
             ]
         );
+    }
+
+    #[test]
+    fn account_ends_a_leadership_with_one_exit() {
+        let mut scene = Scene::new(["n1".to_owned()]);
+        for (at, role) in [(0, 0), (1, LEADER), (3, 0)] {
+            let mut state = [0; STATE_NUMBERS];
+            state[ROLE] = role;
+            scene.state(at, "n1", state);
+        }
+        for (at, kind, text) in
+            [(0, "opened", "starts"), (2, "down", "exits"), (2, "down", "exits"), (3, "opened", "starts")]
+        {
+            scene.happened(at, "n1", kind, text, 0, (0, 0));
+        }
+        let stated = statement!("{node}", node = NodeId(1));
+        assert_eq!(account(&scene, &stated), ["n1 becomes the leader of term 0", "n1 exits", "n1 starts"]);
     }
 
     #[test]

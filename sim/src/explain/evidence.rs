@@ -64,6 +64,7 @@ impl<'a> Subjects<'a> {
             "down" | "up" | "opened" => is_named && self.includes_group_of(lane),
             "applied" if self.is_of_shards(happening) || self.is_of_key(scene, happening) => true,
             _ if !self.includes_group_of(lane) || (self.is_own && !is_named) => false,
+            "applied" if self.diagnosis.at_us == Some(happening.at) => true,
             "role" | "votes" => self.diagnosis.terms.contains(&happening.term),
             "log" | "commit" | "applied" | "snapshot" => {
                 self.diagnosis.entries.iter().any(|index| (low..=high).contains(index))
@@ -175,7 +176,8 @@ mod tests {
             scene.happened(index * 1_000, "n1", "applied", text, 1, (index, index));
         }
         let stated = about(Key("k4")).about(At(std::time::Duration::from_millis(3)));
-        assert_eq!(evidence(&scene, "lease.not_early", &stated, &[]), [0, 2]);
+        scene.happened(3_000, "n1", "applied", "advance the lease clock", 1, (5, 5));
+        assert_eq!(evidence(&scene, "lease.not_early", &stated, &[]), [0, 2, 4]);
     }
 
     #[test]

@@ -330,7 +330,7 @@ fn check_fix_accepts_the_artifacts_of_clusters_and_schedulers() {
 }
 
 #[test]
-fn check_fix_reports_its_runs_but_no_absence_after_a_signal() {
+fn commands_with_many_seeds_report_an_interruption() {
     let directory = tempfile::tempdir().unwrap();
     let fixed = fixed_artifact(&["run", SCENARIO], directory.path());
     let mut timeout = Command::new("timeout");
@@ -344,6 +344,20 @@ fn check_fix_reports_its_runs_but_no_absence_after_a_signal() {
     ]);
     let output = timeout.args(["--seeds", "0..100000", "--jobs", "1", "-o", "json"]).output().unwrap();
     assert_eq!((output.status.code(), &lines(&output)[0]["interrupted"]), (Some(125), &Value::Bool(true)));
+
+    let mut timeout = Command::new("timeout");
+    timeout.args([
+        "--preserve-status",
+        "3",
+        env!("CARGO_BIN_EXE_eraft-sim"),
+        "explain",
+        &fixed,
+        "--jobs",
+        "1",
+    ]);
+    let output =
+        timeout.args(["--seeds", "0..10000", "--html"]).arg(directory.path().join("page")).output().unwrap();
+    assert!(output.status.code() == Some(5) && text(&output.stdout).contains("interrupted"), "{output:?}");
 }
 
 #[test]
