@@ -80,7 +80,8 @@ impl Compare {
         }
         if !unknown.is_empty() {
             let message = format!(
-                "compare: no state hash received from {}; all other replicas match",
+                "compare: no state hash received from {}; all other replicas match. `eraft inspect` shows whether a member is \
+                 offline or applies no entries",
                 unknown.join(", ")
             );
             return Err(Failure::new(Code::Unavailable, message));
@@ -172,7 +173,7 @@ impl Compare {
         }
     }
 
-    /// Waits until the node at `address` has read its state up to `entry`, as long as it answers and reads.
+    /// Waits until the node at `address` has read its state up to `entry`, as long as it answers and makes progress.
     async fn sum_of(
         &self,
         address: Option<SocketAddr>,
@@ -182,17 +183,25 @@ impl Compare {
     ) -> Option<(u64, Compared)> {
         let clock = &group.around.clock;
         let (mut answered, mut passed) = (clock.now(), None);
+        let (mut progress, mut advanced) = (None, clock.now());
         loop {
             let within = status::ANSWER_MAX.min(self.reach.timeout);
             let answer = status::ask(address?, within, &group.around).await.ok();
             let now = clock.now();
             if let Some(status) = answer.filter(|status| status.node_id == id) {
                 answered = now;
+                let reached = (status.applied, status.snapshot_received_bytes);
+                if progress.replace(reached) != Some(reached) {
+                    advanced = now;
+                }
                 match status.compared.filter(|sum| sum.index >= entry) {
                     Some(sum) if !sum.under_way => {
                         return Some((id, sum));
                     }
                     Some(_) => passed = None,
+                    None if status.applied < entry && now.since(advanced) >= self.reach.timeout => {
+                        return None;
+                    }
                     None if status.applied < entry => {}
                     None if now.since(*passed.get_or_insert(now)) >= BEGINS_WITHIN => return None,
                     None => {}
