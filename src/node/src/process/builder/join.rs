@@ -155,6 +155,15 @@ fn remember(directory: &Path, joined: &Joined) -> std::io::Result<()> {
     fs::rename(unfinished, directory.join(ADDRESS_FILE))
 }
 
+/// Updates the file of a node that was added with `--join`, and now starts with the addresses in `listed`. Its next start with
+/// `--join` would otherwise move it back.
+pub(super) fn update(directory: &Path, listed: &Joined) -> std::io::Result<()> {
+    match recall(directory, listed.id) {
+        Some(earlier) if earlier.nodes != listed.nodes => remember(directory, listed),
+        _ => Ok(()),
+    }
+}
+
 /// Reads the address of node `id`, and the members that it knew, from its data directory.
 fn recall(directory: &Path, id: NodeId) -> Option<Joined> {
     let text = fs::read_to_string(directory.join(ADDRESS_FILE)).ok()?;
@@ -186,6 +195,22 @@ fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, StartError> {
 mod tests {
     use super::*;
     use eraft_proto::admin::MemberStatus;
+
+    /// Regression: a restart with `--join` undid a move.
+    #[test]
+    fn update_moves_a_joined_node_and_leaves_others_alone() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let at = |port| Joined {
+            id: NodeId(3),
+            nodes: [(NodeId(3), SocketAddr::from(([10, 0, 0, 3], port)))].into(),
+        };
+        let recalled = || recall(directory.path(), NodeId(3)).map(|joined| joined.nodes);
+        update(directory.path(), &at(1)).expect("nothing is written");
+        assert_eq!(recalled(), None);
+        remember(directory.path(), &at(1)).expect("it is written");
+        update(directory.path(), &at(2)).expect("it is written");
+        assert_eq!(recalled(), Some(at(2).nodes));
+    }
 
     /// Adding the node as a new member would leave the old member in the group, permanently offline.
     #[tokio::test]

@@ -187,6 +187,8 @@ impl<M: Served> StartingNode<M> {
                 return Err(NodeError::from(error).into());
             }
         };
+        join::update(&directory, &Joined { id, nodes: options.identity.nodes.clone() })
+            .map_err(|error| StartError::SaveAddress { directory: directory.clone(), error })?;
         before_serving.await;
 
         let asked = Asked {
