@@ -59,7 +59,9 @@ async fn warn_if_outside(endpoint: SocketAddr, inspected: &ClusterStatus, around
     let Ok(found) = ask(endpoint, ANSWER_MAX, around).await else { return };
     let is_alias =
         inspected.nodes.iter().filter_map(|node| node.status()).any(|status| status.run == found.run);
-    if !is_alias {
+    // Without the controllers, nothing says which shard nodes belong to the cluster.
+    let may_be_member = found.group != 0 && inspected.config_error.is_some();
+    if !is_alias && !may_be_member {
         let role = line(&found.role);
         note(&format!(
             "warning: the node at {address} (role: {role}) is not a member of this cluster; inspect that endpoint alone"

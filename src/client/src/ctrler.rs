@@ -174,6 +174,13 @@ impl Client {
         })
     }
 
+    /// Returns the config that a node of a shard group has adopted. Neither the controllers nor a leader have to be available.
+    #[doc(hidden)] // shared with the operations crate
+    pub async fn adopted_config(&self) -> Option<Config> {
+        let query = pb::Query { stale: true, ..pb::Query::default() };
+        self.ask(Which::Latest, query).await.into_result().ok()?.config
+    }
+
     pub(crate) async fn ask(&self, which: Which, query: pb::Query) -> Outcome<Found> {
         let which = match which {
             Which::Latest => Asked::Latest(true),

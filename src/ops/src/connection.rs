@@ -131,6 +131,20 @@ impl Connection {
         self.is_sharded.then(|| self.pin(Client::new(self.options(), self.surroundings.clone(), None)))
     }
 
+    /// Creates a client of the endpoints that are not among `nodes`, if there are any. Its requests take at most `timeout`.
+    pub(crate) fn other_endpoints(&self, timeout: Duration) -> Option<Client> {
+        let known = self.addresses();
+        let others =
+            self.endpoints.as_ref()?.dialable().into_iter().filter(|address| !known.contains(address));
+        let nodes: BTreeMap<NodeId, SocketAddr> = (1..).map(NodeId).zip(others).collect();
+        (!nodes.is_empty()).then(|| {
+            let options = client_options(nodes, self.expected_name(), timeout.min(self.timeout));
+            let client = Client::new(options, self.surroundings.clone(), None);
+            client.assign_cluster(self.cluster_uid);
+            client
+        })
+    }
+
     pub(crate) fn options(&self) -> ClientOptions {
         client_options(self.nodes.nodes(), self.expected_name(), self.timeout)
     }

@@ -20,7 +20,7 @@ use eraft_proto::admin::{ShardStatus, Status};
 pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
     if let Some(reason) = &found.config_error {
         let (what, why) = ("cannot read the config from the controllers", reason.clone());
-        let remedy = "restore the controllers first; the shard groups were not checked";
+        let remedy = "restore the controllers first; the placement of the shards was not checked";
         return vec![Finding::new(Critical, "config", what, why, remedy).if_lasting("")];
     }
     let Some(config) = &found.config else { return Vec::new() };

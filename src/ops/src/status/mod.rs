@@ -89,13 +89,22 @@ pub async fn gather(connection: &Connection) -> ClusterStatus {
     let service = if connection.is_sharded { Service::Ctrler } else { Service::Kv };
     let mut groups = vec![Members { service, nodes: connection.nodes.nodes() }];
     let config = if connection.is_sharded { latest(connection).await.map(Some) } else { Ok(None) };
-    if let Ok(Some(config)) = &config {
+    let last_known = if config.is_err() { last_known(connection).await } else { None };
+    if let Some(config) = config.iter().flatten().chain(&last_known).next() {
         groups.extend(members(config, &connection.released));
     }
     let answers = join_all(groups.iter().map(|group| ask_all(group, connection))).await;
     let (config, config_error) = match config {
         Ok(config) => (config, None),
-        Err(reason) => (None, Some(reason)),
+        Err(reason) => {
+            let shown = if last_known.is_some() { "those that a shard node last knew" } else { "not shown" };
+            (
+                None,
+                Some(format!(
+                    "cannot get the shard config from the controllers, so shard groups are {shown}: {reason}"
+                )),
+            )
+        }
     };
     ClusterStatus { config, config_error, nodes: answers.into_iter().flatten().collect() }
 }
@@ -116,7 +125,12 @@ async fn latest(connection: &Connection) -> Result<Config, String> {
         Outcome::Refused(refused) => refused.detail,
         Outcome::Unknown(detail) => detail,
     };
-    Err(format!("cannot get the shard config from the controllers, so shard groups are not shown: {reason}"))
+    Err(reason)
+}
+
+/// Returns the config that a shard node among the endpoints has adopted.
+async fn last_known(connection: &Connection) -> Option<Config> {
+    connection.other_endpoints(ANSWER_MAX)?.adopted_config().await
 }
 
 /// The result of querying one node.
@@ -162,8 +176,11 @@ async fn ask_all(group: &Members, connection: &Connection) -> Vec<Node> {
     let others: BTreeMap<NodeId, SocketAddr> =
         others.filter_map(|(id, address)| Some((id, address?))).collect();
     answers.extend(join_all(others.into_iter().map(ask)).await);
-    let commit = answers.iter().flat_map(|asked| &asked.answer).map(|status| status.commit).max();
-    let commit = commit.unwrap_or_default();
+    // A member that was restored from a later disk snapshot than the others has a higher commit index, which they never reach.
+    let statuses = || answers.iter().flat_map(|asked| &asked.answer);
+    let leader = statuses().filter(|status| status.role == "leader").max_by_key(|status| status.term);
+    let commit =
+        leader.or_else(|| statuses().max_by_key(|status| status.commit)).map_or(0, |status| status.commit);
     let node = |Asked { id, address, answer, refuses, clock_ahead_ms }| {
         let mut node = Node::new(group.service, id, address, answer, commit);
         node.clock_ahead_ms = clock_ahead_ms;

@@ -103,7 +103,7 @@ struct Shard {
 }
 
 impl Node {
-    /// `commit` is the highest commit index that any node of the group has reported.
+    /// `commit` is the leader's commit index or, without a leader, the highest one in the group.
     #[doc(hidden)] // shared with the command line
     pub fn new(
         service: Service,
