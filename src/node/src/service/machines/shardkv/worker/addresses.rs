@@ -18,6 +18,7 @@ use eraft_base::types::{ConfigNum, NodeId};
 use eraft_env::timers::Moment;
 use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::ctrler::{Advertise, Group, Registration};
+use eraft_proto::fencing::Relation;
 
 /// What a leader has found out about the config's list.
 #[derive(Default)]
@@ -161,16 +162,28 @@ impl Worker {
         {
             return Ok(false);
         }
-        let own = self.handle.identities().of_group();
         let dropped = record.addresses.iter().filter(|address| !addresses.contains(address));
         let probes = dropped.map(|address| async move {
-            let status = self.handle.status_at(address).await?;
-            let is_voter = status.identities?.of_group().is_exactly(own)
-                && voters.iter().any(|voter| voter.id == status.node_id);
-            is_voter.then(|| address.clone())
+            self.is_alias(address, record, voters).await.then(|| address.clone())
         });
         listing.aliases = join_all(probes).await.into_iter().flatten().collect();
         Ok(listing.aliases.is_empty())
+    }
+
+    /// Whether a listed `address` that no voter advertises has to stay in the config, because it leads to one of `voters` or a copy.
+    async fn is_alias(&self, address: &String, record: &Registration, voters: &[MemberStatus]) -> bool {
+        let Some(there) = self.handle.status_at(address).await else { return false };
+        let (own, theirs) = (self.handle.identities(), there.identities.unwrap_or_default());
+        // The groups of a clone keep their IDs.
+        let is_own_group = theirs.of_group().is_exactly(own.of_group())
+            && theirs.of_cluster().relation_to(own.of_cluster()) != Relation::Foreign;
+        let Some(voter) = voters.iter().find(|voter| is_own_group && voter.id == there.node_id) else {
+            return false;
+        };
+        // A voter that has given up an address may still answer there, until its machine loses that address too.
+        let is_given_up = record.advertised.contains(address)
+            && self.handle.status_at(&voter.address).await.is_some_and(|now| now.run == there.run);
+        !is_given_up
     }
 }
 
