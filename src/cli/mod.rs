@@ -8,6 +8,7 @@ mod backup;
 mod bench;
 mod cert;
 mod client;
+mod clone;
 mod compare;
 mod config;
 mod dashboard;

@@ -1,5 +1,6 @@
 //! `data`: commands for the data directory of a stopped node.
 
+use super::clone::CloneArgs;
 use super::failure::Failure;
 use super::output::Output;
 use super::recover::{Recover, Unfence};
@@ -36,6 +37,17 @@ command on its data directory, and start it with its original flags. The command
 Exit codes: 1 the node is not fenced or --epoch is too low, 2 the directory is missing or belongs to another user, 3 the node is
 running, 5 the data is corrupt.")]
     Unfence(Unfence),
+    /// Give copied data directories the identity of a new cluster, so that they can run beside the original.
+    #[command(after_help = "Examples:
+  eraft data clone /var/lib/eraft/ctrler/n1 /var/lib/eraft/g100/n1 --new-cluster-id staging-1
+  eraft serve ctrler --id 1 --cluster stage1:5001,stage2:5001,stage3:5001 --cluster-id staging-1 --db /var/lib/eraft
+
+RUN THIS ONLY ON COPIES: A RENAMED NODE CANNOT REJOIN THE ORIGINAL CLUSTER. Rename every directory of the clone before you start one.
+The clone's groups take their new addresses from --cluster. Confirm those of a shard group with one voter with `eraft update`.
+
+Exit codes: 1 the name is invalid or not new, or the directory cannot be cloned, 2 the directory is missing or belongs to another
+user, 3 the node is running, 5 the data is corrupt.")]
+    Clone(CloneArgs),
     /// Let a node start whose state no longer matches its checksum, so that its data can be saved.
     #[command(after_help = "Examples:
   cp -a /var/lib/eraft/n1 /var/lib/eraft/n1.saved
@@ -73,6 +85,7 @@ impl Data {
         match self {
             Data::Recover(recover) => recover.run(output).await,
             Data::Unfence(unfence) => unfence.run(output).await,
+            Data::Clone(clone) => clone.run(output).await,
             Data::Salvage(salvage) => salvage.run(output).await,
             Data::Verify(stopped) => stopped.verify(output).await,
             Data::Dump(stopped) => stopped.dump(output).await,

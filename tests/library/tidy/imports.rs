@@ -17,7 +17,7 @@ const ACYCLIC: [&str; 8] = [
 ];
 
 /// The layers of `src/node/src/service`, from the lowest.
-const SERVICE_LAYERS: [&str; 12] = [
+const SERVICE_LAYERS: [&str; 13] = [
     "error",
     "admission",
     "pipeline",
@@ -30,6 +30,7 @@ const SERVICE_LAYERS: [&str; 12] = [
     "shardkv",
     "standalone",
     "recovery",
+    "cloning",
 ];
 
 /// The modules that each module of a folder imports.

@@ -4,6 +4,9 @@
 
 pub(crate) mod admin;
 mod admission;
+#[cfg(not(madsim))]
+#[doc(hidden)] // shared with the command line
+pub mod cloning;
 mod directory;
 mod error;
 #[cfg(all(test, not(madsim)))]
