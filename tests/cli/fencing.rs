@@ -226,7 +226,7 @@ fn are_identified(nodes: &[Value]) -> bool {
 }
 
 #[test]
-fn copy_of_a_sole_voter_warns_beside_its_original() {
+fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
     let db = tempfile::tempdir().unwrap();
     let controllers = Group::started("ctrler", 1, db.path(), &[]);
     let ctrlers = &controllers.cluster();
@@ -240,17 +240,19 @@ fn copy_of_a_sole_voter_warns_beside_its_original() {
         run(Command::new("cp").arg("-r").arg(db.path().join("g100")).arg(copied.path())).code,
         Some(0)
     );
-    original.start(1);
-    await_status(ctrlers, |nodes| serves(nodes, 100, 10));
 
     let log = copied.path().join("log");
     let mut command = serve_as("shard", 1, &addresses(free_ports(1), 1), copied.path());
     let _copy = Server::start(command.args(flags).arg("--log-file").arg(&log));
-    let warning = format!("clients are sent to {}, which runs on a copy", original.cluster());
-    wait_until(|| {
-        let logged = std::fs::read_to_string(&log).unwrap_or_default();
-        if logged.contains(&warning) { Ok(()) } else { Err(logged) }
-    });
+    let await_warning = |warning: &str| {
+        wait_until(|| {
+            let logged = std::fs::read_to_string(&log).unwrap_or_default();
+            if logged.contains(warning) { Ok(()) } else { Err(logged) }
+        });
+    };
+    await_warning("if this node has moved and is not an old copy");
+    original.start(1);
+    await_warning(&format!("clients are sent to {}, which runs on a copy", original.cluster()));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::condition::Condition;
 use super::identity::Identity;
+use super::membership::core::{Decision, Input};
 use super::membership::membership_state::MembershipState;
 use super::options::Options;
 use eraft_base::mutants::Mutants;
@@ -22,6 +23,13 @@ pub(super) struct Context {
     pub mutants: Mutants,
     pub travelled: Arc<Travelled>,
     pub condition: Arc<Condition>,
+}
+
+impl Context {
+    /// See [`MembershipState::decide`].
+    pub async fn decide(&self, input: Input<'_>) -> Decision {
+        self.membership_state.decide(input, &self.surroundings, &self.options).await
+    }
 }
 
 /// The bytes of snapshots that this node has sent and received since the process started.

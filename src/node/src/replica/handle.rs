@@ -18,11 +18,12 @@ use super::identity::LOG_VERSION;
 use super::leadership::Leadership;
 use super::machine::{AnyAnswer, AnyMachine, AnyQuery, AnyReply};
 use super::members::{Change, ChangeError};
+use super::membership::core::{Answers, Decision as MembershipDecision, Fence, Input};
 use super::membership::fencing::LOG_VERSION_IDENTITIES;
 use super::membership::fencing::adopt::{PREFIX, draw};
+use super::membership::status::ask_status;
 use super::options::{self, Options, Tuning};
 use super::outcome::{Decision, Denial, TransferError};
-use super::peers::copies::ask_status;
 use super::standby;
 use super::stores::state::StateCopy;
 use super::stores::sum;
@@ -35,7 +36,6 @@ use eraft_env::trace::Stages;
 use eraft_machine::StateMachine;
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
-use eraft_proto::fencing::Relation;
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_storage::StorageError;
 
@@ -185,7 +185,7 @@ impl<M> Handle<M> {
     /// the ones that it knows.
     #[doc(hidden)]
     pub fn assign_addresses(&self, addresses: BTreeMap<NodeId, std::net::SocketAddr>) {
-        *self.context.membership_state.assigned() = addresses;
+        self.context.membership_state.assign_addresses(addresses);
     }
 
     /// The Raft traffic with each peer since this replica has started.
@@ -239,13 +239,17 @@ impl<M> Handle<M> {
 
     /// Whether the group is known to have had a leader. Before that, it may be bootstrapped again with another ID.
     pub(crate) fn has_had_leader(&self) -> bool {
-        self.leadership().has_seen_entry() || self.context.membership_state.fencing.fenced_by().is_some()
+        self.leadership().has_seen_entry() || self.context.membership_state.fenced_by().is_some()
     }
 
     /// Whether this replica has bootstrapped a group by mistake, and was fenced by the group that it belongs to.
     pub(crate) fn has_bootstrapped_by_mistake(&self) -> bool {
-        let fenced_by = self.context.membership_state.fencing.fenced_by();
-        fenced_by.is_some_and(|by| by.relation_to(self.identities().of_group()) == Relation::Foreign)
+        let fence = self
+            .context
+            .membership_state
+            .fenced_by()
+            .map(|by| Fence::decode(self.identities().of_group(), by));
+        matches!(fence, Some(Fence::SecondCluster(_)))
     }
 
     /// The group's members, if this replica is the only voter.
@@ -267,16 +271,24 @@ impl<M> Handle<M> {
         ask_status(surroundings, identity.id, node, address, within).await
     }
 
-    /// Stops this replica from serving, durably, because the epoch `by` has superseded its own.
-    pub(crate) fn fence(&self, by: GroupIdentity) {
-        self.context.membership_state.fencing.fence(by);
-        // If the inbox is full, the driver is awake anyway.
-        let _ = self.events.try_send(Event::Fenced);
+    /// Fences this replica if the identity that the controllers have `recorded` for its group has superseded its own.
+    pub(crate) fn check_registration(&self, recorded: GroupIdentity) {
+        let Context { membership_state, surroundings, .. } = &*self.context;
+        let input = Input::Registration(recorded);
+        self.wake_if_fenced(&membership_state.step(input, &Answers::default(), surroundings.clock.now()));
+    }
+
+    /// Makes the driver act on a fence without waiting for its next event.
+    pub(super) fn wake_if_fenced(&self, decision: &MembershipDecision) {
+        if let MembershipDecision::Fence(_) = decision {
+            // If the inbox is full, the driver is awake anyway.
+            let _ = self.events.try_send(Event::Fenced);
+        }
     }
 
     /// Explains why this replica does not serve, if it is fenced.
     pub(crate) fn fence_notice(&self) -> Option<String> {
-        let by = self.context.membership_state.fencing.fenced_by()?;
+        let by = self.context.membership_state.fenced_by()?;
         Some(standby::notice(self.identities().of_group(), by))
     }
 

@@ -125,7 +125,7 @@ impl JoiningNode {
         let mut notice = Box::pin(clock.sleep(ms(NOTICE_EVERY_MS)));
         let mut backoff = Backoff::default();
         let (place, identities) = loop {
-            let claimants = self.membership_state.claims.claimants().clone();
+            let claimants = self.membership_state.claimants();
             for (node, claimant) in &claimants {
                 if claimant.is_confirmed && asked.insert(*node) {
                     questions.push(self.ask_after(*node, 0));
@@ -160,7 +160,7 @@ impl JoiningNode {
                         questions.extend(unlisted.map(|node| self.ask_after(node, 0)));
                     }
                 }
-                () = self.membership_state.claims.checked.notified() => {}
+                () = self.membership_state.claim_checked.notified() => {}
                 event = self.inbox.recv() => match event {
                     Some(event) => self.decline(event),
                     None => return Ok(false),
@@ -171,11 +171,11 @@ impl JoiningNode {
                 }
             }
         };
-        self.membership_state.decide();
+        self.membership_state.end_discovery();
         // The identity is written first, so that no member exists without it.
         file::write(&*self.setup.volume, pb::GroupRecord { identities: Some(identities), fenced_by: None })
             .await?;
-        self.membership_state.fencing.set(identities);
+        self.membership_state.set_identities(identities);
         self.opened.join(place).await?;
         self.membership_state.belongs_as(&self.opened.raft);
         Ok(true)
@@ -204,7 +204,7 @@ impl JoiningNode {
         match answer {
             Ok((standing, identities)) => {
                 if let Standing::Member { membership, .. } = &standing {
-                    self.membership_state.found().clone_from(membership);
+                    self.membership_state.note_found(membership);
                 }
                 let place =
                     self.membership_state.founding(|founding| founding.answered(node, standing)).flatten();
@@ -247,7 +247,7 @@ impl JoiningNode {
 
     /// Describes for operators why this node has no group yet, and what to do about it.
     fn waiting(&self) -> String {
-        if let Some((node, claimant)) = self.membership_state.claims.claimants().first_key_value() {
+        if let Some((node, claimant)) = self.membership_state.claimants().first_key_value() {
             let error = self.silence.get(node).map(|why| format!(" (last error: {why})")).unwrap_or_default();
             return format!(
                 "{node} at {} knows this member by a different data directory{error}. If that directory still exists, restore it. \
@@ -257,7 +257,7 @@ impl JoiningNode {
             );
         }
         let own = self.membership_state.own_address();
-        let found = self.membership_state.found().clone();
+        let found = self.membership_state.found();
         let misses_a_peer =
             |founding: &mut Founding| founding.obstacles().values().any(|it| *it == Obstacle::Silent);
         if self.membership_state.joins()
@@ -287,7 +287,7 @@ impl JoiningNode {
     fn ask_after(&self, node: NodeId, pause_ms: u64) -> BoxFuture<Answer> {
         let Setup { identity, options, surroundings, .. } = &self.setup;
         let recorded = || one_dialable(&self.membership_state.found().records.get(&node)?.address);
-        let claimed = || Some(self.membership_state.claims.claimants().get(&node)?.address);
+        let claimed = || Some(self.membership_state.claimants().get(&node)?.address);
         let question = Question {
             to: node,
             address: identity.nodes.get(&node).copied().or_else(claimed).or_else(recorded),
@@ -299,7 +299,7 @@ impl JoiningNode {
         Box::pin(async move {
             tokio::select! {
                 biased;
-                () = question.membership_state.stirred() => {}
+                () = question.membership_state.peer_appeared.notified() => {}
                 () = question.surroundings.clock.sleep(ms(pause_ms)) => {}
             }
             (node, pause_ms, question.ask().await)

@@ -51,9 +51,8 @@ use eraft_raft::Membership;
 use eraft_raft::founding::Founding;
 use event::Event;
 use joining::JoiningNode;
-use membership::membership_state::MembershipState;
-use peers::claims::grace_period;
-use peers::probe;
+use membership::core::{Input, MembershipCore};
+use membership::membership_state::{MembershipState, grace_period};
 use round_trips::RoundTrips;
 
 // Re-exports under older paths, for users of the crate.
@@ -136,8 +135,8 @@ impl<M> Replica<M> {
         let (id, nodes) = (setup.identity.id, &setup.identity.nodes);
         let list = nodes.iter().map(|(node, address)| (*node, names::written(*address))).collect();
         let founding = Founding::new(id, store, list, setup.config.mutants);
-        let membership_state = MembershipState::uninitialized(setup.identity.clone(), store, founding, joins);
-        Ok(Self::new(setup, membership_state, |setup, membership_state, inbox| {
+        let core = MembershipCore::uninitialized(setup.identity.clone(), store, founding, joins);
+        Ok(Self::new(setup, core, |setup, membership_state, inbox| {
             Start::Joining(JoiningNode { setup, opened, membership_state, inbox, silence: BTreeMap::new() })
         }))
     }
@@ -149,19 +148,20 @@ impl<M> Replica<M> {
         joins: bool,
     ) -> Result<Self, ReplicaError> {
         opened.raft.set_store(store);
-        let membership_state = MembershipState::member(setup.identity.clone(), store, &opened.raft, joins);
-        membership_state.fencing.restore(group_file::read(&*setup.volume).await?);
+        let record = group_file::read(&*setup.volume).await?;
+        let core =
+            MembershipCore::member(setup.identity.clone(), store, &opened.raft, joins).restored(record);
         add_unlisted_members(&mut setup.identity, &opened);
-        Ok(Self::new(setup, membership_state, |setup, _, inbox| Start::Member { setup, opened, inbox }))
+        Ok(Self::new(setup, core, |setup, _, inbox| Start::Member { setup, opened, inbox }))
     }
 
     fn new(
         setup: Setup,
-        membership_state: MembershipState,
+        core: MembershipCore,
         start: impl FnOnce(Setup, Arc<MembershipState>, mpsc::Receiver<Event>) -> Start,
     ) -> Self {
         let run = setup.surroundings.draws.own_site("run", setup.identity.id.0).next().between(1, u64::MAX);
-        let membership_state = Arc::new(membership_state.named(run));
+        let membership_state = Arc::new(MembershipState::new(core.named(run)));
         let (events, inbox) = mpsc::channel(setup.options.inbox_capacity);
         let context = Arc::new(Context {
             identity: setup.identity.clone(),
@@ -221,10 +221,14 @@ impl<M> Replica<M> {
                 for peer in peers.filter(|(node, _)| {
                     *node != membership_state.id() && membership_state.store_of(*node) != StoreId(0)
                 }) {
-                    probe::start(membership_state, &setup.surroundings, &setup.options, peer);
+                    membership_state.check_silent_peer(peer, &setup.surroundings, &setup.options);
                 }
                 let last = opened.raft.log().last().index;
-                context.fence_if_behind_a_learner(last).await;
+                if let membership::core::Decision::Reject(reason) =
+                    context.decide(Input::Start { last }).await
+                {
+                    return Err(ReplicaError::Inconsistent(reason.to_string()));
+                }
                 (setup, opened, inbox)
             }
             Start::Joining(mut node) => {

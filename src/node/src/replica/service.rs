@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::context::Context;
 use super::event::Event;
 use super::handle::Handle;
+use super::membership::core::{Decision, Input};
 use super::options::ms;
 use super::snapshots::{Receiving, answer_frame, receive};
 use crate::replica::machine::AnyMachine;
@@ -162,11 +163,12 @@ impl Handle {
         let hello = hello(&mut frames).await?;
         let membership_state = &self.context.membership_state;
         membership_state.note_returned(&hello);
-        if let Some(claimant) = self.context.check_claim(&hello, caller).await {
-            self.fence(claimant);
+        let sender = self.context.identity.service.node_name(NodeId(hello.from));
+        if !self.context.volume.is_original() && caller.check_node(&sender).is_ok() {
+            self.wake_if_fenced(&self.context.decide(Input::Claim(&hello)).await);
         }
         self.context.check_caller(caller, &hello)?;
-        let mut is_heard = self.admit(&hello).await?.is_some();
+        let mut is_heard = self.admit(&hello).await?;
         let store = StoreId(hello.store);
         let from = NodeId(hello.from);
         self.events.send(Event::PeerOpened { from }).await.map_err(|_| "the node is stopping")?;
@@ -190,9 +192,8 @@ impl Handle {
             last_event = now;
             // Check the sender again if this node had no group when the stream began, or if the sender has been removed
             // or this node fenced since. The error tells the sender.
-            if !is_heard || membership_state.has_lost(from) || membership_state.fencing.fenced_by().is_some()
-            {
-                is_heard = self.admit(&hello).await?.is_some();
+            if !is_heard || membership_state.has_lost(from) || membership_state.fenced_by().is_some() {
+                is_heard = self.admit(&hello).await?;
             }
             if !is_heard {
                 continue;
@@ -218,14 +219,18 @@ impl Handle {
 }
 
 impl Handle {
-    /// As [`Context::admit`]. Also passes on identities that the peer knows and this node does not. They reach the driver
-    /// before the peer's messages or snapshot do.
-    async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
-        let admitted = self.context.admit(hello).await?;
-        if let Some(news) = admitted.and(self.context.membership_state.fencing.news_in(hello)) {
+    /// Returns whether the sender of `hello` is admitted, which it cannot be while this node has no group. An error is the reason for
+    /// rejecting it. Identities that only the peer knows reach the driver before the peer's messages or snapshot do.
+    async fn admit(&self, hello: &pb::Hello) -> Result<bool, String> {
+        match self.context.decide(Input::Hello(hello)).await {
+            Decision::Admit => {}
+            Decision::Reject(rejection) => return Err(rejection.to_string()),
+            Decision::Wait | Decision::Ask(_) | Decision::Fence(_) => return Ok(false),
+        }
+        if let Some(news) = self.context.membership_state.news_in(hello) {
             self.events.send(Event::Identities(news)).await.map_err(|_| "the node is stopping")?;
         }
-        Ok(admitted)
+        Ok(true)
     }
 
     async fn snapshot_hello(&self, frames: &mut Payloads, caller: &Caller) -> Result<NodeId, String> {
@@ -235,8 +240,10 @@ impl Handle {
             return Err("protocol error: the stream did not start with a Hello message".to_owned());
         };
         self.context.check_caller(caller, &hello)?;
-        let admitted = self.admit(&hello).await?;
-        admitted.map(|(from, _)| from).ok_or_else(|| "this node does not belong to a group yet".to_owned())
+        let is_admitted = self.admit(&hello).await?;
+        is_admitted
+            .then_some(NodeId(hello.from))
+            .ok_or_else(|| "this node does not belong to a group yet".to_owned())
     }
 
     async fn receive_snapshot(self, from: NodeId, frames: Payloads, answers: mpsc::Sender<Bytes>) {
@@ -264,7 +271,7 @@ impl Context {
         let hello = hello(&mut frames).await?;
         self.check_caller(caller, &hello)?;
         let from = self.identity.check_group(&hello)?;
-        self.membership_state.fencing.check_version(&hello).map_err(|rejection| rejection.to_string())?;
+        self.membership_state.check_version(&hello).map_err(|rejection| rejection.to_string())?;
         self.membership_state.note_bootstrap_version(&hello);
         let mut frames = self.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
@@ -287,7 +294,7 @@ impl Context {
             .ok_or("this node is about to join a group")?;
         let mut answer = pb::Batch::from(&answer);
         if let Some(pb::batch::Content::Belongs(belongs)) = &mut answer.content {
-            belongs.identities = Some(self.membership_state.fencing.identities());
+            belongs.identities = Some(self.membership_state.stored_identities());
         }
         let answer = Splitter::default().split(&answer).into_iter().map(Ok);
         let route = self.route(from, Channel::Peer);

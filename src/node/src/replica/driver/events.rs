@@ -272,7 +272,7 @@ impl Driver {
     }
 
     pub(super) async fn fire_timers(&mut self) -> Result<(), ReplicaError> {
-        if let Some(reason) = self.members.state().turned_away.for_good() {
+        if let Some(reason) = self.members.state().exit_reason() {
             return Err(ReplicaError::Inconsistent(reason));
         }
         while let Some(alarm) = self.timers.pop_due(self.context.now()) {

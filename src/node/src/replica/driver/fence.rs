@@ -13,11 +13,11 @@ pub(super) async fn learn_identities(
     state: &MembershipState,
     context: &Context,
 ) -> Result<(), StorageError> {
-    let own = state.fencing.identities();
+    let own = state.stored_identities();
     let merged = own.merged(learned);
     if merged != own {
         file::write(&*context.volume, GroupRecord { identities: Some(merged), fenced_by: None }).await?;
-        state.fencing.set(merged);
+        state.set_identities(merged);
     }
     Ok(())
 }

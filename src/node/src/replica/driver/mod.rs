@@ -206,12 +206,12 @@ impl Driver {
         for notice in self.notices() {
             tracing::warn!(target: "eraft::node", node = %self.context.id, "{}", notice.text);
         }
-        if self.members.state().fencing.fenced_by().is_none() {
+        if self.members.state().fenced_by().is_none() {
             self.hasten_first_election();
         }
         self.execute_effects().await?;
         loop {
-            if let Some(by) = self.members.state().fencing.fenced_by() {
+            if let Some(by) = self.members.state().fenced_by() {
                 self.leadership.set(None);
                 fence::persist(by, &self.context).await?;
                 return self.stop().await.map(|()| Some(by));
@@ -263,7 +263,7 @@ impl Driver {
                 () = std::future::ready(()), if has_backlog => None,
             };
             link.gate(self.context.id).await;
-            if self.members.state().fencing.fenced_by().is_some() {
+            if self.members.state().fenced_by().is_some() {
                 if let Some(event) = event {
                     event.reject("this node is fenced", || self.status());
                 }
@@ -325,7 +325,7 @@ impl Driver {
     /// Closes the stores and the peer streams, and from then on only reports the fence. Requests in flight end with an
     /// unknown outcome.
     async fn stand_by(self, by: GroupIdentity, shutdown: impl Future<Output = ()>) {
-        let notice = standby::notice(self.members.state().fencing.identities().of_group(), by);
+        let notice = standby::notice(self.members.state().stored_identities().of_group(), by);
         tracing::error!(target: "eraft::node", node = %self.context.id, "{notice}");
         let role = standby::FENCED.to_owned();
         let last =

@@ -1,7 +1,6 @@
-//! What a replica knows about its group's members and identity, shared by all its tasks.
+//! Who belongs to a replica's group, and where the members are. [`core`] decides, and the other modules perform its I/O.
 
+pub(crate) mod core;
 pub(crate) mod fencing;
 pub(crate) mod membership_state;
-pub(crate) mod rivals;
-pub(crate) mod strangers;
-pub(crate) mod whereabouts;
+pub(crate) mod status;

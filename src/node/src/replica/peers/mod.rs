@@ -1,6 +1,3 @@
-//! Connections to other nodes, and the checks of who they are.
+//! Connections to other nodes.
 
-pub(crate) mod claims;
-pub(crate) mod copies;
-pub(crate) mod probe;
 pub(crate) mod transport;

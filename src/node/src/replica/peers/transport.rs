@@ -21,10 +21,9 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::copies::check_is_no_copy;
-use super::probe;
 use crate::replica::condition::Condition;
 use crate::replica::identity::Identity;
+use crate::replica::membership::core::{Decision, Input};
 use crate::replica::membership::membership_state::MembershipState;
 use crate::replica::options::{Options, ms};
 use eraft_base::errors::ErrorCode;
@@ -277,7 +276,7 @@ impl Outbound {
                     }
                     if code == Some(ErrorCode::DuplicateMember) {
                         let limit = ms(TURNED_AWAY_SILENCES * self.options.peer_silence_ms);
-                        self.membership_state.turned_away.note(&error, self.surroundings.clock.now(), limit);
+                        self.membership_state.note_rejected(&error, self.surroundings.clock.now(), limit);
                     }
                     tracing::debug!(
                         target: "eraft::replica::transport",
@@ -297,11 +296,10 @@ impl Outbound {
             let opened = self.opened.take();
             // A peer that accepts a stream and never answers may have been recovered without this node.
             if opened.is_some_and(|opened| self.signs.answered() <= opened) {
-                probe::start(
-                    &self.membership_state,
+                self.membership_state.check_silent_peer(
+                    (self.to, self.dialed),
                     &self.surroundings,
                     &self.options,
-                    (self.to, self.dialed),
                 );
             }
             let has_held = opened.is_some_and(|opened| now.since(opened) >= ms(backoff_min));
@@ -341,10 +339,10 @@ impl Outbound {
         if was_told && address == self.address {
             return Ok(address);
         }
-        let within = ms(self.options.connect_timeout_ms);
-        match check_is_no_copy(&self.membership_state, &self.surroundings, within).await {
-            Err(_) if was_told => Ok(self.address),
-            checked => checked.map(|()| address),
+        match self.membership_state.decide(Input::Dial(address), &self.surroundings, &self.options).await {
+            Decision::Reject(_) if was_told => Ok(self.address),
+            Decision::Reject(rejection) => Err(rejection.to_string()),
+            _ => Ok(address),
         }
     }
 

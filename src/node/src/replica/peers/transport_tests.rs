@@ -4,6 +4,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::replica::membership::core::MembershipCore;
 use crate::replica::{Service, driver};
 use eraft_base::types::{Index, StoreId, Term};
 use eraft_env::buggify::Buggify;
@@ -21,8 +22,12 @@ async fn start(told: SocketAddr, recorded: SocketAddr, options: &Options) -> Tra
     let membership = Membership::founded([1, 2].map(record).into());
     let volume = MemoryVolume::default();
     let opened = driver::open(&volume, Config::new(NodeId(1)), &membership).await.expect("it is new");
-    let membership_state =
-        Arc::new(MembershipState::member(identity.clone(), StoreId(1), &opened.raft, false));
+    let membership_state = Arc::new(MembershipState::new(MembershipCore::member(
+        identity.clone(),
+        StoreId(1),
+        &opened.raft,
+        false,
+    )));
     let (clock, draws) = (Clock::default(), Draws::new(1, "transport"));
     let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
     Transport::start(&identity, &membership_state, &Arc::default(), options, &surroundings)

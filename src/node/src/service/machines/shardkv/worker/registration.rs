@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 
 use super::Worker;
 use super::concerns::{Concerns, Topic};
-use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::txn::version_at;
 use eraft_proto::ctrler::{Claim, Registration, Report};
@@ -55,12 +54,7 @@ impl Worker {
     }
 
     pub(super) fn fence_if_superseded(&self, registration: &Registration) {
-        mutate!(self.handle.mutants(), (), FencingControllersIgnored => return);
-        let (own, recorded) =
-            (self.handle.identities().of_group(), registration.identity.unwrap_or_default());
-        if recorded.id == own.id && recorded.relation_to(own) == Relation::Later {
-            self.handle.fence(recorded);
-        }
+        self.handle.check_registration(registration.identity.unwrap_or_default());
     }
 
     /// Claims the record for this group if that is needed and allowed. Returns whether it has done so.

@@ -1,44 +1,43 @@
-//! Asks a peer whether a forced recovery has superseded this node's epoch.
+//! Fences a node whose epoch a forced recovery has superseded, according to a peer or to the controllers.
 //!
 //! A member asks all its peers when it starts, and asks a peer that closed a stream without answering. The answer counts
 //! only if it comes from the store ID that the group has recorded for that peer. With TLS, the connection authenticates
 //! the peer as well.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use super::super::options::{Options, ms};
-use super::copies::ask_status;
-use crate::replica::membership::membership_state::MembershipState;
+use super::decision::Ruling;
+use super::{Answers, Decision, Fence, MembershipCore};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
-use eraft_env::{Surroundings, spawn};
+use eraft_env::names::written;
 use eraft_proto::admin::Status;
 use eraft_proto::fencing::Relation;
 use eraft_proto::raft::GroupIdentity;
 
-/// Queries `peer` at `address` in the background, and fences this node if the response shows that its epoch was
-/// superseded.
-pub(in crate::replica) fn start(
-    membership_state: &Arc<MembershipState>,
-    surroundings: &Surroundings,
-    options: &Options,
-    (peer, address): (NodeId, SocketAddr),
-) {
-    let (membership_state, surroundings) = (membership_state.clone(), surroundings.clone());
-    let within = ms(options.connect_timeout_ms);
-    spawn(async move {
-        let Some(status) = ask_status(&surroundings, membership_state.id(), peer, address, within).await
-        else {
-            return;
-        };
-        let own = (membership_state.id(), membership_state.fencing.identities().of_group());
-        if let Some(by) =
-            superseded_by(&status, membership_state.store_of(peer), own, membership_state.mutants)
-        {
-            membership_state.fencing.fence(by);
+impl MembershipCore {
+    /// Compares this node's epoch with that of `peer` at `address`.
+    pub(super) fn check_epoch_of(&self, peer: NodeId, address: SocketAddr, answers: &Answers) -> Ruling {
+        if self.addresses.is_former(&written(address)) {
+            return Ok(());
         }
-    });
+        let Some(status) = answers.of(peer, address)? else { return Ok(()) };
+        let own = (self.id(), self.identities.of_group());
+        match superseded_by(status, self.store_of(peer), own, self.mutants) {
+            Some(by) => Err(Decision::Fence(Fence::Superseded(by))),
+            None => Ok(()),
+        }
+    }
+
+    /// Compares this node's epoch with the one that the controllers have `recorded` for its group.
+    pub(super) fn check_registration(&self, recorded: GroupIdentity) -> Ruling {
+        mutate!(self.mutants, (), FencingControllersIgnored => return Ok(()));
+        let own = self.identities.of_group();
+        if recorded.id == own.id && recorded.relation_to(own) == Relation::Later {
+            return Err(Decision::Fence(Fence::Superseded(recorded)));
+        }
+        Ok(())
+    }
 }
 
 /// Returns the epoch that has superseded the node's `own`, according to the `status` of a peer whose store ID should be

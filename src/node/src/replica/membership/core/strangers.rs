@@ -4,7 +4,6 @@
 //! an unmounted disk, and the real member may be about to return with all its data.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, StoreId};
@@ -36,25 +35,20 @@ impl Stranger {
 
 /// The known nodes with an unrecognized store ID, and the time of each one's last request.
 #[derive(Default)]
-pub(crate) struct Strangers(Mutex<BTreeMap<NodeId, (Stranger, Moment)>>);
+pub(crate) struct Strangers(BTreeMap<NodeId, (Stranger, Moment)>);
 
 impl Strangers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Stranger, Moment)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that `who` sent a request at `now` under the ID `node`. Returns whether it is new or differs from the
     /// last one.
-    pub fn note(&self, node: NodeId, who: Stranger, now: Moment) -> bool {
-        let before = self.lock().insert(node, (who.clone(), now));
-        before.is_none_or(|(before, _)| before != who)
+    pub fn note(&mut self, node: NodeId, who: Stranger, now: Moment) -> bool {
+        let before = self.0.insert(node, (who.clone(), now));
+        before.is_none_or(|(before, asked)| before != who || now.since(asked) > GONE_AFTER)
     }
 
     /// The unrecognized nodes that are running at `now`.
     pub fn present(&self, now: Moment) -> BTreeMap<NodeId, Stranger> {
-        let mut strangers = self.lock();
-        strangers.retain(|_, (_, asked)| now.since(*asked) <= GONE_AFTER);
-        strangers.iter().map(|(node, (who, _))| (*node, who.clone())).collect()
+        let running = self.0.iter().filter(|(_, (_, asked))| now.since(*asked) <= GONE_AFTER);
+        running.map(|(node, (who, _))| (*node, who.clone())).collect()
     }
 }
 
@@ -77,7 +71,7 @@ mod tests {
     /// which was out of use by then, and gave up the one that held the data.
     #[test]
     fn a_stranger_is_forgotten_when_it_asks_no_more() {
-        let (strangers, node) = (Strangers::default(), NodeId(2));
+        let (mut strangers, node) = (Strangers::default(), NodeId(2));
         let who = |store| Stranger { store: StoreId(store), address: String::new() };
         let at = |ms| Moment(Duration::from_millis(ms));
         assert!(strangers.note(node, who(1), at(0)) && !strangers.note(node, who(1), at(500)));

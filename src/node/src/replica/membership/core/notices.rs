@@ -1,10 +1,9 @@
 //! Status notices about a node's group and its members.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
-use super::super::strangers::Stranger;
-use super::{Known, MembershipState, Place};
+use super::strangers::Stranger;
+use super::{Effect, MembershipCore};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
@@ -45,32 +44,30 @@ fn has_returned(node: NodeId) -> String {
     )
 }
 
-impl MembershipState {
+impl MembershipCore {
     /// Records the sender of `hello`, and warns once, if it belongs to another cluster that has recorded this node's
     /// store ID.
-    pub fn note_returned(&self, hello: &pb::Hello) {
+    pub fn note_returned(&mut self, hello: &pb::Hello) {
         let is_known = self.store != StoreId(0) && hello.known_store == self.store.0;
         if !is_known || hello.cluster_id == self.identity.cluster_id {
             return;
         }
         let node = NodeId(hello.from);
-        if self.returned.lock().unwrap_or_else(PoisonError::into_inner).insert(node) {
-            tracing::warn!(target: "eraft::node", node = %self.id(), "{}", has_returned(node));
+        if self.returned.insert(node) {
+            self.effects.push(Effect::Warn(has_returned(node)));
         }
     }
 
     /// Records that `from` belongs to another group that lists this node as a member with a different store ID.
-    pub(super) fn note_claim(&self, from: NodeId) {
-        let mut claimed_by = self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner);
-        if claimed_by.replace(from) != Some(from) {
-            tracing::warn!(target: "eraft::node", node = %self.id(), "{}", claim(from, self.id()));
+    pub(super) fn note_claim(&mut self, from: NodeId) {
+        if self.claimed_by.replace(from) != Some(from) {
+            self.effects.push(Effect::Warn(claim(from, self.id())));
         }
     }
 
     /// Describes how the group's members differ from this node's configuration.
     pub fn list_notice(&self) -> Option<String> {
-        let Place::Group(known) = &*self.place() else { return None };
-        let members = known.members.members();
+        let members = self.members()?.members();
         let listed: BTreeSet<NodeId> = self.identity.nodes.keys().copied().collect();
         if self.joins || self.is_removed() || listed == members {
             return None;
@@ -96,8 +93,7 @@ impl MembershipState {
                 self.identity.id
             );
         }
-        let place = self.place();
-        let Place::Group(Known { members: membership, .. }) = &*place else { return String::new() };
+        let Some(membership) = self.members() else { return String::new() };
         let members = membership.members();
         let strangers = self.strangers(now);
         // Skip the founders, which also came with empty directories but are recorded with them, and members that have left.
@@ -106,11 +102,10 @@ impl MembershipState {
         };
         let strangers = strangers.iter().filter(waits);
         let mut notices: Vec<String> = strangers.map(|(node, _)| has_come(*node, membership)).collect();
-        if let Some(from) = *self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(from) = self.claimed_by {
             notices.push(claim(from, self.id()));
         }
-        let returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
-        notices.extend(returned.iter().copied().map(has_returned));
+        notices.extend(self.returned.iter().copied().map(has_returned));
         let recorded = membership.store_of(self.id()).filter(|store| *store != self.store);
         if recorded.is_some() && self.store != StoreId(0) {
             notices.push(format!(

@@ -1,9 +1,10 @@
 //! Tests of what a node knows about its group.
 
+use std::net::SocketAddr;
+
 use super::*;
-use crate::replica::Service;
 use eraft_base::errors::ErrorCode;
-use eraft_raft::{Base, Entry, Payload, Position};
+use eraft_raft::{Base, Entry, MemberRecord, Payload, Position};
 
 /// Regression: a group could elect no leader after a restart, because its newest voter was not told of its admission.
 #[test]
@@ -33,8 +34,10 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
         Identity { cluster_id: "c".into(), service: Service::Kv, id: NodeId(2), nodes: nodes.clone() };
     let list = nodes.iter().map(|(id, address)| (*id, address.to_string())).collect();
     let founding = Founding::new(NodeId(2), StoreId(2), list, Mutants::default());
-    let membership_state = MembershipState::uninitialized(identity, StoreId(2), founding, false);
-    let notice = |voters: &[u64], store: u64| {
+    let mut core = MembershipCore::uninitialized(identity, StoreId(2), founding, false);
+    let came = Stranger { store: StoreId(1), address: String::new() };
+    core.strangers.note(NodeId(1), came, Moment::default());
+    let mut notice = |voters: &[u64], store: u64| {
         let members = Membership {
             voters: voters.iter().copied().map(NodeId).collect(),
             records: voters
@@ -44,11 +47,9 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
             ..Membership::default()
         };
         let committed = (members.clone(), Term(1));
-        *membership_state.place() = Place::Group(Known { members, committed });
-        membership_state.notice(Moment::default())
+        core.place = Place::Group(Known { members, committed });
+        core.notice(Moment::default())
     };
-    let came = Stranger { store: StoreId(1), address: String::new() };
-    membership_state.strangers.note(NodeId(1), came, Moment::default());
     let is_told = |notice: String| notice.contains("n1 has connected with an empty data directory");
     assert!(is_told(notice(&[1, 2], 10)) && !is_told(notice(&[1, 2], 0)), "n1 has another directory");
     assert!(!is_told(notice(&[2], 0)), "n1 has left");
@@ -62,15 +63,14 @@ fn identity(id: u64) -> Identity {
 }
 
 /// What n2, whose data directory is 12, knows in a group of these members. Their directories are 11, 12 and so on.
-fn second_of(members: &[u64], removed: &[u64]) -> MembershipState {
+pub(super) fn second_of(members: &[u64], removed: &[u64]) -> MembershipCore {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let membership_state = MembershipState::uninitialized(identity(2), StoreId(12), founding, false);
+    let mut core = MembershipCore::uninitialized(identity(2), StoreId(12), founding, false);
     let record = |id: &u64| (NodeId(*id), MemberRecord { store: StoreId(10 + id), address: String::new() });
     let removed = removed.iter().copied().map(NodeId).collect();
     let members = Membership { removed, ..Membership::founded(members.iter().map(record).collect()) };
-    *membership_state.place() =
-        Place::Group(Known { members: members.clone(), committed: (members, Term(1)) });
-    membership_state
+    core.place = Place::Group(Known { members: members.clone(), committed: (members, Term(1)) });
+    core
 }
 
 /// The first frame of n1 on the data directory `store`. Its group has recorded `known_store` for n2.
@@ -82,15 +82,15 @@ fn first(store: u64, known_store: u64) -> pb::Hello {
 /// that a cluster has by default, and nodes with the same ids.
 #[test]
 fn a_member_of_another_group_with_the_same_name_is_turned_away() {
-    let membership_state = second_of(&[1, 2], &[]);
-    let admits = |store, known_store| membership_state.admit(&first(store, known_store)).is_ok();
+    let mut core = second_of(&[1, 2], &[]);
+    let mut admits = |store, known_store| core.admit(&first(store, known_store)).is_ok();
     assert!(admits(11, 12), "they know each other");
     assert!(admits(21, 12), "the disk of n1 was replaced, and this node does not know that yet");
     assert!(admits(11, 22), "n1 does not know yet that this node's disk was replaced");
     assert!(!admits(21, 22), "neither knows the other");
-    assert!(membership_state.notice(Moment::default()).contains("n1 belongs to another group"));
     assert!(admits(21, 0), "n1 began before directories were recorded");
-    let alone = second_of(&[2], &[]); // its list is longer than its group
+    assert!(core.notice(Moment::default()).contains("n1 belongs to another group"));
+    let mut alone = second_of(&[2], &[]); // its list is longer than its group
     assert!(alone.admit(&first(11, 12)).is_ok(), "n1 was added, and n2 does not know that yet");
     assert!(alone.admit(&first(21, 22)).is_err(), "neither knows the other");
     assert!(alone.admit(&first(21, 0)).is_err(), "the group of n1 has added an n2, which has not come yet");
@@ -100,7 +100,7 @@ fn a_member_of_another_group_with_the_same_name_is_turned_away() {
 /// learner speaks only when it is spoken to.
 #[test]
 fn an_added_member_is_recorded_where_it_was_added_whatever_the_leaders_list_says() {
-    let (leader, added) = (second_of(&[1, 2], &[]), "127.0.0.1:9".to_owned());
+    let (mut leader, added) = (second_of(&[1, 2], &[]), "127.0.0.1:9".to_owned());
     let record = |store, address: &str| MemberRecord { store: StoreId(store), address: address.to_owned() };
     let records = [(NodeId(1), record(0, &added)), (NodeId(2), record(12, "127.0.0.1:2"))];
     let came = Stranger { store: StoreId(11), address: added.clone() };
@@ -112,7 +112,7 @@ fn an_added_member_is_recorded_where_it_was_added_whatever_the_leaders_list_says
 
 #[test]
 fn replaced_member_keeps_its_recorded_address_despite_the_leaders_list() {
-    let (leader, address) = (second_of(&[1, 2], &[]), "127.0.0.1:9".to_owned());
+    let (mut leader, address) = (second_of(&[1, 2], &[]), "127.0.0.1:9".to_owned());
     let record = |store, address: &str| MemberRecord { store: StoreId(store), address: address.to_owned() };
     let records = [(NodeId(1), record(11, &address)), (NodeId(2), record(12, "127.0.0.1:2"))];
     let emptied = Stranger { store: StoreId(21), address: address.clone() };
@@ -123,22 +123,24 @@ fn replaced_member_keeps_its_recorded_address_despite_the_leaders_list() {
 
 #[test]
 fn member_is_displaced_only_by_another_directory_at_its_address() {
-    let (leader, now) = (second_of(&[1, 2], &[]), Moment::default());
+    let (mut leader, now) = (second_of(&[1, 2], &[]), Moment::default());
     let record = MemberRecord { store: StoreId(11), address: "a:1".to_owned() };
     let members = Membership::founded([(NodeId(1), record)].into());
     for (store, address, count) in [(21, "a:1", 1), (21, "b:1", 0), (11, "a:1", 0)] {
         leader.strangers.note(NodeId(1), Stranger { store: StoreId(store), address: address.into() }, now);
-        assert_eq!(leader.displaced(&members, now).count(), count, "store {store} at {address}");
+        assert_eq!(leader.displaced(&members, now).len(), count, "store {store} at {address}");
     }
 }
 
 /// A node that is told so stands for no election any more, and asks its operator to delete its data.
 #[test]
 fn a_member_of_another_group_is_not_told_that_it_was_removed() {
-    let membership_state = second_of(&[2], &[1]);
-    let is_told = |known_store| {
-        let refused = membership_state.admit(&first(11, known_store)).expect_err("n1 has left");
-        ErrorCode::from_message(&refused) == Some(ErrorCode::MemberRemoved)
+    let mut core = second_of(&[2], &[1]);
+    let mut is_told = |known_store| {
+        let Err(Decision::Reject(refused)) = core.admit(&first(11, known_store)) else {
+            panic!("n1 has left")
+        };
+        ErrorCode::from_message(&refused.to_string()) == Some(ErrorCode::MemberRemoved)
     };
     assert!(is_told(12) && is_told(0), "it knows n2, or began before directories were recorded");
     assert!(!is_told(22), "its group knows another n2");
@@ -147,12 +149,12 @@ fn a_member_of_another_group_is_not_told_that_it_was_removed() {
 /// A member of the first release would apply what it does not know as something else than the others do.
 #[test]
 fn what_is_new_in_the_log_waits_until_every_member_has_said_that_it_can_apply_it() {
-    let membership_state = second_of(&[1, 2], &[]);
-    let says = |log_version| {
-        membership_state.admit(&pb::Hello { log_version, ..first(11, 12) }).expect("it is a member");
-        membership_state.all_apply(1)
+    let mut core = second_of(&[1, 2], &[]);
+    assert!(!core.all_apply(1), "n1 may be of any version");
+    let mut says = |log_version| {
+        core.admit(&pb::Hello { log_version, ..first(11, 12) }).expect("it is a member");
+        core.all_apply(1)
     };
-    assert!(!membership_state.all_apply(1), "n1 may be of any version");
     assert!(!says(0) && says(1) && says(2));
     assert!(!second_of(&[1, 2, 3], &[]).all_apply(1) && second_of(&[2], &[]).all_apply(1));
 }
@@ -160,8 +162,8 @@ fn what_is_new_in_the_log_waits_until_every_member_has_said_that_it_can_apply_it
 /// Nothing keeps lost members that come back as a majority from serving beside the one that went on without them.
 #[test]
 fn a_recovered_node_names_members_of_its_old_cluster_that_come_back() {
-    let recovered = second_of(&[2], &[1, 3]);
-    let is_told = |cluster_id: &str, known_store| {
+    let mut recovered = second_of(&[2], &[1, 3]);
+    let mut is_told = |cluster_id: &str, known_store| {
         recovered.note_returned(&pb::Hello { cluster_id: cluster_id.into(), ..first(11, known_store) });
         recovered
             .notice(Moment::default())
@@ -177,13 +179,13 @@ fn a_recovered_node_names_members_of_its_old_cluster_that_come_back() {
 #[test]
 fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_other() {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let waiting = MembershipState::uninitialized(identity(2), StoreId(12), founding, false);
-    let told = |ports: &[(u64, u16)], removed: &[u64]| {
+    let mut waiting = MembershipCore::uninitialized(identity(2), StoreId(12), founding, false);
+    let mut told = |ports: &[(u64, u16)], removed: &[u64]| {
         let record = |(id, port): &(u64, u16)| {
             (NodeId(*id), MemberRecord { store: StoreId(*id), address: format!("127.0.0.1:{port}") })
         };
         let removed = removed.iter().copied().map(NodeId).collect();
-        *waiting.found() = Membership { removed, ..Membership::founded(ports.iter().map(record).collect()) };
+        waiting.found = Membership { removed, ..Membership::founded(ports.iter().map(record).collect()) };
         (waiting.addresses().len(), waiting.has_left())
     };
     assert_eq!(told(&[], &[]), (0, false), "it has met no group");
@@ -193,22 +195,27 @@ fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_
     assert_eq!(told(&[(1, 1)], &[]), (0, false), "that group never had it");
 }
 
-/// Peers, including older versions, recognize this error by its text.
+/// Peers, including older versions, recognize these errors by their texts.
 #[test]
-fn removed_error_text_is_stable() {
-    assert_eq!(REMOVED, "is no member of the group any more");
+fn rejection_texts_are_stable_and_have_their_codes() {
+    let removed = Rejection::Removed(NodeId(2)).to_string();
+    assert_eq!(removed, "n2 is no member of the group any more");
+    assert_eq!(ErrorCode::from_message(&removed), Some(ErrorCode::MemberRemoved));
+    let duplicate = Rejection::Duplicate { node: NodeId(2), address: "db2:1".to_owned() }.to_string();
+    assert_eq!(duplicate, "n2 runs at db2:1 already, on the same data directory, or on a copy of it");
+    assert_eq!(ErrorCode::from_message(&duplicate), Some(ErrorCode::DuplicateMember));
 }
 
 #[test]
 fn a_moved_member_is_found_by_its_hello_and_by_its_record() {
     const MOVED: &str = "127.0.0.1:9";
-    let listed = second_of(&[1, 2], &[]);
+    let mut listed = second_of(&[1, 2], &[]);
     listed.admit(&pb::Hello { address: MOVED.to_owned(), ..first(11, 12) }).expect("it is a member");
     listed.missed(NodeId(1));
     assert_eq!(listed.address_of(NodeId(1)).as_deref(), Some(MOVED));
 
-    let joined = MembershipState { joins: true, ..second_of(&[1, 2], &[]) };
-    if let Place::Group(known) = &mut *joined.place() {
+    let mut joined = MembershipCore { joins: true, ..second_of(&[1, 2], &[]) };
+    if let Place::Group(known) = &mut joined.place {
         known
             .members
             .records

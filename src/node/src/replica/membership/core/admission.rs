@@ -1,0 +1,130 @@
+//! Decides whether a peer's messages may reach the Raft core.
+
+use super::decision::Ruling;
+use super::{Decision, MembershipCore, Rejection};
+use eraft_base::mutants::mutate;
+use eraft_base::types::{NodeId, StoreId};
+use eraft_proto::fencing::Relation;
+use eraft_proto::raft::{Hello, Identities};
+
+impl MembershipCore {
+    /// Admits the sender of `hello` if it belongs to this node's group, and then notes what it says about itself.
+    pub(super) fn admit(&mut self, hello: &Hello) -> Ruling {
+        let from = self.identity.check_group(hello).map_err(Rejection::Misaddressed)?;
+        if hello.to_store != 0 && hello.to_store != self.store.0 {
+            return Err(Rejection::OtherStore { from, own: self.id() }.into());
+        }
+        let members = self.members().ok_or(Decision::Wait)?.clone();
+        let store = StoreId(hello.store);
+        let record = members.records.get(&from);
+        // A member that this node does not know yet may lead it, or need its vote: this node's log may end before the
+        // entry that added that member. A node that knows this node's data directory belongs to the same group.
+        let is_of_group = hello.known_store != 0 && hello.known_store == self.store.0;
+        let expects_other_store = hello.known_store != 0 && !is_of_group;
+        let is_recorded = hello.store != 0 && members.store_of(from) == Some(store);
+        if let Err(rejection) = self.check_identities(hello, is_of_group || is_recorded) {
+            if expects_other_store {
+                self.note_claim(from);
+            }
+            return Err(rejection.into());
+        }
+        if self.has_lost(from) {
+            // A node that is told of its removal believes it until it restarts, so a node of another group must not be told.
+            let rejection =
+                if expects_other_store { Rejection::NotMember(from) } else { Rejection::Removed(from) };
+            return Err(rejection.into());
+        }
+        let is_member = members.members().contains(&from);
+        let is_listed = is_member || self.identity.nodes.contains_key(&from);
+        // Of two members of a group, the one that is further in its log knows the other's data directory. If neither does,
+        // the address of this node is in the list of another group by mistake, and the groups have the same name.
+        let is_other = record.is_none_or(|record| record.store != StoreId(0) && record.store != store);
+        // A member may know no directory of this node because it began before directories were recorded. A sender that is no
+        // member and knows none is of another group, which has added a node at this address and waits for it.
+        let may_be_early = hello.known_store == 0 && is_member;
+        let is_foreign = mutate!(self.mutants, !may_be_early && store != StoreId(0) && is_other,
+            FoundingOtherGroupHeard => false);
+        if !is_of_group && (!is_listed || is_foreign) {
+            if expects_other_store {
+                self.note_claim(from);
+            }
+            return Err(Rejection::NotMember(from).into());
+        }
+        if members.store_of(from).is_none() && store != StoreId(0) {
+            self.heard.insert(from, store);
+        }
+        self.addresses.note(hello, record, is_listed);
+        self.log_versions.insert(from, hello.log_version);
+        Ok(())
+    }
+
+    /// Rejects a peer of another group or of another epoch. `is_recorded` says that one of the two nodes has recorded the
+    /// other's store ID, which is the only evidence while one of them has no group ID yet.
+    pub(super) fn check_identities(&self, hello: &Hello, is_recorded: bool) -> Result<(), Rejection> {
+        mutate!(self.mutants, (),
+            FoundingOtherGroupHeard => return Ok(()),
+            FencingPeerIdUnchecked => return Ok(()));
+        self.check_version(hello)?;
+        let (own, theirs) = (self.identities.group, hello.identities.unwrap_or_default().group);
+        let is_same_branch =
+            own.zip(theirs).is_none_or(|(own, theirs)| theirs.relation_to(own) == Relation::Same);
+        let (own, theirs) = (own.unwrap_or_default(), theirs.unwrap_or_default());
+        if is_same_branch && (own.id == theirs.id || is_recorded) {
+            return Ok(());
+        }
+        Err(Rejection::OtherIdentity { from: NodeId(hello.from), theirs, own })
+    }
+
+    /// Returns the identities in the `hello` of an admitted peer, if they add to what this node knows.
+    pub fn news_in(&self, hello: &Hello) -> Option<Identities> {
+        hello.identities.filter(|theirs| self.identities.merged(*theirs) != self.identities)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::second_of;
+    use super::*;
+    use crate::replica::membership::fencing::LOG_VERSION_IDENTITIES;
+    use eraft_proto::raft::GroupIdentity;
+
+    fn identities(id: u64, epoch: u64, nonce: u64) -> Identities {
+        Identities { group: Some(GroupIdentity { id, epoch, nonce }), cluster: None, log_version: 0 }
+    }
+
+    fn check(own: Identities, theirs: Identities, is_recorded: bool) -> Result<(), Rejection> {
+        let mut core = second_of(&[1, 2], &[]);
+        core.set_identities(own);
+        let hello =
+            Hello { identities: Some(theirs), log_version: LOG_VERSION_IDENTITIES, ..Hello::default() };
+        core.check_identities(&hello, is_recorded)
+    }
+
+    #[test]
+    fn check_identities_rejects_another_group_and_another_epoch_even_with_a_recorded_store() {
+        let own = identities(7, 1, 11);
+        assert_eq!(check(own, own, false), Ok(()));
+        assert_eq!(check(own, identities(7, 2, 11), false), Ok(()), "it was unfenced first");
+        for other in [identities(8, 1, 11), identities(7, 0, 0), identities(7, 1, 12), identities(7, 2, 12)] {
+            assert!(matches!(check(own, other, true), Err(Rejection::OtherIdentity { .. })), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn check_identities_needs_a_recorded_store_while_only_one_side_has_an_id() {
+        let (with, without) = (identities(7, 0, 0), Identities::default());
+        for (own, theirs) in [(with, without), (without, with)] {
+            assert!(check(own, theirs, true).is_ok() && check(own, theirs, false).is_err());
+        }
+        assert_eq!(check(without, without, false), Ok(()), "neither is upgraded completely");
+    }
+
+    #[test]
+    fn check_version_rejects_an_earlier_version_once_the_group_has_an_id() {
+        let mut core = second_of(&[1, 2], &[]);
+        let hello = Hello { from: 2, log_version: 1, ..Hello::default() };
+        assert_eq!(core.check_version(&hello), Ok(()));
+        core.set_identities(identities(7, 0, 0));
+        assert_eq!(core.check_version(&hello), Err(Rejection::EarlierVersion(NodeId(2))));
+    }
+}
