@@ -153,6 +153,7 @@ pub mod notice {
         Quota = 4,
         Replica = 5,
         Migration = 6,
+        Contradiction = 7,
     }
     impl Cause {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -168,6 +169,7 @@ pub mod notice {
                 Self::Quota => "QUOTA",
                 Self::Replica => "REPLICA",
                 Self::Migration => "MIGRATION",
+                Self::Contradiction => "CONTRADICTION",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -180,6 +182,7 @@ pub mod notice {
                 "QUOTA" => Some(Self::Quota),
                 "REPLICA" => Some(Self::Replica),
                 "MIGRATION" => Some(Self::Migration),
+                "CONTRADICTION" => Some(Self::Contradiction),
                 _ => None,
             }
         }

@@ -324,6 +324,12 @@ pub struct Condition {
     /// the sender drops entries until its state has got further
     #[prost(bool, tag = "5")]
     pub log_full: bool,
+    /// a leader's applied index and replica hash as of its last heartbeat
+    #[prost(message, optional, tag = "6")]
+    pub state: ::core::option::Option<Sum>,
+    /// the applied index at which the sender's replica hash differed from its leader's; 0: none
+    #[prost(uint64, tag = "7")]
+    pub differs_at: u64,
     /// a leader's commit index as of its last heartbeat, for readiness checks; 0: not announced
     #[prost(uint64, tag = "15")]
     pub commit: u64,

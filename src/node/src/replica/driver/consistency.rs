@@ -37,6 +37,8 @@ pub(super) struct ConsistencyCheck {
     /// Whether a check is due as soon as this replica leads. After an upgrade, a replica may match its own checksum although it
     /// has evaluated a condition on a key that had returned.
     is_requested: bool,
+    /// The highest index of a difference for which a check has been requested.
+    requested_for: Index,
     own: Option<Checksum>,
     /// Whether the local state differs from the majority's and has yet to be discarded.
     has_diverged: bool,
@@ -52,10 +54,19 @@ impl ConsistencyCheck {
             condition,
             last_marker_at: None,
             is_requested,
+            requested_for: Index(0),
             own: None,
             has_diverged: false,
             discarded_at: Index(0),
             finding: String::new(),
+        }
+    }
+
+    /// Makes a check due because of a difference at `index`, unless one has been requested or has begun since.
+    pub fn request_after(&mut self, index: Index) {
+        if index > self.requested_for && self.own.is_none_or(|own| own.index < index.0) {
+            self.requested_for = index;
+            self.is_requested = true;
         }
     }
 
@@ -189,6 +200,11 @@ impl ConsistencyCheck {
     /// Whether the local state differs from the majority's and must be replaced.
     pub fn has_diverged(&self) -> bool {
         self.has_diverged
+    }
+
+    /// Whether the local state matches its own record of its content. If it has diverged, its entries were then the cause.
+    pub fn is_intact(&self) -> bool {
+        self.own.is_some_and(|own| !own.damaged)
     }
 
     /// Records that the local state is being replaced, by a snapshot or a rebuild.

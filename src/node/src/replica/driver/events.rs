@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::log_writer::LogWrite;
 use super::peers::has_entries;
 use super::reads::Read;
+use super::spot_check::{Sample, SpotCheck};
 use super::timers::Alarm;
 use super::{Driver, failover, fence, state_stores};
 use crate::replica::event::{Answer, ChangeReply, Event, SendError, Staged};
@@ -316,9 +317,25 @@ impl Driver {
             self.members.liveness(),
             &self.context,
         );
+        if self.raft.is_leader() && self.catch_up.is_enabled() {
+            self.spot_check.announce(self.sample());
+            self.consistency.request_after(SpotCheck::reported(&self.raft, self.peers.conditions()));
+        }
         if self.consistency.poll_due(self.raft.is_leader(), &self.context) {
             let id = self.request_ids.allocate();
             self.step(Input::Propose(vec![(id, MARK.into())]));
+        }
+    }
+
+    fn sample(&self) -> Sample {
+        Sample { applied: self.applier.applied().index, hash: self.applier.replica_hash() }
+    }
+
+    /// On a follower, compares the state with the hash that the leader has announced.
+    pub(super) fn compare_with_leader(&mut self) {
+        let announced = |leader| self.peers.conditions().verified(leader, &self.raft)?.state;
+        if let Some(announced) = self.raft.leader().and_then(announced) {
+            self.spot_check.compare(self.sample(), announced);
         }
     }
 
@@ -360,7 +377,7 @@ impl Driver {
 
     /// Steps the core, and tells the components if this node has gained or lost leadership. The core's effects are only
     /// queued; [`Self::execute_effects`] executes them.
-    fn step(&mut self, input: Input) {
+    pub(super) fn step(&mut self, input: Input) {
         let (first_effect, was_leader) = (self.effects.len(), self.raft.is_leader());
         let observed = self.context.observer.wants_inputs().then(|| input.clone());
         let applied = self.applier.applied().index;
@@ -369,6 +386,7 @@ impl Driver {
         if !was_leader && self.raft.is_leader() {
             self.catch_up.announce_commit(&self.raft);
             self.members.became_leader(self.context.now());
+            self.spot_check.reset();
             self.update_capacity();
         }
         self.proposals.record_progress(self.raft.commit(), self.raft.durable(), || self.context.now());

@@ -36,6 +36,15 @@ pub(super) struct LogRegression {
     reported_term: Term,
     /// The highest committed entry that this node is known to have lost.
     lost: Index,
+    /// The latest contradiction between a leader's log and this node's.
+    contradiction: Option<Contradiction>,
+}
+
+/// A committed entry of this node that a leader lacks.
+struct Contradiction {
+    index: Index,
+    /// This node's commit index at that time. The node ignores the leader's entries, so only a snapshot or another leader raises it.
+    commit: Index,
 }
 
 impl LogRegression {
@@ -99,6 +108,17 @@ impl LogRegression {
         }
     }
 
+    /// Tells operators why this node does not follow its leader, for as long as that lasts.
+    pub fn notice(&self, raft: &Raft) -> Option<String> {
+        let Contradiction { index, .. } =
+            self.contradiction.as_ref().filter(|it| it.commit == raft.commit())?;
+        Some(format!(
+            "the leader lacks entry {index}, which this node has committed, as after a restore of disk snapshots of different \
+             times. This node ignores the leader's entries. Stop it, move its data directory aside and keep it, because it has the \
+             writes that the group has lost, and start the node on an empty one"
+        ))
+    }
+
     /// Reports, once per term, a leader whose log contradicts an entry that this node has committed. The core only drops
     /// such a message, because its released effects have no variant for a report. Ordinary entries end the comparison at the first.
     fn check_leader(&mut self, from: NodeId, message: &Message, raft: &Raft, context: &Context) {
@@ -108,6 +128,7 @@ impl LogRegression {
             && let Some(index) = raft.contradicted_commit(entries)
         {
             self.reported_term = message.term;
+            self.contradiction = Some(Contradiction { index, commit: raft.commit() });
             tracing::error!(
                 target: "eraft::node", node = %context.id, leader = %from, index = index.0,
                 "log regression: the leader lacks an entry that this node has committed, so the group has lost \

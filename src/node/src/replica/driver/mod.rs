@@ -36,6 +36,7 @@ mod reads;
 mod rebuild;
 mod snapshot_receiver;
 mod snapshot_sender;
+mod spot_check;
 mod stage_times;
 mod state_stores;
 mod status;
@@ -81,6 +82,7 @@ use proposals::Proposals;
 use reads::Reads;
 use snapshot_receiver::SnapshotReceiver;
 use snapshot_sender::SnapshotSender;
+use spot_check::SpotCheck;
 use state_stores::StateStores;
 use timers::Timers;
 use transfers::Transfers;
@@ -127,6 +129,7 @@ pub(super) struct Driver {
     snapshot_sender: SnapshotSender,
 
     consistency: ConsistencyCheck,
+    spot_check: SpotCheck,
     capacity: Capacity,
     commit_notices: CommitNotices,
     catch_up: CatchUp,
@@ -167,6 +170,7 @@ impl Driver {
             snapshot_receiver: SnapshotReceiver::default(),
             snapshot_sender: SnapshotSender::new(travelled),
             consistency: ConsistencyCheck::new(condition.clone(), opened.is_upgraded),
+            spot_check: SpotCheck::new(condition.clone()),
             capacity: Capacity::new(condition.clone()),
             commit_notices: CommitNotices::new(condition.clone()),
             catch_up: CatchUp::new(condition),
@@ -281,6 +285,7 @@ impl Driver {
             self.release_requests();
             self.propose_queued();
             self.execute_effects().await?;
+            self.compare_with_leader();
             if self.needs_rebuild() {
                 self.rebuild().await?;
             }

@@ -4,6 +4,9 @@
 //! core is reinitialized from disk. The log and the vote are kept, so the node continues to vote and acknowledge
 //! entries. It reapplies its log from the start, or waits for a snapshot if the log has been compacted. The core
 //! retains only what would survive a crash, so this is as safe as a crash, even on a leader.
+//!
+//! A state that differs without being corrupt may come from wrong entries, which would produce it again. Its log is therefore
+//! compacted first, so that the new state comes from the majority.
 
 use super::Driver;
 use super::timers::Alarm;
@@ -11,7 +14,8 @@ use crate::replica::outcome::ReplicaError;
 use crate::replica::stores::pointer::Trust;
 use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
-use eraft_raft::{Raft, Timer};
+use eraft_env::observe::Event as Observed;
+use eraft_raft::{Input, Raft, Timer};
 
 impl Driver {
     /// Whether the state has diverged and no snapshot is being received. Such a snapshot would replace the state anyway,
@@ -21,8 +25,23 @@ impl Driver {
             CompareDifferentStays => false)
     }
 
+    async fn discard_applied_entries(&mut self) -> Result<(), ReplicaError> {
+        // If the node crashes before its state is replaced, that state must reach the start of the log.
+        self.applier.flush_all().await?;
+        let applied = self.applier.applied();
+        self.context.observe(&Observed::Flushed { applied });
+        if applied.index > self.raft.log().base().index {
+            self.step(Input::Compact { through: applied.index });
+        }
+        self.execute_effects().await
+    }
+
     pub(super) async fn rebuild(&mut self) -> Result<(), ReplicaError> {
+        if self.consistency.is_intact() {
+            self.discard_applied_entries().await?;
+        }
         self.consistency.state_replaced(self.raft.is_leader(), &self.context);
+        self.spot_check.reset();
         // The new core starts from the log in memory, so all of that log must be durable.
         while self.log_writer.has_pending_writes() {
             self.log_writer.submit(&self.context);

@@ -35,7 +35,9 @@ impl Driver {
             disk_reserve_bytes: *self.peers.own_condition().disk_reserve(),
             full: self.capacity.full(raft).map(|full| full.why).unwrap_or_default(),
             no_room: self.capacity.low_space().unwrap_or_default(),
-            behind: self.catch_up.behind(raft, applied, &self.context),
+            behind: self
+                .contradiction()
+                .unwrap_or_else(|| self.catch_up.behind(raft, applied, &self.context)),
             quota_bytes: self.context.options.quota_bytes,
             compared: self.consistency.status(raft.is_leader(), self.peers.conditions()),
             members: raft.membership().members().into_iter().map(|node| self.member_status(node)).collect(),
@@ -44,6 +46,11 @@ impl Driver {
             identities: Some(self.members.state().identities()),
             ..Status::default()
         }
+    }
+
+    /// Describes how this replica's log or state contradicts its leader's. The replica is not ready while it does.
+    fn contradiction(&self) -> Option<String> {
+        self.members.log_regression().notice(&self.raft).or_else(|| self.spot_check.notice())
     }
 
     /// Collects the components' messages for operators.
@@ -59,6 +66,7 @@ impl Driver {
             (Cause::DiskSpace, low_space),
             (Cause::Replica, self.consistency.notice(is_leader)),
             (Cause::Replica, self.state_stores.notice()),
+            (Cause::Contradiction, self.contradiction()),
             (Cause::Migration, is_leader.then(|| self.peers.own_condition().concern())),
         ];
         let notices =
