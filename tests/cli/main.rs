@@ -15,6 +15,7 @@ mod compare;
 mod config;
 mod connections;
 mod container;
+mod copies;
 mod dashboard;
 mod data;
 mod deploy;
