@@ -69,10 +69,9 @@ fn copied_cluster_starts_only_after_data_clone_and_never_changes_the_original() 
     copy(&original.db, &clone.db);
     let _original = original.start();
     insist(&original.ctrler, &["get", "k"]);
-    for mut command in clone.commands() {
-        let mut copy = Server::spawn(&mut command);
-        copy.await_stderr("eraft data clone");
-        assert_eq!(copy.wait().code(), Some(5));
+    for command in clone.commands() {
+        let said = run(Command::new("timeout").arg("60").arg(command.get_program()).args(command.get_args()));
+        assert!(said.code == Some(5) && said.err.contains("eraft data clone"), "{said:?}");
     }
 
     let rename = |db: &Path, name| {
