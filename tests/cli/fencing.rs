@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use eraft_checker::{Options, Verdict, check_jsonl};
 use serde_json::Value;
 
+use crate::common::status_at;
 use crate::support::{Said, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_until};
 
 /// A group of real nodes on consecutive ports.
@@ -241,18 +242,19 @@ fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
         Some(0)
     );
 
-    let log = copied.path().join("log");
-    let mut command = serve_as("shard", 1, &addresses(free_ports(1), 1), copied.path());
-    let _copy = Server::start(command.args(flags).arg("--log-file").arg(&log));
-    let await_warning = |warning: &str| {
+    let address = addresses(free_ports(1), 1);
+    let mut command = serve_as("shard", 1, &address, copied.path());
+    let _copy = Server::start(command.args(flags).args(["--log-level", "off"]));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let await_notice = |words: &str| {
         wait_until(|| {
-            let logged = std::fs::read_to_string(&log).unwrap_or_default();
-            if logged.contains(warning) { Ok(()) } else { Err(logged) }
+            let notice = runtime.block_on(status_at(address.parse().unwrap())).unwrap_or_default().notice;
+            if notice.contains(words) { Ok(()) } else { Err(notice) }
         });
     };
-    await_warning("if this node has moved and is not an old copy");
+    await_notice("if this node has moved and is not an old copy");
     original.start(1);
-    await_warning(&format!("clients are sent to {}, which runs on a copy", original.cluster()));
+    await_notice(&format!("clients are sent to {}, which runs on a copy", original.cluster()));
 }
 
 #[test]

@@ -133,8 +133,8 @@ pub(super) async fn exit(bed: Arc<Bed>) -> Checked {
     mentions("the text", &group.node.exit().and_then(Result::err).unwrap_or_default(), COPIED, true)
 }
 
-/// Checks that a copy stays away from the recorded addresses of its peers while its original runs. The copy either
-/// `joins`, or lists n2 at another address, as a node in a copy of the whole cluster does.
+/// Checks that a copy stays away from the recorded addresses of its peers. A copy that `joins` does so while its original runs. One
+/// that lists n2 at another address, as a node in a copy of the whole cluster does, never connects there.
 pub(super) async fn keeps_away(bed: Arc<Bed>, joins: bool) -> Checked {
     let mut group = Group::new(&bed, 2);
     group.node.joins = joins;
@@ -148,10 +148,12 @@ pub(super) async fn keeps_away(bed: Arc<Bed>, joins: bool) -> Checked {
     sleep_ms(1_200).await;
     same("whether the copy has connected to n2", has_connected(group.peer(2)), false)?;
     group.node.kill();
-    if joins {
-        // A node on another data directory is not the original.
-        DiskSim::current().replace(group.node.disk);
-        group.node.start().await?;
+    if !joins {
+        sleep_ms(2_000).await;
+        return same("whether the copy has connected since", has_connected(group.peer(2)), false);
     }
+    // A node on another data directory is not the original.
+    DiskSim::current().replace(group.node.disk);
+    group.node.start().await?;
     bed.until("a connection after the original stopped", 2_000, || has_connected(group.peer(2))).await
 }

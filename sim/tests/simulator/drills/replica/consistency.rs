@@ -209,8 +209,17 @@ pub(super) async fn follower(bench: &mut Bench) -> Checked {
     sleep(10 * read_time).await;
     same("the checksum after a snapshot", node.status().await?.compared, None)?;
 
-    // The announcement may arrive before the node has its own checksum. The rebuild applies the marker again.
+    // A state that differs without being corrupt may come from wrong entries, so even a complete log must not rebuild it.
     bench.directory.complete_log();
+    let node = bench.start_follower().await?;
+    node.commit(vec![MARKER]).await;
+    announce(&node, Report::OtherHash.sum(index, content)).await;
+    sleep(ms(5)).await;
+    same("the applied index without a snapshot", node.status().await?.applied, 0)?;
+    check_rebuilt(bench, &node, index, " rebuilding").await?;
+
+    // The announcement may arrive before the node has its own checksum. The rebuild of a corrupt state applies the marker again.
+    bench.directory.is_corrupt = true;
     let node = bench.start_follower().await?;
     announce(&node, Report::OtherHash.sum(index, content)).await;
     node.commit(vec![MARKER]).await;
