@@ -11,9 +11,6 @@ use super::target::{Fallback, Target, TargetArgs};
 use super::values::{Cluster, group_id};
 use crate::client::{Client, Which};
 use crate::ops::Connection;
-use crate::ops::members::leader_status;
-use crate::proto::fencing::cluster_name;
-
 use crate::types::GroupId;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -98,7 +95,10 @@ impl GroupArgs {
                 ));
             }
             (Target::Ctrlers(ctrlers), Some(GroupName::Shard(group))) => {
-                return self.connect_to_shard_group(ctrlers, group).await;
+                let nodes = self.members(&ctrlers, group).await?;
+                let cluster = self.reach.connect(&Target::Ctrlers(ctrlers))?;
+                cluster.check_listed(nodes.nodes().into_values().collect()).await?;
+                nodes
             }
             (Target::Ctrlers(_), None) => {
                 return Err(Failure::usage(
@@ -107,16 +107,6 @@ impl GroupArgs {
             }
         };
         self.reach.connect(&Target::Group(nodes))
-    }
-
-    /// The config of a clone lists the original's groups at first, so the group has to have the controllers' cluster name.
-    async fn connect_to_shard_group(&self, ctrlers: Cluster, group: GroupId) -> Result<Connection, Failure> {
-        let mut connection = self.reach.connect(&Target::Group(self.members(&ctrlers, group).await?))?;
-        if connection.cluster_id.is_none() {
-            let ctrler = leader_status(&self.reach.connect(&Target::Group(ctrlers))?).await;
-            connection.cluster_id = ctrler.ok().map(|status| cluster_name(&status.cluster_id).to_owned());
-        }
-        Ok(connection)
     }
 
     /// Looks up the addresses of `group` in the latest config.

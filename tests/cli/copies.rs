@@ -87,9 +87,7 @@ fn copied_cluster_starts_only_after_data_clone_and_never_changes_the_original() 
     insist(&clone.ctrler, &["query"]);
     // The config still lists the original's group.
     assert_ne!(ask(&clone.ctrler, &["delete", "k", "--timeout", "1s"]).code, Some(0));
-    assert_ne!(ask(&clone.ctrler, &["inspect"]).code, Some(0));
-    let drain = ask(&clone.ctrler, &["member", "drain", "1", "--group", "1", "--timeout", "2s"]);
-    assert!(drain.code != Some(0) && drain.err.contains("cluster"), "{drain:?}");
+    assert_operator_commands_refused(&clone, "eraft update 1=");
     insist(&clone.ctrler, &["update", &format!("1={}", clone.shard)]);
     assert_eq!(insist(&clone.ctrler, &["get", "k"]).text(), "original");
     insist(&clone.ctrler, &["put", "k", "changed"]);
@@ -110,11 +108,12 @@ fn copied_controller_that_started_first_forwards_no_write_to_the_original() {
     insist(&original.ctrler, &["get", "k"]);
     wait_until(|| {
         let said = ask(&clone.ctrler, &["get", "k", "--timeout", "1s"]);
-        if said.err.contains("other controllers") { Ok(()) } else { Err(said) }
+        if said.err.contains("different controllers") { Ok(()) } else { Err(said) }
     });
 
     let port = clone.ctrler.rsplit(':').next().unwrap().parse().unwrap();
     assert_eq!(http(port, "PUT /v1/kv/k", &[], "changed").0, 503);
+    assert_operator_commands_refused(&clone, "eraft data clone");
     assert_eq!(insist(&original.ctrler, &["get", "k"]).text(), "original");
 }
 
@@ -243,4 +242,20 @@ fn compare_ends_and_names_a_member_on_a_retired_directory() {
     insist(&group.all(), &["put", "k", "w"]);
     let said = ask(&group.all(), &["compare", "--timeout", "3s"]);
     assert!(said.code != Some(0) && said.err.contains("no state hash received from n3"), "{said:?}");
+}
+
+/// Checks that commands which follow the config of `copy` to the original's group fail, and name the `remedy`.
+fn assert_operator_commands_refused(copy: &Site, remedy: &str) {
+    let backup = copy.db.join("backup").display().to_string();
+    for command in [
+        &["inspect"][..],
+        &["compare"],
+        &["log", "level", "debug"],
+        &["member", "drain", "1", "--group", "1"],
+        &["backup", "save", &backup],
+    ] {
+        let said = ask(&copy.ctrler, command);
+        let names_remedy = said.err.contains(remedy) || said.text().contains(remedy);
+        assert!(said.code != Some(0) && names_remedy, "{command:?}: {said:?}");
+    }
 }

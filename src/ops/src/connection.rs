@@ -11,6 +11,7 @@ use eraft_client::history::Recorder;
 use eraft_client::{Client, ClientOptions, Endpoints, Found, Which};
 use eraft_env::trace::TraceId;
 use eraft_env::{BoxFuture, Surroundings};
+use futures_util::future::try_join_all;
 
 use crate::Cluster;
 use crate::error::{Error, outcome};
@@ -122,6 +123,9 @@ impl Connection {
         let found = ctrlers.query(Which::Latest).await;
         let Found { config, .. } = outcome("finding the groups", found, "check `eraft query`")?;
         let groups = config.into_iter().flat_map(|config| config.groups.into_values().map(Cluster::from));
+        let groups: Vec<Cluster> = groups.collect();
+        try_join_all(groups.iter().map(|group| self.check_listed(group.nodes().into_values().collect())))
+            .await?;
         Ok(std::iter::once(self.nodes.clone()).chain(groups).collect())
     }
 

@@ -22,6 +22,8 @@ mod cluster;
 pub mod config_json;
 mod connection;
 mod error;
+#[doc(hidden)] // shared with the command line
+pub mod foreign;
 #[cfg(not(madsim))]
 pub mod import;
 pub mod inspect;

@@ -1,6 +1,7 @@
 //! Tests of the core's response to malformed or delayed messages and to a stalled disk.
 
 use bytes::Bytes;
+use eraft_base::mutants::Mutants;
 use proptest::prelude::*;
 
 use super::super::effect::RequestId;
@@ -175,7 +176,14 @@ fn append_that_contradicts_a_committed_entry_is_dropped() {
 /// Regression: after a restore of disk snapshots, a follower acknowledged a write that it had not stored.
 #[test]
 fn append_with_a_known_position_but_another_command_is_stored_or_dropped() {
-    for (commit, kept) in [(Index(0), "new"), (Index(1), "old")] {
+    let cases = [(Index(0), Mutants::default(), "new"), (Index(1), Mutants::default(), "old")];
+    #[cfg(feature = "mutants")]
+    let cases = cases.into_iter().chain([(
+        Index(0),
+        Mutants::with(eraft_base::mutants::MutantId::CopiesPayloadsNotCompared),
+        "old",
+    )]);
+    for (commit, mutants, kept) in cases {
         let entry = |command: &'static str| Entry {
             index: Index(1),
             term: Term(1),
@@ -185,10 +193,11 @@ fn append_with_a_known_position_but_another_command_is_stored_or_dropped() {
             hears(Body::Append { previous: Position::default(), entries: vec![entry(command)], commit })
         };
         let mut raft = first_of(&GROUP);
+        raft.config.mutants = mutants;
         step(&mut raft, append("old"));
         step(&mut raft, append("new"));
         assert_eq!(raft.log().entry(Index(1)), Some(&entry(kept)));
-        assert_eq!(raft.contradicted_commit(&[entry("new")]).is_some(), kept == "old");
+        assert_eq!(raft.contradicted_commit(&[entry("new")]).is_some(), commit == Index(1));
     }
 }
 

@@ -305,7 +305,7 @@ impl Raft {
     fn has_entry(&self, entry: &Entry) -> bool {
         let has_payload = |own: &Entry| match (&own.payload, &entry.payload) {
             (Payload::Membership(_), Payload::Membership(_)) => true,
-            (own, other) => own == other,
+            (own, other) => mutate!(self.config.mutants, own == other, CopiesPayloadsNotCompared => true),
         };
         self.log.term_at(entry.index) == Some(entry.term)
             && self.log.entry(entry.index).is_none_or(has_payload)

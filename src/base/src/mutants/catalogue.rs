@@ -627,8 +627,11 @@ catalogue! {
     CopiesClientsReachOriginal = "copies"."clients_reach_original", caught by "admin.directories" at [Simulation],
         "A copy of a sharded cluster starts beside its original, and sends its clients to the groups in the copied config.",
         seen in "this project: deletes at a staging clone removed keys from the original";
+    CopiesPayloadsNotCompared = "copies"."payloads_not_compared", caught by "admin.directories" at [Unit],
+        "A follower acknowledges an entry without storing it, because it has another with the same index and term.",
+        seen in "this project: a write was lost after a restore of disk snapshots had reused a term";
     CopiesHashesNotCompared = "copies"."hashes_not_compared", caught by "admin.directories" at [Simulation],
-        "A follower takes entries with the same index and term to be equal, even after a restore has reused a term.",
+        "A follower takes its log to match that of a new leader, although a restore has reused the term of its last entry.",
         seen in "this project: acknowledged writes were missing after a restore of disk snapshots";
     CopiesOldAddressIsProxy = "copies"."old_address_is_proxy", caught by "admin.directories" at [Simulation],
         "A group takes an address that it has given up for a proxy, and leaves it in the config.",

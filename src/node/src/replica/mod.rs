@@ -64,7 +64,6 @@ pub use eraft_proto::FORMAT_VERSION;
 pub use eraft_raft::wire;
 pub(crate) use event::Recipient;
 pub use handle::Handle;
-
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
 pub(crate) use log_version::LogVersion;

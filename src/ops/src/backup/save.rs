@@ -466,6 +466,9 @@ impl Save<'_> {
         if group.is_some() && shards.is_empty() {
             return Ok(None);
         }
+        if group.is_some() {
+            self.connection.check_listed(nodes.clone()).await?;
+        }
         let cluster_id = self.connection.expected_name();
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);
         let known: Vec<Range> = known.iter().filter(is_wanted).cloned().collect();

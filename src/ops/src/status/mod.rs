@@ -21,6 +21,7 @@ pub use self::member::behind;
 pub(crate) use self::member::{expected, identity_of};
 pub use self::node::Node;
 pub use self::split_brain::split_brain;
+use crate::foreign::OwnControllers;
 use crate::rpc::{ANSWER_MAX, answer, is_refusal, leader};
 use crate::{Cluster, Connection};
 use eraft_proto::status::NodeRole;
@@ -87,28 +88,6 @@ struct Members {
 
 /// Queries all nodes of the cluster concurrently. A node that does not respond within two seconds is reported as offline.
 pub async fn gather(connection: &Connection) -> ClusterStatus {
-    let found = gather_once(connection).await;
-    // The config of a clone lists the original's groups at first. With an expected name, those nodes are reported as foreign.
-    match name_that_a_group_lacks(&found).filter(|_| connection.cluster_id.is_none()) {
-        Some(name) => {
-            let mut named = connection.clone();
-            named.cluster_id = Some(name);
-            gather_once(&named).await
-        }
-        None => found,
-    }
-}
-
-/// Returns the controllers' cluster name, if a shard node has another.
-fn name_that_a_group_lacks(found: &ClusterStatus) -> Option<String> {
-    let statuses = || found.nodes.iter().filter_map(Node::status);
-    let name = cluster_name(&statuses().find(|status| status.group == 0)?.cluster_id);
-    statuses()
-        .any(|status| status.group != 0 && cluster_name(&status.cluster_id) != name)
-        .then(|| name.to_owned())
-}
-
-async fn gather_once(connection: &Connection) -> ClusterStatus {
     let service = if connection.is_sharded { Service::Ctrler } else { Service::Kv };
     let mut groups = vec![Members { service, nodes: connection.nodes.nodes() }];
     let config = if connection.is_sharded { latest(connection).await.map(Some) } else { Ok(None) };
@@ -117,6 +96,8 @@ async fn gather_once(connection: &Connection) -> ClusterStatus {
         groups.extend(members(config, &connection.released));
     }
     let answers = join_all(groups.iter().map(|group| ask_all(group, connection))).await;
+    let mut nodes: Vec<Node> = answers.into_iter().flatten().collect();
+    disown_foreign(&mut nodes, connection).await;
     let (config, config_error) = match config {
         Ok(config) => (config, None),
         Err(reason) => {
@@ -129,7 +110,20 @@ async fn gather_once(connection: &Connection) -> ClusterStatus {
             )
         }
     };
-    ClusterStatus { config, config_error, nodes: answers.into_iter().flatten().collect() }
+    ClusterStatus { config, config_error, nodes }
+}
+
+/// Replaces the status of each shard node that belongs to another cluster than the controllers with that error.
+async fn disown_foreign(nodes: &mut [Node], connection: &Connection) {
+    let controllers = nodes.iter().filter(|node| node.group.is_none()).filter_map(Node::status);
+    let Some(own) = &OwnControllers::new(&connection.addresses(), controllers) else { return };
+    let check = async |node: &mut Node| {
+        let Some(status) = node.status().filter(|_| node.group.is_some()) else { return };
+        if let Some(objection) = own.objection(status, connection).await {
+            node.disown(objection);
+        }
+    };
+    join_all(nodes.iter_mut().map(check)).await;
 }
 
 /// Queries the nodes of a shard group, whether or not it has joined.

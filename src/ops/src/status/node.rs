@@ -140,6 +140,16 @@ impl Node {
         }
     }
 
+    /// Discards the status of a node that turns out to belong to another cluster, for this `reason`.
+    pub(super) fn disown(&mut self, reason: String) {
+        self.online = false;
+        self.answer = None;
+        self.status = None;
+        self.error = Some(reason);
+        self.code = Some(ErrorCode::WrongCluster);
+        self.refuses = true;
+    }
+
     /// Records that the node is reachable, but rejects the request or is not the expected node.
     pub(super) fn mark_refusing(&mut self) {
         self.refuses = true;

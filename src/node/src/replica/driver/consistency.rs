@@ -226,7 +226,7 @@ impl ConsistencyCheck {
         let own = (*discarded_at != Index(0)).then(|| {
             format!(
                 "consistency check at entry {discarded_at}: this node's state differed from the majority's and \
-                 was replaced; check the disk and memory of this machine"
+                 was replaced; unless the group was restored from disk snapshots, check the disk and memory of this machine"
             )
         });
         let of_group = (is_leader && !finding.is_empty()).then(|| finding.clone());

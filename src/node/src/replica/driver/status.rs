@@ -1,7 +1,6 @@
 //! Collects a replica's status from the core and the components.
 
 use super::Driver;
-
 use eraft_base::types::{NodeId, StoreId};
 use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Notice, Status};

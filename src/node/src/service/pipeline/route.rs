@@ -32,7 +32,7 @@ pub(crate) enum Mismatch {
     )]
     Sender { registered: GroupIdentity, found: GroupIdentity },
     #[error(
-        "the request was routed by other controllers than those that this node follows, so one cluster is a copy of the other; stop \
+        "this node and the client use different controllers with the same cluster ID, so one cluster is a copy of the other; stop \
          the copy, and run `eraft data clone` on its directories"
     )]
     OtherControllers,

@@ -242,7 +242,14 @@ impl Operator {
         for _ in 0..4 {
             self.write().await?;
         }
-        self.cluster.until(&others, |statuses| self.cluster.check_settled(statuses)).await?;
+        let is_leader_replaced = self.draw.chance(0.6);
+        let settled = || self.cluster.until(&others, |statuses| self.cluster.check_settled(statuses));
+        let leader = settled().await?;
+        // A new leader does not send the entries that a follower seems to have, so only the hashes can show a difference.
+        if is_leader_replaced {
+            self.cluster.start_node(leader);
+            settled().await?;
+        }
         self.cluster.start_node(latest);
         let all = Vec::from_iter(0..self.cluster.size);
         let asks_for_wipe = self.cluster.until(&all, |statuses| {

@@ -90,7 +90,6 @@ pub(super) enum Turn {
 pub(super) struct Source {
     /// The options of a client for data that comes soon enough.
     options: ClientOptions,
-
     origin: Origin,
     surroundings: Surroundings,
     client: Arc<Client>,
