@@ -79,8 +79,8 @@ impl Journal {
     /// Replaces the journal `name` in `directory` with one that has the rows that are `done`.
     pub fn create(directory: &Path, name: &str, head: &Head, done: &[Row]) -> Result<Self, Failure> {
         create_directory(directory)?;
-        let (path, new) =
-            (directory.join(name).with_extension(EXTENSION), directory.join(name).with_extension("new"));
+        let path = directory.join(name).with_extension(EXTENSION);
+        let new = path.with_extension("new");
         let mut journal = Self { file: File::create(&new).map_err(|error| failure(&new, error))?, path };
         journal.append(head)?;
         done.iter().try_for_each(|row| journal.append(row))?;

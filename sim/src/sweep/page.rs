@@ -11,9 +11,10 @@ use super::statistics::{HEADER, Sample, rounded};
 const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/style.css");
 
-/// The palette of Okabe and Ito, which stays distinct with color blindness. Further variants repeat it with dashes.
+/// The palette of Okabe and Ito, which stays distinct with color blindness. The dashes alternate too, so that a curve does not
+/// hide an equal one.
 const COLORS: [&str; 7] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000"];
-const DASHES: [&str; 3] = ["none", "7 4", "2 3"];
+const DASHES: [&str; 3] = ["none", "9 4", "3 3"];
 
 /// The plot's area in pixels.
 const LEFT: f64 = 64.0;
@@ -33,7 +34,7 @@ struct Axis {
 }
 
 impl Axis {
-    fn covering(low: f64, high: f64) -> Self {
+    fn covering(low: f64, high: f64, are_whole: bool) -> Self {
         if low > 0.0 && high / low > LOGARITHMIC_FROM {
             let exponents = low.log10().floor() as i32..=high.log10().ceil() as i32;
             return Self {
@@ -48,6 +49,7 @@ impl Axis {
             .into_iter()
             .find(|step| high / step <= 8.0)
             .unwrap_or(10.0 * unit);
+        let step = if are_whole { step.max(1.0) } else { step };
         Self {
             ticks: (0..=(high / step).floor() as u32 + 1).map(|tick| f64::from(tick) * step).collect(),
             is_logarithmic: false,
@@ -57,7 +59,8 @@ impl Axis {
     /// A logarithmic axis has zero at its left end.
     fn x(&self, value: f64) -> f64 {
         let scaled = |value: f64| if self.is_logarithmic { value.log10() } else { value };
-        let (first, last) = (scaled(self.ticks[0]), scaled(self.ticks[self.ticks.len() - 1]));
+        let first = scaled(self.ticks[0]);
+        let last = scaled(self.ticks[self.ticks.len() - 1]);
         LEFT + WIDTH * (scaled(value).max(first) - first) / (last - first)
     }
 }
@@ -66,15 +69,19 @@ impl Axis {
 pub(crate) fn plot(metric: &Metric, variants: &[Variant], samples: &[Sample]) -> Option<String> {
     let values = || samples.iter().flat_map(|sample| sample.0.iter().copied());
     let lowest_positive = values().filter(|value| *value > 0.0).reduce(f64::min).unwrap_or_default();
-    let axis = Axis::covering(lowest_positive, values().reduce(f64::max)?);
-    let (right, bottom) = (LEFT + WIDTH, TOP + HEIGHT);
-    let (width, height) = (right + 32.0, bottom + 56.0 + LEGEND_ROW * variants.len() as f64);
+    let are_whole = values().all(|value| value.fract() == 0.0);
+    let axis = Axis::covering(lowest_positive, values().reduce(f64::max)?, are_whole);
+    let right = LEFT + WIDTH;
+    let bottom = TOP + HEIGHT;
+    let width = right + 32.0;
+    let height = bottom + 56.0 + LEGEND_ROW * variants.len() as f64;
     let about = escape(metric.about);
     let mut svg = format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}" role="img" font-family="sans-serif" font-size="13" text-anchor="middle"><title>{about}</title><rect width="100%" height="100%" fill="#fff"/>"##
     );
     for tick in &axis.ticks {
-        let (x, label) = (axis.x(*tick), rounded((tick * 1e6).round() / 1e6));
+        let x = axis.x(*tick);
+        let label = rounded((tick * 1e6).round() / 1e6);
         let _ = write!(
             svg,
             r##"<path d="M{x:.1} {TOP}V{bottom}" stroke="#ddd"/><text x="{x:.1}" y="{}">{label}</text>"##,
@@ -98,7 +105,8 @@ pub(crate) fn plot(metric: &Metric, variants: &[Variant], samples: &[Sample]) ->
         TOP + HEIGHT / 2.0
     );
     for (number, (variant, Sample(values))) in variants.iter().zip(samples).enumerate() {
-        let (color, dashes) = (COLORS[number % COLORS.len()], DASHES[number / COLORS.len() % DASHES.len()]);
+        let color = COLORS[number % COLORS.len()];
+        let dashes = DASHES[number % DASHES.len()];
         let y = bottom + 58.0 + LEGEND_ROW * number as f64;
         let mut path = format!("M{LEFT} {y}h28");
         if let Some(first) = values.first() {
@@ -198,9 +206,14 @@ mod tests {
     #[test]
     fn axis_contains_its_values() {
         for (low, high) in [(0.0, 0.0), (0.0, 0.003), (5.0, 5.0), (0.0, 8.0), (12.0, 15_000.0), (1e9, 3e9)] {
-            let axis = Axis::covering(low, high);
+            let axis = Axis::covering(low, high, false);
             let is_inside = |value| (LEFT..=LEFT + WIDTH).contains(&axis.x(value));
             assert!([0.0, low, high].into_iter().all(is_inside) && axis.ticks.len() <= 10, "{low} {high}");
         }
+    }
+
+    #[test]
+    fn axis_of_counts_has_whole_ticks() {
+        assert_eq!(Axis::covering(1.0, 2.0, true).ticks, [0.0, 1.0, 2.0, 3.0]);
     }
 }

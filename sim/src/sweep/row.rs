@@ -99,7 +99,6 @@ pub(crate) struct Row {
     /// Why the metrics may not mean what they seem to.
     pub warning: Option<String>,
     digest: String,
-
     pub command: String,
 }
 
@@ -167,7 +166,6 @@ impl Columns {
             outcome.verdict = Verdict::Pass;
             outcome.violation = None;
         }
-
         if outcome.verdict == Verdict::Fail {
             Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
         }

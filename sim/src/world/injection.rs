@@ -431,7 +431,6 @@ impl Run {
             }
             return;
         }
-
         let transferred = self.world.transfer(leader, to).await;
         self.world.count(FaultKind::OpsTransfer, transferred == Some(Ok(to)));
     }

@@ -76,6 +76,27 @@ fn duplicate_setting_causes_its_share_of_further_replies() {
     assert!((1.2..=1.3).contains(&ratio), "{ratio}");
 }
 
+/// A buffer that is smaller than an entry holds one at a time, for the 5 ms that it takes to reach the follower.
+#[test]
+fn buffer_setting_limits_the_bytes_in_flight_on_a_link() {
+    let load = format!("{PUTS}; cluster.nodes=2; workload.clients=8; workload.value_bytes=2000");
+    assert_within(&measure(&format!("{load}; network.buffer_bytes=1024")), "throughput", 190.0..=200.0);
+    assert_within(&measure(&load), "throughput", 300.0..=400.0);
+}
+
+/// The followers of a killed leader start an election as soon as they see the reset.
+#[test]
+fn reset_setting_delays_a_fast_failover_by_its_value() {
+    let kill = "faults=[{ at_ms = 2000, action = 'node.kill', target = 'leader', duration_ms = 1500 }]";
+    let leaderless = |reset_ms| {
+        let row =
+            measure(&format!("cluster.nodes=3; workload.clients=0; {kill}; network.reset_ms={reset_ms}"));
+        row["leaderless_ms"].as_f64().unwrap()
+    };
+    let delay = leaderless(120) - leaderless(20);
+    assert!((99.0..=101.0).contains(&delay), "{delay}");
+}
+
 #[test]
 fn faults_on_links_and_disks_add_the_time_that_they_state() {
     let with = |settings: &str, keys: &str| format!("{PUTS}; {settings}; {}", fault(keys));

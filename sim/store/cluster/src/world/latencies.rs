@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::disk::DiskConfig;
-use crate::net::LinkConfig;
+use crate::net::{LinkConfig, NoticeConfig};
 use crate::scenario::{Disk, Fractions, Model, Network};
 use crate::schedule::Plan;
 use crate::timing::Spread;
@@ -32,6 +32,15 @@ pub(super) fn link(network: &Network, model: &Model, latency: Option<Duration>) 
         extra: Spread::millis(1, 5 + network.jitter_ms, 50 + 10 * network.jitter_ms),
         buffer_bytes: usize::try_from(network.buffer_bytes).unwrap_or(usize::MAX),
         ..LinkConfig::default()
+    }
+}
+
+pub(super) fn notice(model: &Model) -> NoticeConfig {
+    let usual = NoticeConfig::default();
+    NoticeConfig {
+        process_death: model.reset.map_or(usual.process_death, |reset| spread(reset, Duration::ZERO)),
+        connect_timeout: Spread::millis(300, 800, 2_000),
+        ..usual
     }
 }
 

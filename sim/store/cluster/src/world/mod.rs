@@ -37,14 +37,13 @@ use tokio::sync::mpsc;
 
 use crate::buggify::Points;
 use crate::disk::{DiskConfig, DiskSim};
-use crate::net::{self, LinkConfig, NetConfig, NoticeConfig, SimNet};
+use crate::net::{self, LinkConfig, NetConfig, SimNet};
 use crate::observer::{NodeView, Traffic, Watcher};
 use crate::outcome::Hit;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{FaultKind, Model};
 use crate::scene::{Stage, label};
 use crate::schedule::{FaultEvent, Leak, Plan};
-use crate::timing::Spread;
 use crate::trace::Recorder;
 
 pub use clients::CLIENT_ATTEMPT_MS_MAX;
@@ -133,13 +132,12 @@ impl World {
             DiskConfig { ignores_checksums, ..latencies::disk(&configuration.disk, &model) },
         );
         disk.log_to(stage.clone());
-        let notice =
-            NoticeConfig { connect_timeout: Spread::millis(300, 800, 2_000), ..NoticeConfig::default() };
         let watcher = Watcher::new(recorder, &configuration.cluster, &configuration.checks, stage.clone());
         watcher.monitor_health(latencies::with_slowest_link(plan, &model).as_ref().unwrap_or(plan));
         if !plan.steps.is_empty() {
             watcher.keep_ledger();
         }
+        let notice = latencies::notice(&model);
         let net = NetConfig { link: latencies::link(&configuration.network, &model, None), notice };
         let net = SimNet::new(seed, net);
         for ((from, to), latency) in &model.links {

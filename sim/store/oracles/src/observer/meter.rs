@@ -135,7 +135,6 @@ impl Meter {
         self.period(now);
         self.found.started += u64::from(!self.is_over);
         self.pending += 1;
-
         self.waiting_since.get_or_insert(now);
     }
 
@@ -190,7 +189,7 @@ impl Watcher {
         state.meter = Some(Meter::new(state.groups.keys().copied().collect(), earliest, Box::new(probe)));
     }
 
-    /// Runs a client's `operation`, and measures it. `is_acknowledged` judges its result.
+    /// Runs a client's `operation`, and measures it. `is_acknowledged` checks its result.
     pub async fn measured<T>(
         &self,
         operation: impl Future<Output = T>,

@@ -14,13 +14,14 @@ use eraft_env::link::Party;
 use super::hint::nearest_or_all;
 use super::reader::{ScenarioError, Section, Source};
 use super::{Cluster, places};
+use crate::schedule::DEATH_NOTICE_MS_MAX;
 
 /// The keys of `[protocol]`.
 pub(super) const PROTOCOL_KEYS: &[&str] =
     &["pre_vote", "check_quorum", "leader_stickiness", "live_migration"];
 /// The keys that this module reads in `[cluster]`, `[network]` and `[phases]`.
 pub(super) const CLUSTER_KEYS: &[&str] = &["election_timeout_max_ms"];
-pub(super) const NETWORK_KEYS: &[&str] = &["regions", "links"];
+pub(super) const NETWORK_KEYS: &[&str] = &["regions", "links", "reset_ms"];
 pub(super) const PHASES_KEYS: &[&str] = &["measure_from_ms"];
 
 pub(super) const LATENCY_MS: RangeInclusive<f64> = 0.0..=10_000.0;
@@ -31,7 +32,7 @@ pub(super) const LATENCY_MS: RangeInclusive<f64> = 0.0..=10_000.0;
 pub struct Fractions {
     /// The minimum latency.
     pub latency: Option<Duration>,
-    /// The most that is added to it at random.
+    /// Twice the mean of the random time that is added to it.
     pub jitter: Option<Duration>,
 }
 
@@ -47,6 +48,8 @@ pub struct Model {
     pub election_timeout_max_ms: Option<u64>,
     /// The minimum one-way latency from one party to another, where it is not that of `[network]`.
     pub links: BTreeMap<(Party, Party), Duration>,
+    /// The time until the peers of a killed process see their connections reset, if it is not random.
+    pub reset: Option<Duration>,
     /// The fractional times of `[network]`.
     pub network: Fractions,
     /// The fractional times of `[disk]`.
@@ -90,6 +93,7 @@ impl Model {
             has_blocking_migration: is_off("live_migration")?,
             election_timeout_max_ms: root.open("cluster")?.single("election_timeout_max_ms", 10..=120_000)?,
             links: read_links(&network, largest)?,
+            reset: network.single("reset_ms", LATENCY_MS)?.map(from_ms),
             network: Fractions::read(&network)?,
             disk: Fractions::read(&root.open("disk")?)?,
             measure_from: Duration::from_millis(measure_from_ms.unwrap_or_default()),
@@ -106,11 +110,13 @@ impl Model {
     pub(super) fn permits(&self, oracle: &str) -> bool {
         let lacks = |extension| self.disabled.contains(&extension);
         let has_other_elections = !self.disabled.is_empty() || self.election_timeout_max_ms.is_some();
+        let has_late_resets = self.reset > Some(Duration::from_millis(DEATH_NOTICE_MS_MAX));
         match oracle {
             "raft.pre_vote" => !lacks(Extension::PreVote) && !lacks(Extension::LeaderStickiness),
             "raft.check_quorum" => !lacks(Extension::CheckQuorum),
             "raft.premises" => self.disabled.is_empty(),
             "availability.handover" if self.has_blocking_migration => false,
+            _ if oracle.starts_with("availability.") && has_late_resets => false,
             // Their bounds count on the usual range of timeouts, and on leaders that only a failure deposes.
             _ if oracle.starts_with("availability.") || oracle == "resource.idle" => !has_other_elections,
             _ => true,

@@ -46,6 +46,9 @@ impl Override {
     /// Reads `KEY=VALUE,VALUE,…` as one override for each value.
     pub fn parse_each(text: &str) -> Result<Vec<Self>, String> {
         let (path, list) = split(text)?;
+        if list.split_once("..").is_some_and(|(first, _)| first.trim().parse::<f64>().is_ok()) {
+            return Err("a range has no step; list its values, as in cluster.nodes=3,5,7".to_owned());
+        }
         let values = match value_of(&format!("[{list}]")) {
             Value::Array(values) => values,
             _ => list.split(',').map(value_of).collect(),
@@ -87,7 +90,6 @@ impl Override {
         if self.path.first().is_some_and(|table| table == "sweep") {
             return Err("[sweep] is not a setting of a run; use --seeds, --metric or --vary".to_owned());
         }
-
         let mut place = root;
         for (depth, part) in self.path.iter().enumerate() {
             let parent = self.path[..depth].join(".");
@@ -179,6 +181,7 @@ mod tests {
         };
         assert_eq!(values("a.b=[1, 2],3"), ["[1, 2]", "3"]);
         assert_eq!(values("a.b=leader,n1+n2"), ["\"leader\"", "\"n1+n2\""]);
+        assert!(Override::parse_each("a.b=3..5").unwrap_err().contains("list its values"));
     }
 
     #[test]

@@ -101,6 +101,10 @@ struct Cluster {
     election_timeout_max_ms: u64,
 }
 
+fn number(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "number", "minimum": 0 })
+}
+
 fn whole_number(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "integer", "minimum": 0 })
 }
@@ -116,6 +120,9 @@ struct Network {
     /// The minimum one-way latency in milliseconds between two regions, nodes or clients, as in `east.west = 35`.
     #[schemars(schema_with = "any_table")]
     links: (),
+    /// The milliseconds until the peers of a killed process see their connections reset. Defaults to a random 1 to 50, with a mean of 5.
+    #[schemars(schema_with = "number")]
+    reset_ms: f64,
 }
 
 #[derive(JsonSchema)]
