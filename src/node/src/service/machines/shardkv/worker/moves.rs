@@ -232,7 +232,7 @@ impl Worker {
             Task::Tell { by, source } => {
                 let from = from.ok_or_else(unknown)?;
                 let handover = self.handover(*by, *source).await?;
-                let confirm = || from.client().confirm(shard, handover);
+                let confirm = || from.confirm(shard, handover);
                 let mut confirmed = confirm().await;
                 if let Outcome::Refused(Refused { unavailable: false, .. }) = confirmed {
                     // A source that was started on an older copy of its disks may serve the shard again. It stops when it is

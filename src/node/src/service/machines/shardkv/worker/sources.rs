@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
 use eraft_base::addresses::Addresses;
-use eraft_base::types::GroupId;
-use eraft_client::{Client, ClientOptions, named_members};
+use eraft_base::types::{GroupId, ShardId};
+use eraft_client::{Client, ClientOptions, Handover, Outcome, named_members};
 use eraft_env::Surroundings;
 use eraft_env::timers::Moment;
 use eraft_machine::Content;
@@ -86,6 +86,9 @@ pub(super) enum Turn {
     Over,
 }
 
+/// The factor by which an attempt at a confirmation is longer on a slow link.
+const SLOW_CONFIRMATION_FACTOR: u64 = 4;
+
 /// A group that shards come from.
 pub(super) struct Source {
     /// The options of a client for data that comes soon enough.
@@ -105,6 +108,8 @@ struct State {
     patient: Option<Arc<Client>>,
     /// For small questions, which would have to wait on a connection that late data fills.
     small: Option<Arc<Client>>,
+    /// For confirmations, while they need more than the usual time.
+    for_slow_confirmations: Option<Arc<Client>>,
     /// The count of client requests in the source's latest answer.
     client_requests: u64,
 }
@@ -134,8 +139,14 @@ impl Source {
     fn new(options: ClientOptions, origin: Origin, surroundings: Surroundings) -> Self {
         let client = connect(&options, origin, &surroundings, options.attempt_ms);
         let limits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
-        let state =
-            Mutex::new(State { limits, silent_since: None, patient: None, small: None, client_requests: 0 });
+        let state = Mutex::new(State {
+            limits,
+            silent_since: None,
+            patient: None,
+            small: None,
+            for_slow_confirmations: None,
+            client_requests: 0,
+        });
         Self { options, origin, surroundings, client, state, turn: Arc::default() }
     }
 
@@ -148,9 +159,20 @@ impl Source {
         Turn::Held { _until_dropped: self.turn.clone().lock_owned().await }
     }
 
-    /// The client for confirmations.
-    pub fn client(&self) -> &Client {
-        &self.client
+    /// Confirms the arrival of `shard`. The source first asks the controllers and commits an entry, so on a long link a new connection
+    /// does not get its answer within the usual attempt. After a slow call, attempts are therefore longer until one is quick again.
+    pub async fn confirm(&self, shard: ShardId, handover: Handover) -> Outcome<()> {
+        let client = self.state().for_slow_confirmations.clone().unwrap_or_else(|| self.client.clone());
+        let began = self.surroundings.clock.now();
+        let outcome = client.confirm(shard, handover).await;
+        let usual_ms = self.options.attempt_ms;
+        let was_slow = self.surroundings.clock.now().since(began) >= Duration::from_millis(usual_ms / 2);
+        let new =
+            || connect(&self.options, self.origin, &self.surroundings, SLOW_CONFIRMATION_FACTOR * usual_ms);
+        let mut state = self.state();
+        state.for_slow_confirmations =
+            was_slow.then(|| state.for_slow_confirmations.take().unwrap_or_else(new));
+        outcome
     }
 
     /// The client for small requests, which must not queue behind delayed data.
