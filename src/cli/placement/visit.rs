@@ -44,6 +44,9 @@ pub(super) async fn visit(
     let others = join_all(answering.map(|(group, address, status)| async move {
         let other = match other_service(group, status) {
             Some(other) => other,
+            None if status.is_rolled_back() => {
+                "fenced, because its data is from before a restore of the cluster, and needs an empty directory".to_owned()
+            }
             None => own.check(status, visitor.within, &visitor.around).await?.to_string(),
         };
         Some((group, address, other))

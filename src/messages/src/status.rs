@@ -2,6 +2,7 @@
 
 use crate::admin::{MemberStatus, Status};
 use crate::fencing::Relation;
+use crate::raft::GroupIdentity;
 
 /// Declares an enum whose variants are sent as texts.
 macro_rules! roles {
@@ -78,6 +79,21 @@ impl Status {
     pub fn is_second_cluster(&self) -> bool {
         let own = self.identities.unwrap_or_default().of_group();
         self.fenced_by.is_some_and(|by| by == own || by.relation_to(own) == Relation::Foreign)
+    }
+
+    /// Whether the node was fenced because the rest of its cluster was restored to a time before its group joined.
+    #[doc(hidden)]
+    pub fn is_rolled_back(&self) -> bool {
+        self.fenced_by == Some(self.identities.unwrap_or_default().of_group().rollback_mark())
+    }
+}
+
+impl GroupIdentity {
+    /// The value of `fenced_by` after a rollback of the cluster. No recovery draws this nonce, and the epoch is no later one, so it
+    /// fences no peer.
+    #[doc(hidden)]
+    pub fn rollback_mark(self) -> Self {
+        Self { nonce: !self.nonce, ..self }
     }
 }
 

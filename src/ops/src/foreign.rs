@@ -35,6 +35,8 @@ pub struct OwnControllers {
 pub enum Foreign {
     /// The node has another cluster name.
     Name { theirs: String, own: String },
+    /// The node's group has registered with controllers that had another cluster ID.
+    Id { theirs: u64, own: u64 },
     /// The node follows other controllers, which answer.
     Controllers { group: GroupId, addresses: String, are_copies: bool },
 }
@@ -44,6 +46,12 @@ impl fmt::Display for Foreign {
         match self {
             Self::Name { theirs, own } => {
                 write!(f, "in cluster {theirs:?}, but the controllers are in cluster {own:?}")
+            }
+            Self::Id { theirs, own } => {
+                write!(
+                    f,
+                    "in the cluster with the ID {theirs:016x}, but the controllers have the ID {own:016x}"
+                )
             }
             Self::Controllers { group, addresses, .. } => {
                 write!(f, "a node of group {group} that uses different controllers: {addresses}")
@@ -72,6 +80,18 @@ impl OwnControllers {
         if cluster_name(&status.cluster_id) != cluster_name(&self.name) {
             return Some(Foreign::Name { theirs: status.cluster_id.clone(), own: self.name.clone() });
         }
+        let theirs = cluster_uid(status);
+        let other_id = (theirs != 0 && self.id != 0 && theirs != self.id)
+            .then_some(Foreign::Id { theirs, own: self.id });
+        self.other_controllers(status, within, around).await.or(other_id)
+    }
+
+    async fn other_controllers(
+        &self,
+        status: &Status,
+        within: Duration,
+        around: &Surroundings,
+    ) -> Option<Foreign> {
         let known = self.marks.as_ref()?;
         if status.ctrlers.iter().any(|address| known.contains(address)) {
             return None;
@@ -101,7 +121,7 @@ impl OwnControllers {
             Foreign::Controllers { are_copies: true, .. } => {
                 "one cluster is a copy of the other, so stop the copy and run `eraft data clone` on its directories".to_owned()
             }
-            Foreign::Controllers { .. } => return None,
+            Foreign::Id { .. } | Foreign::Controllers { .. } => return None,
         };
         Some(format!("the node is {foreign}; {remedy}"))
     }

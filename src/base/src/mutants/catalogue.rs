@@ -633,6 +633,9 @@ catalogue! {
     CopiesHashesNotCompared = "copies"."hashes_not_compared", caught by "admin.directories" at [Simulation],
         "A follower takes its log to match that of a new leader, although a restore has reused the term of its last entry.",
         seen in "this project: acknowledged writes were missing after a restore of disk snapshots";
+    CopiesSecondOwnerIgnored = "copies"."second_owner_ignored", caught by "kv.linearizable" at [Unit],
+        "A group keeps serving after the rest of its cluster was restored to a time before it joined.",
+        seen in "this project: a gateway's writes went to a group that the restored cluster did not know";
     CopiesOldAddressIsProxy = "copies"."old_address_is_proxy", caught by "admin.directories" at [Simulation],
         "A group takes an address that it has given up for a proxy, and leaves it in the config.",
         seen in "this project: a change of IP addresses ended in an outage";

@@ -28,6 +28,21 @@ pub fn disposable_copies(view: &dyn View, data_lost: bool) -> Result<Vec<pb::Con
     Ok(copies)
 }
 
+/// Returns the copies that the group serves until their known next owners pull them, in the form of [`disposable_copies`].
+pub fn leaving_copies(view: &dyn View) -> Result<Vec<pb::Confirm>, ViewError> {
+    let mut copies = Vec::new();
+    for (shard, tenures) in load_all_tenures(view)? {
+        for tenure in tenures.0.values().filter(|tenure| matches!(tenure.stage, Stage::Leaving)) {
+            if let Next::Group(next) = tenure.next
+                && next.group != SOMEBODY
+            {
+                copies.push(pb::Confirm { shard: shard.0, epoch: tenure.epoch.0, by: Some(next.into()) });
+            }
+        }
+    }
+    Ok(copies)
+}
+
 /// Returns the config that began the oldest unfinished handover to the group.
 pub fn receiving_since(view: &dyn View) -> Result<Option<ConfigNum>, ViewError> {
     let tenures = load_all_tenures(view)?.into_iter().flat_map(|(_, tenures)| tenures.0.into_values());

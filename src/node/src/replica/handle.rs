@@ -277,6 +277,13 @@ impl<M> Handle<M> {
         self.wake_if_fenced(&membership_state.step(input, &Answers::default(), surroundings.clock.now()));
     }
 
+    /// Fences this replica, whose shard group the controllers do not record, if the node with the status `other` serves its shards.
+    pub(crate) fn check_second_owner(&self, own: &Status, other: &Status) {
+        let Context { membership_state, surroundings, .. } = &*self.context;
+        let input = Input::Unrecorded { own, other };
+        self.wake_if_fenced(&membership_state.step(input, &Answers::default(), surroundings.clock.now()));
+    }
+
     /// Makes the driver act on a fence without waiting for its next event.
     pub(super) fn wake_if_fenced(&self, decision: &MembershipDecision) {
         if let MembershipDecision::Fence(_) = decision {

@@ -63,11 +63,14 @@ pub(super) fn fenced(group: &RaftGroup<'_>) -> Option<Finding> {
     let remedy = "stop the fenced nodes and keep their data directories, which may hold writes that the recovered group lacks. If \
                   the recovery was a mistake or a drill, stop the recovered node too and run `eraft data unfence` on each directory";
     let severity = if group.leader().is_some() { Warning } else { Critical };
-    if let Some(status) =
-        group.nodes.iter().filter_map(|node| node.status()).find(|it| it.is_second_cluster())
-    {
-        let why =
-            "a member has started on an empty or old data directory, on which it would be a second cluster";
+    for status in group.nodes.iter().filter_map(|node| node.status()) {
+        let why = if status.is_second_cluster() {
+            "a member has started on an empty or old data directory, on which it would be a second cluster"
+        } else if status.is_rolled_back() {
+            "the group has data from after the snapshots that the other groups were restored from"
+        } else {
+            continue;
+        };
         return Some(Finding::new(severity, "fenced", what, why, &status.notice));
     }
     Some(Finding::new(severity, "fenced", what, why, remedy))

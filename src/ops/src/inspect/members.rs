@@ -84,7 +84,7 @@ fn refusing(group: &RaftGroup<'_>) -> Option<Finding> {
         let what = format!("{} {are} running but cannot be queried by this command", group.of(&ids));
         let why = refusing.iter().map(|node| node.describe_error()).collect::<Vec<_>>().join("; ");
         let remedy = "fix the addresses, cluster name or certificates on this side or on the node; do not start or replace \
-         any node";
+         any node, except to start the missing members of a clone";
         Finding::new(Warning, "refused", what, why, remedy)
     })
 }
@@ -367,7 +367,8 @@ fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
         Cause::Quota => "delete keys, raise --quota, or add a group",
         Cause::Replica => "check the node's disk; see docs/operate/TROUBLESHOOTING.md#disk-corruption",
         Cause::Contradiction => "follow the notice; see docs/operate/TROUBLESHOOTING.md#restoring-disk-snapshots",
-        Cause::Migration => "remove the cause that the notice names; the group then continues automatically",
+        Cause::Migration => "remove the cause that the notice names, and the group continues automatically; if the controllers were restored, see \
+            docs/operate/TROUBLESHOOTING.md#recovered-controllers",
         Cause::Unknown => "search docs/operate/TROUBLESHOOTING.md for the notice",
     }
     .to_owned()

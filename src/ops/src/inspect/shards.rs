@@ -301,7 +301,7 @@ impl<'a> Shards<'a> {
             let what = format!("group {id} still serves an old copy of {which}, which another group owns");
             let why = "the group has lost its latest writes; clients that use it instead of the owner read stale values, and \
                        their writes are lost";
-            let remedy = "move each of these shards to a third group and back with `eraft move SHARD GID`, which freezes the old copy";
+            let remedy = "let the group reach the controllers and the owner, and it freezes the old copy within seconds";
             Finding::new(Critical, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
         });
         let kept = copies("BePulling").map(|which| {

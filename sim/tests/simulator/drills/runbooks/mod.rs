@@ -22,6 +22,7 @@ mod members;
 mod network;
 mod rebalance;
 mod recovery;
+mod rollbacks;
 mod sandbox;
 mod sharded;
 mod stub;
@@ -61,6 +62,10 @@ drills! {
     group_on_an_old_copy_takes_no_write_for_a_shard_that_has_moved: unchanged_flags::old_owner,
     group_on_an_old_copy_asks_the_new_owner_while_the_controllers_are_down: unchanged_flags::old_owner_without_ctrlers,
     controllers_on_an_old_copy_accept_only_the_lost_changes: unchanged_flags::old_ctrlers,
+    group_that_was_restored_with_the_controllers_serves_no_shard_that_has_moved: rollbacks::with_old_owner,
+    restored_group_freezes_its_copy_when_the_new_owner_returns: rollbacks::with_absent_owner,
+    group_that_joined_after_the_restored_snapshots_is_fenced: rollbacks::before_join,
+    group_whose_join_only_the_controllers_have_lost_keeps_serving: rollbacks::of_ctrlers_only,
     migration_over_a_slow_link_sends_its_data_once: rebalance::slow_migration,
     group_corrects_its_address_after_a_rollback: unchanged_flags::rollback_to_old_address,
     large_value_on_slow_links_causes_no_election: leadership::slow_links,

@@ -29,7 +29,7 @@ fn reason_not_to_serve(pipeline: &NodePipeline) -> Option<&'static str> {
         )
     } else if pipeline.handle.may_lack_configs() {
         Some(
-            "this node has restarted, and is checking its shard configs against the controllers; retry in a few seconds",
+            "this node has restarted, and is checking its shard configs against the controllers; retry in a few seconds, and run `eraft inspect` if this persists",
         )
     } else {
         None

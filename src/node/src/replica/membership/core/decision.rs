@@ -23,6 +23,8 @@ pub(crate) enum Input<'a> {
     Silence { peer: NodeId, address: SocketAddr },
     /// The controllers have recorded this identity for the node's shard group.
     Registration(GroupIdentity),
+    /// The controllers have no record of this node's shard group, and a node of a group that they record has reported its status.
+    Unrecorded { own: &'a Status, other: &'a Status },
 }
 
 /// What the node has to do about an [`Input`].
@@ -120,6 +122,8 @@ pub(crate) enum Fence {
     SecondCluster(GroupIdentity),
     /// A forced recovery has started this later epoch.
     Superseded(GroupIdentity),
+    /// The rest of the cluster was restored to a time before this shard group joined.
+    RolledBack,
 }
 
 impl Fence {
@@ -127,6 +131,7 @@ impl Fence {
     pub fn encode(self, own: GroupIdentity) -> GroupIdentity {
         match self {
             Self::OldCopy => own,
+            Self::RolledBack => own.rollback_mark(),
             Self::SecondCluster(by) | Self::Superseded(by) => by,
         }
     }
@@ -135,6 +140,7 @@ impl Fence {
     pub fn decode(own: GroupIdentity, by: GroupIdentity) -> Self {
         match by.relation_to(own) {
             _ if by == own => Self::OldCopy,
+            _ if by == own.rollback_mark() => Self::RolledBack,
             Relation::Foreign => Self::SecondCluster(by),
             _ => Self::Superseded(by),
         }

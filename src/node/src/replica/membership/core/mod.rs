@@ -14,6 +14,7 @@ mod decision;
 mod epochs;
 mod notices;
 mod records;
+mod rollback;
 mod strangers;
 mod versions;
 
@@ -158,6 +159,7 @@ impl MembershipCore {
             Input::Dial(address) => self.check_dial(address, answers),
             Input::Silence { peer, address } => self.check_epoch_of(peer, address, answers),
             Input::Registration(recorded) => self.check_registration(recorded),
+            Input::Unrecorded { own, other } => self.check_second_owner(own, other),
         };
         if let Err(Decision::Fence(fence)) = ruling {
             self.fenced_by.get_or_insert(fence.encode(self.identities.of_group()));

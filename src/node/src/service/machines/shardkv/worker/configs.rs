@@ -142,7 +142,9 @@ impl Worker {
         }
         let conflict = checked.as_ref().and_then(|checked| checked.conflict.clone());
         if is_due {
-            follower.check_latest(found.latest).inspect_err(|why| self.tell_of_configs(why))?;
+            let checked =
+                follower.check_latest(found.latest).and_then(|()| self.check_handovers(found.latest));
+            checked.inspect_err(|why| self.tell_of_configs(why))?;
         }
         if past != Past::Clear && !self.is_up_to_date(progress).await {
             return Err("this node has not yet applied all of its group's committed entries".to_owned());
@@ -162,7 +164,10 @@ impl Worker {
                     if let Some(conflict) = conflict.as_ref().filter(|_| follower.is_stranger()) {
                         return Err(conflict.clone());
                     }
-                    self.adopt(adopt, conflict.is_none() && follower.may_serve_until_pulled(past)).await?;
+                    let is_replay = follower.adopted() < self.handed_over_in();
+                    let until_pulled =
+                        conflict.is_none() && !is_replay && follower.may_serve_until_pulled(past);
+                    self.adopt(adopt, until_pulled).await?;
                     self.nudge.notify_one();
                     let follower = self.follower().await?;
                     progress = Reported { reached: follower.adopted(), holds: follower.holds };
@@ -190,6 +195,17 @@ impl Worker {
             *reported = Some(progress);
         }
         Ok(())
+    }
+
+    /// Fails if the group waits for a config after the controllers' `latest`.
+    fn check_handovers(&self, latest: ConfigNum) -> Result<(), String> {
+        match self.handed_over_in() {
+            config if config > latest => Err(format!(
+                "the controllers' latest shard config is {latest}, but another group serves this group's shards by config {config}, so \
+                 this group serves no keys: the controllers have lost their data"
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn follower(&self) -> Result<Follower, String> {

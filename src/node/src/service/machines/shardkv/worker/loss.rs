@@ -1,4 +1,4 @@
-//! Repairs the effects of a loss of data: keeps key versions rising, and deletes the copies of shards that no group will pull.
+//! Repairs the effects of a loss of data: keeps key versions rising, and freezes or deletes the copies of shards that no group will pull.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +8,21 @@ use futures_util::future::join_all;
 use super::{Failed, Worker};
 use crate::replica::LogVersion;
 use eraft_base::types::{GroupId, ShardId};
-use eraft_machine::shardkv::{ShardState, Versions, disposable_copies};
+use eraft_machine::shardkv::{ShardState, Versions, disposable_copies, leaving_copies};
 use eraft_machine::txn::version_to_report;
 use eraft_proto::admin::Status;
 use eraft_proto::ctrler::{Claim, Registry};
 use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command;
+use eraft_proto::status::NodeRole;
+
+/// What becomes of a copy that its next owner will never pull.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    /// Its keys may be needed for a manual repair.
+    Frozen,
+    Deleted,
+}
 
 impl Worker {
     async fn versions(&self) -> Result<Versions, String> {
@@ -47,25 +56,30 @@ impl Worker {
         Ok(())
     }
 
-    /// Deletes the copies whose next owners already have the shards. Never returns.
+    /// Stops serving the copies whose next owners already have the shards, and deletes the disposable ones. Never returns.
     ///
     /// It polls even if the group knows of no loss, because a group on old disks cannot know. A poll reads one small record per shard.
     pub(super) async fn delete_obsolete_copies(&self) {
         let data_lost = self.data_lost;
         loop {
             self.surroundings.clock.sleep(Duration::from_millis(self.options.config_poll_ms.max(100))).await;
-            let copies = self.handle.inspect(move |view| disposable_copies(view, data_lost)).await;
-            let mut by_owner: BTreeMap<GroupId, Vec<pb::Confirm>> = BTreeMap::new();
-            for copy in copies.unwrap_or_default() {
-                by_owner.entry(GroupId(copy.by.unwrap_or_default().group)).or_default().push(copy);
+            let copies = self
+                .handle
+                .inspect(move |view| Ok((disposable_copies(view, data_lost)?, leaving_copies(view)?)));
+            let (disposable, leaving) = copies.await.unwrap_or_default();
+            let kept =
+                leaving.iter().filter(|copy| !disposable.contains(copy)).map(|copy| (*copy, Fate::Frozen));
+            let mut by_owner: BTreeMap<GroupId, Vec<(pb::Confirm, Fate)>> = BTreeMap::new();
+            for (copy, fate) in disposable.iter().map(|copy| (*copy, Fate::Deleted)).chain(kept) {
+                by_owner.entry(GroupId(copy.by.unwrap_or_default().group)).or_default().push((copy, fate));
             }
             // The next round repeats what has failed.
-            join_all(by_owner.into_iter().map(|(owner, copies)| self.delete_received(owner, copies))).await;
+            join_all(by_owner.into_iter().map(|(owner, copies)| self.end_received(owner, copies))).await;
         }
     }
 
-    /// Confirms the handover of those `copies` that their next `owner` has received.
-    async fn delete_received(&self, owner: GroupId, copies: Vec<pb::Confirm>) -> Result<(), Failed> {
+    /// Ends the handover of those `copies` that their next `owner` has received.
+    async fn end_received(&self, owner: GroupId, copies: Vec<(pb::Confirm, Fate)>) -> Result<(), Failed> {
         let own = self.handle.identities();
         let (registry, latest) = self.ctrlers.registry(own, &[self.group, owner]).await?;
         // Controllers of an earlier version have no registry, and a replaced group must change nothing.
@@ -73,20 +87,20 @@ impl Worker {
             return Ok(());
         }
         let record = registry.of(owner);
-        let is_of_owner = |status: &Status| {
-            let theirs = status.identities.unwrap_or_default();
-            (status.group, theirs.of_cluster().id) == (owner.0, own.of_cluster().id)
-                && record.check(theirs.of_group()).is_ok()
-        };
-        let answers = join_all(record.addresses.iter().map(|address| self.handle.status_at(address))).await;
-        let statuses: Vec<Status> = answers.into_iter().flatten().filter(is_of_owner).collect();
-        for copy in copies {
+        let statuses = self.statuses_of(&record).await;
+        for (copy, fate) in copies {
             // A group is inactive once it has left and has handed over all of its shards.
             let has_left = !record.active && copy.by.unwrap_or_default().epoch <= latest.0;
-            if has_left || statuses.iter().any(|status| has_received(status, &copy)) {
+            // A copy with keys is served until the owner can serve in its place.
+            let mut witnesses =
+                statuses.iter().filter(|status| fate == Fate::Deleted || status.is(NodeRole::Leader));
+            if has_left || witnesses.any(|status| has_received(status, &copy)) {
                 if self.handle.all_apply(LogVersion::UNTIL_PULLED) {
                     let pb::Confirm { shard, epoch, by } = copy;
                     self.propose(command::Operation::Freeze(pb::Freeze { shard, epoch, by })).await?;
+                }
+                if fate == Fate::Frozen {
+                    continue;
                 }
                 self.propose(command::Operation::Confirm(copy)).await?;
                 tracing::info!(

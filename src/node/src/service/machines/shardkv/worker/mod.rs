@@ -27,6 +27,7 @@ mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -145,6 +146,8 @@ pub(crate) struct Worker {
     live: Arc<LiveMigration>,
     /// The running tasks that have made progress, so that their earlier failures no longer count.
     advanced: Mutex<BTreeSet<TaskId>>,
+    /// See [`Self::handed_over_in`].
+    handed_over_in: AtomicU64,
 }
 
 /// The options of the node's clients of other groups, without their nodes.
@@ -197,6 +200,7 @@ impl Worker {
             listing: Default::default(),
             live: Arc::default(),
             advanced: Mutex::default(),
+            handed_over_in: AtomicU64::default(),
             options,
             surroundings,
             handle,

@@ -8,8 +8,12 @@ use futures_util::future::join_all;
 
 use super::Worker;
 use super::concerns::{Concerns, Topic};
+use crate::service::Served as _;
 use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::Which;
+use eraft_machine::shardkv::{ShardMachine, ShardQuery};
 use eraft_machine::txn::version_at;
+use eraft_proto::admin::Status;
 use eraft_proto::ctrler::{Claim, Registration, Report};
 use eraft_proto::fencing::Relation;
 use eraft_proto::raft::{GroupIdentity, Identities};
@@ -35,6 +39,9 @@ impl Worker {
         }
         let registration = registry.of(self.group);
         self.fence_if_superseded(&registration);
+        if own.cluster.is_some() && !registry.groups.is_empty() && !registration.active {
+            self.look_for_second_owner().await?;
+        }
         let checked = registration.check(group);
         if checked.is_ok() && (own.cluster.is_some() || registration.current().is_some()) {
             self.join_cluster(own, controllers).await;
@@ -51,6 +58,40 @@ impl Worker {
             }
         }
         Ok(Checked { latest, conflict })
+    }
+
+    /// Asks the groups that the controllers list whether they serve this group's shards. The controllers record every group that holds
+    /// any, unless they have lost its join.
+    async fn look_for_second_owner(&self) -> Result<(), String> {
+        let mut own = Status::default();
+        ShardMachine::add_status(self.look(ShardQuery::Status).await?, &mut own);
+        if own.shards.is_empty() {
+            return Ok(());
+        }
+        let found = self.ctrlers.query_as(self.handle.identities(), Which::Latest).await.into_result()?;
+        let others =
+            found.config.iter().flat_map(|config| config.groups.keys()).filter(|group| **group != self.group);
+        let check = async |group: GroupId| {
+            let (registry, _) = self.ctrlers.registry(self.handle.identities(), &[group]).await?;
+            for other in self.statuses_of(&registry.of(group)).await {
+                self.handle.check_second_owner(&own, &other);
+            }
+            Ok(())
+        };
+        join_all(others.copied().map(check)).await.into_iter().collect()
+    }
+
+    /// Returns the statuses of the nodes that answer at the addresses in `record`, and serve as that group of this cluster.
+    pub(super) async fn statuses_of(&self, record: &Registration) -> Vec<Status> {
+        let cluster = self.handle.identities().of_cluster().id;
+        let is_of_group = |status: &Status| {
+            let theirs = status.identities.unwrap_or_default();
+            (status.group, theirs.of_cluster().id) == (record.group, cluster)
+                && record.check(theirs.of_group()).is_ok()
+                && !status.is_fenced()
+        };
+        let answers = join_all(record.addresses.iter().map(|address| self.handle.status_at(address))).await;
+        answers.into_iter().flatten().filter(is_of_group).collect()
     }
 
     pub(super) fn fence_if_superseded(&self, registration: &Registration) {

@@ -1,59 +1,55 @@
 //! Keeps a node that has restarted on an old copy of its directory from serving shards that its group has handed over since.
 //!
-//! The controllers know which config the group had reached. While they are silent, the other groups are the only witnesses.
+//! The controllers know which config the group had reached. They may be silent, or have been restored too, so the other groups are
+//! asked as well.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::Worker;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::ConfigNum;
+use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::ShardState;
 use eraft_proto::admin::Status;
+use eraft_proto::status::NodeRole;
 
-/// The other groups are asked once the controllers have been silent for this long.
-const CTRLERS_PATIENCE: Duration = Duration::from_secs(1);
-
-/// After this further time the node serves without an answer, because groups must survive an outage of the controllers.
-const GROUPS_PATIENCE: Duration = Duration::from_secs(2);
+/// After this time the node serves without the controllers' answer, because groups must survive their outage.
+const CTRLERS_PATIENCE: Duration = Duration::from_secs(3);
 
 impl Worker {
-    /// Keeps the node from serving keys while it lacks a config that its group has adopted.
+    /// Keeps the node from serving keys while it lacks a config that its group has adopted. Never returns.
     pub(super) async fn check_at_start(&self) {
-        let lacked = tokio::select! {
-            biased;
-            lacked = self.until_answered(|| self.ask_ctrlers()) => lacked,
-            never = self.check_without_ctrlers() => match never {},
-        };
-        self.serve_from(lacked).await;
-    }
-
-    async fn check_without_ctrlers(&self) -> Infallible {
-        let clock = &self.surroundings.clock;
-        clock.sleep(CTRLERS_PATIENCE).await;
-        let mut asking = pin!(self.ask_other_groups());
-        let lacked = match clock.timeout(GROUPS_PATIENCE, &mut asking).await {
-            Some(lacked) => lacked,
-            None => {
-                self.serve_from(None).await;
-                asking.await
+        let mut ctrlers = pin!(self.until_answered(|| self.ask_ctrlers()).fuse());
+        let mut groups = pin!(self.ask_other_groups().fuse());
+        let mut patience = pin!(self.surroundings.clock.sleep(CTRLERS_PATIENCE).fuse());
+        let mut is_waiting = true;
+        let mut lacked: Option<ConfigNum> = None;
+        loop {
+            tokio::select! {
+                biased;
+                _ = self.follower_from(lacked.unwrap_or_default()), if lacked.is_some() => lacked = None,
+                found = &mut groups => {
+                    self.handed_over_in.store(found.unwrap_or_default().0, Ordering::Relaxed);
+                    lacked = lacked.max(found);
+                }
+                found = &mut ctrlers => {
+                    is_waiting = false;
+                    lacked = lacked.max(found);
+                }
+                () = &mut patience => is_waiting = false,
             }
-        };
-        self.serve_from(Some(lacked)).await;
-        pending().await
+            self.handle.set_may_lack_configs(is_waiting || lacked.is_some());
+        }
     }
 
-    async fn serve_from(&self, lacked: Option<ConfigNum>) {
-        if let Some(config) = lacked {
-            self.handle.set_may_lack_configs(true);
-            self.follower_from(config).await;
-        }
-        self.handle.set_may_lack_configs(false);
+    /// The last config by which another group was found to serve a shard that this node had at its start, or 0.
+    pub(super) fn handed_over_in(&self) -> ConfigNum {
+        ConfigNum(self.handed_over_in.load(Ordering::Relaxed))
     }
 
     async fn until_answered<T, E, F: Future<Output = Result<T, E>>>(&self, ask: impl Fn() -> F) -> T {
@@ -85,29 +81,41 @@ impl Worker {
         Ok(follower.was_further(past))
     }
 
-    /// Returns a config that this node lacks, according to a node of another group. Never returns if none shows one.
-    async fn ask_other_groups(&self) -> ConfigNum {
-        let Some(config) = self.follower_from(ConfigNum(0)).await.config else { return pending().await };
-        let owned: Vec<u64> = config.shards_of(self.group).map(|shard| shard.0).collect();
-        let mut answers = FuturesUnordered::new();
-        for (group, addresses) in &config.groups {
-            for address in addresses.as_slice().iter().filter(|_| *group != self.group) {
-                answers.push(
-                    self.until_answered(
-                        move || async move { self.handle.status_at(address).await.ok_or(()) },
-                    ),
-                );
-            }
-        }
-        while let Some(other) = answers.next().await {
-            let cluster = other.identities.unwrap_or_default().of_cluster();
-            if cluster.id == self.handle.identities().of_cluster().id
-                && let Some(lacked) = last_handover(&owned, config.num, &other, self.handle.mutants())
-            {
+    /// Returns a config that this node lacks, according to a node of another group.
+    async fn ask_other_groups(&self) -> Option<ConfigNum> {
+        let config = &self.follower_from(ConfigNum(0)).await.config?;
+        let others = config.groups.iter().filter(|(group, _)| **group != self.group);
+        let ask = |addresses| self.until_answered(move || self.ask_group(config, addresses));
+        let mut answers: FuturesUnordered<_> =
+            others.map(|(_, addresses)| ask(addresses.as_slice())).collect();
+        while let Some(lacked) = answers.next().await {
+            if lacked.is_some() {
                 return lacked;
             }
         }
-        pending().await
+        None
+    }
+
+    /// Asks the group at `addresses` for a config after `config`. Any member can show one, but only a leader that has applied its commits
+    /// can rule it out. The question ends with a later config, because that group may have been removed.
+    async fn ask_group(&self, config: &Config, addresses: &[String]) -> Result<Option<ConfigNum>, ()> {
+        let owned: Vec<u64> = config.shards_of(self.group).map(|shard| shard.0).collect();
+        if owned.is_empty() || self.follower_from(ConfigNum(0)).await.adopted() > config.num {
+            return Ok(None);
+        }
+        let cluster = self.handle.identities().of_cluster().id;
+        let is_of_cluster = |other: &Status| other.identities.unwrap_or_default().of_cluster().id == cluster;
+        let mut answers: FuturesUnordered<_> = addresses.iter().map(|it| self.handle.status_at(it)).collect();
+        while let Some(answer) = answers.next().await {
+            let Some(other) = answer.filter(is_of_cluster) else { continue };
+            let lacked = last_handover(&owned, config.num, &other, self.handle.mutants());
+            if lacked.is_some()
+                || (other.is(NodeRole::Leader) && other.applied == other.commit && other.commit > 0)
+            {
+                return Ok(lacked);
+            }
+        }
+        Err(())
     }
 }
 
