@@ -294,7 +294,7 @@ impl Sweep {
         let csv = write("rows", "csv", &columns.csv(rows, &self.variants))?;
         let json = write("rows", "jsonl", &columns.json_lines(rows, &self.variants))?;
         for (index, metric) in METRICS.iter().enumerate() {
-            match page::plot(metric, &self.variants, &self.samples(rows, index)) {
+            match page::plot(metric, &self.variants, &self.samples(rows, index), rows) {
                 Some(svg) => _ = write(metric.name, "svg", &svg)?,
                 // An earlier sweep's plot must not pass for one of this sweep.
                 None => _ = std::fs::remove_file(path(metric.name, "svg")),

@@ -66,7 +66,12 @@ impl Axis {
 }
 
 /// A standalone SVG file with one curve for each variant. Returns `None` if no run has a value.
-pub(crate) fn plot(metric: &Metric, variants: &[Variant], samples: &[Sample]) -> Option<String> {
+pub(crate) fn plot(
+    metric: &Metric,
+    variants: &[Variant],
+    samples: &[Sample],
+    rows: &[Row],
+) -> Option<String> {
     let values = || samples.iter().flat_map(|sample| sample.0.iter().copied());
     let lowest_positive = values().filter(|value| *value > 0.0).reduce(f64::min).unwrap_or_default();
     let are_whole = values().all(|value| value.fract() == 0.0);
@@ -121,7 +126,12 @@ pub(crate) fn plot(metric: &Metric, variants: &[Variant], samples: &[Sample]) ->
                 bottom - HEIGHT * count as f64 / values.len() as f64
             );
         }
-        let name = escape(&eraft::untrusted::escaped(&variant.name));
+        let mut name = escape(&eraft::untrusted::escaped(&variant.name));
+        // The file is used without the page, and must not show a run that was cut off as an ordinary one.
+        let runs = || rows.iter().filter(|row| row.variant == number);
+        if let warned @ 1.. = runs().filter(|row| row.warning.is_some()).count() {
+            let _ = write!(name, " (warnings in {warned} of {} runs)", runs().count());
+        }
         let _ = write!(
             svg,
             r#"<path d="{path}" fill="none" stroke="{color}" stroke-width="2" stroke-dasharray="{dashes}"/><text x="{}" y="{}" text-anchor="start">{name}</text>"#,
@@ -176,7 +186,7 @@ pub(crate) fn page(
         let samples: Vec<Sample> =
             (0..variants.len()).map(|variant| Sample::of(rows, variant, index)).collect();
         let metric = &METRICS[index];
-        let svg = plot(metric, variants, &samples)?;
+        let svg = plot(metric, variants, &samples, rows)?;
         let open = if chosen.contains(&index) { " open" } else { "" };
         Some(format!(
             "<details{open}><summary><code>{}</code> {}</summary>{svg}<p>{}</p>{}</details>\n",

@@ -13,9 +13,9 @@ use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
 use crate::observer::Measurements;
-use crate::outcome::{Outcome, Verdict};
+use crate::outcome::{Hit, Outcome, Verdict};
 use crate::runner::{RunError, Simulate};
-use crate::scenario::Override;
+use crate::scenario::{FaultKind, Model, Override};
 
 /// A measured column.
 pub(crate) struct Metric {
@@ -102,32 +102,63 @@ pub(crate) struct Row {
     pub command: String,
 }
 
-/// Returns the first reason to distrust the metrics of a run.
+/// Returns the reasons to distrust the metrics of a run.
 fn warning(request: &RunRequest, outcome: &Outcome, measurements: Option<&Measurements>) -> Option<String> {
     let Some(found) = measurements else {
         return Some(match outcome.verdict {
             Verdict::Fail => "not measured, because an oracle stopped the run".to_owned(),
             _ => {
-                "not measured, because the fault phase ended before the first leader; raise phases.safety_ms"
+                "not measured, because the fault phase ended before the cluster was ready; raise phases.safety_ms"
                     .to_owned()
             }
         });
     };
     let workload = &request.plan.configuration.workload;
-    if let Some(hit) = outcome.hits.iter().find(|hit| Duration::from_millis(hit.at_ms) < found.first_led) {
-        Some(format!("the fault {} fired before the first leader was elected; raise its at_ms", hit.fault))
-    } else if let Some(missed) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
-        Some(missed.message.clone())
-    } else if (1..=found.started).contains(&(workload.clients * workload.operations)) {
-        Some(
-            "the clients ran out of operations before the measured period ended; raise workload.operations"
-                .to_owned(),
-        )
-    } else {
-        found
-            .is_censored
-            .then(|| "an outage outlasted the measured period, so its length is a lower bound".to_owned())
+    // A random fault has no time to raise, and a change of the kind of client disturbs nothing.
+    let is_timed_fault = |id: &str| {
+        let fault = request.plan.faults.iter().find(|fault| fault.id == id);
+        let changes_client = |kind| {
+            matches!(kind, FaultKind::ClientGateway | FaultKind::ClientTransactions | FaultKind::ClientIdle)
+        };
+        fault.is_some_and(|fault| !fault.is_random() && !changes_client(fault.kind()))
+    };
+    let mut reasons = Vec::new();
+    let is_early =
+        |hit: &&Hit| Duration::from_millis(hit.at_ms) <= found.ready_at && is_timed_fault(&hit.fault);
+    if let Some(Hit { fault, .. }) = outcome.hits.iter().find(is_early) {
+        reasons.push(format!(
+            "the fault {fault} was due before the first leader or the first client; raise its at_ms"
+        ));
     }
+    if let Some(missed) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
+        reasons.push(missed.message.clone());
+    }
+    if (1..=found.most_started).contains(&workload.operations) {
+        reasons.push(
+            "a client ran out of operations before the measured period ended; raise workload.operations"
+                .to_owned(),
+        );
+    }
+    if found.is_censored {
+        reasons.push("an outage outlasted the measured period, so its length is a lower bound".to_owned());
+    }
+    (!reasons.is_empty()).then(|| reasons.join(". Also, "))
+}
+
+/// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
+fn settings_of(request: &RunRequest) -> Value {
+    let configuration = &request.plan.configuration;
+    let model = Model::of(&request.scenario_file, &request.scenario_text).unwrap_or_default();
+    let mut settings = serde_json::to_value(configuration).unwrap_or_default();
+    settings["cluster"]["election_timeout_max_ms"] =
+        model.election_timeout_ms(&configuration.cluster).1.into();
+    settings["phases"]["measure_from_ms"] = (model.measure_from.as_millis() as u64).into();
+    for fault in &request.plan.faults {
+        if let Some(index) = fault.index_in_scenario() {
+            settings["faults"][index.to_string()] = serde_json::to_value(fault).unwrap_or_default();
+        }
+    }
+    settings
 }
 
 /// The settings that differ between the runs of a sweep, or from its file.
@@ -139,11 +170,21 @@ impl Columns {
     pub fn of(variants: &[Variant]) -> Self {
         let (mut settings, mut keys) = (Vec::new(), BTreeSet::new());
         for variant in variants {
-            let written = Override::all_in(&variant.source.text.parse().unwrap_or_default());
+            let mut file: toml::Table = variant.source.text.parse().unwrap_or_default();
+            if let Some(toml::Value::Array(faults)) = file.remove("faults") {
+                let by_index =
+                    faults.into_iter().enumerate().map(|(index, fault)| (index.to_string(), fault));
+                file.insert("faults".to_owned(), toml::Value::Table(by_index.collect()));
+            }
+            let written = Override::all_in(&file);
             let is_sampled = |it: &&Override| {
-                it.path.len() == 2
-                    && SAMPLED_TABLES.contains(&it.path[0].as_str())
-                    && (it.value.is_array() || it.value.is_table())
+                let is_setting = match &it.path[..] {
+                    [table, _] => SAMPLED_TABLES.contains(&table.as_str()),
+                    [table, _, _] => table == "faults",
+                    _ => false,
+                };
+                let is_range = it.value.as_array().is_some_and(|ends| !ends.iter().any(toml::Value::is_str));
+                is_setting && (is_range || it.value.is_table())
             };
             let differing = variant.overrides.iter().chain(written.iter().filter(is_sampled));
             settings.extend(differing.filter(|it| keys.insert(it.path.clone())).cloned());
@@ -169,7 +210,7 @@ impl Columns {
         if outcome.verdict == Verdict::Fail {
             Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
         }
-        let sampled = serde_json::to_value(&request.plan.configuration).unwrap_or_default();
+        let sampled = settings_of(request);
         let written: Value = toml::from_str(&request.scenario_text).unwrap_or_default();
         let value_of = |setting: &Override| {
             let pointer: String = setting

@@ -45,6 +45,11 @@ fn latency_settings_add_up_to_the_latency_of_an_operation() {
     assert_within(&large, MEDIAN, 12.0..=14.1);
 }
 
+#[test]
+fn client_without_think_time_starts_an_operation_as_soon_as_one_ends() {
+    assert_within(&measure("workload.think_ms=0"), "throughput", 99.0..=100.0);
+}
+
 /// An exponential distribution has its median at 0.69 of its mean, and the sum of two has it at 1.68.
 #[test]
 fn jitter_settings_add_half_of_their_value_on_average() {
@@ -138,6 +143,17 @@ fn election_timeout_range_bounds_the_time_without_a_leader() {
     let single_elections: Vec<_> = all.iter().filter(|row| row["elections"] == 1).collect();
     assert!(single_elections.len() >= 6);
     single_elections.iter().for_each(|row| assert_within(row, "leaderless_ms", 150.0..=290.0));
+}
+
+/// Regression: the new owner never confirmed a shard's arrival, and the measured period was extended by the bootstrap.
+#[test]
+fn sharded_cluster_on_long_links_moves_a_shard_and_is_measured_until_safety_ms() {
+    let cluster =
+        "cluster={ ctrlers = 1, groups = 2, nodes = 3, election_timeout_ms = 2000, peer_silence_ms = 10000 }";
+    let phases = "phases={ measure_from_ms = 15000, safety_ms = 20000 }";
+    let moving = "faults=[{ at_ms = 16000, action = 'ops.move' }]";
+    let row = measure(&format!("{cluster}; {phases}; {moving}; network.latency_ms=120"));
+    assert_within(&row, "measured_ms", 5_000.0..=5_000.0);
 }
 
 /// Returns `metric` for each variant of a scenario in `scenarios/papers/`, under seed 0.

@@ -123,6 +123,31 @@ fn sweep_warns_of_metrics_that_would_mislead() {
 }
 
 #[test]
+fn sweep_warns_if_one_client_runs_out_and_marks_the_plot() {
+    let out = tempfile::tempdir().unwrap();
+    let settings = ["workload.clients=2", "network.links.c2.n1=100", "workload.operations=200"];
+    let overrides = settings.iter().flat_map(|setting| ["--set", setting]);
+    let rows = csv(out.path(), &Vec::from_iter([MEASURED, "--seeds", "0..1"].into_iter().chain(overrides)));
+    assert!(rows.contains("a client ran out"), "{rows}");
+    let svg = std::fs::read_to_string(out.path().join("throughput.svg")).unwrap();
+    assert!(svg.contains("warnings in 1 of 1 runs"));
+}
+
+#[test]
+fn sweep_rows_have_the_drawn_values_of_faults_and_the_defaults_of_other_variants() {
+    let out = tempfile::tempdir().unwrap();
+    let scenario = out.path().join("drawn.toml");
+    let fault = "[[faults]]\nat_ms = [2000, 2100]\naction = 'node.restart'\ntarget = 'n1'";
+    let variants =
+        "[[sweep.variants]]\nname = 'usual'\n[[sweep.variants]]\nset.cluster.election_timeout_max_ms = 400";
+    let measured = std::fs::read_to_string(checkout().join(MEASURED)).unwrap();
+    std::fs::write(&scenario, format!("{measured}\n{fault}\n{variants}")).unwrap();
+    let usual = rows(&[scenario.to_str().unwrap(), "--seeds", "0..1"]).remove(0);
+    assert!((2_000..=2_100).contains(&usual["faults.0.at_ms"].as_u64().unwrap()), "{usual}");
+    assert_eq!(usual["cluster.election_timeout_max_ms"], 600);
+}
+
+#[test]
 fn sweep_with_a_violation_fails_and_keeps_the_row() {
     let out = tempfile::tempdir().unwrap();
     let mutant = [

@@ -150,7 +150,10 @@ impl Clients {
             let list = usize::try_from(number - 1).ok().and_then(|place| lists.get(place));
             list.cloned().unwrap_or_default()
         };
-        Progress::new(own(&self.world.plan.operations), own(&self.world.plan.liveness_operations))
+        let plan = &self.world.plan;
+        let mut progress = Progress::new(own(&plan.operations), own(&plan.liveness_operations));
+        progress.thinks = plan.configuration.workload.think_ms > 0;
+        progress
     }
 
     /// Builds what a client's process needs. It is called inside the client's node, because its connections are tasks

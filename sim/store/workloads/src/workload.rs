@@ -32,6 +32,8 @@ pub struct Progress {
     safety: Mutex<VecDeque<Operation>>,
     /// Operations left for the time after that.
     liveness: Mutex<VecDeque<Operation>>,
+    /// Whether the client pauses between operations. The simulator's shortest sleep takes a millisecond.
+    pub(crate) thinks: bool,
     pub(crate) memory: Memory,
     pub(crate) gateway: Switch,
     pub(crate) api: super::api::Switch,
@@ -45,6 +47,7 @@ impl Progress {
         Self {
             safety: Mutex::new(safety.into()),
             liveness: Mutex::new(liveness.into()),
+            thinks: true,
             memory: Memory::default(),
             gateway: Switch::default(),
             api: Default::default(),
@@ -133,7 +136,9 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
 async fn worker(work: Arc<Work>) {
     while work.phases.now() == Phase::Safety {
         let Some(operation) = pop(&work.progress.safety) else { break };
-        madsim::time::sleep(Duration::from_millis(operation.think_ms)).await;
+        if work.progress.thinks {
+            madsim::time::sleep(Duration::from_millis(operation.think_ms)).await;
+        }
         if work.phases.now() == Phase::Safety {
             let _ = work.once(&operation).await;
         }
@@ -179,7 +184,7 @@ impl Work {
     /// Runs one operation. The error says why it was not acknowledged.
     async fn once(&self, operation: &Operation) -> Result<(), Statement> {
         self.net.gate_of(Party::Client(self.number)).await;
-        self.watcher.measured(self.execute(operation), Result::is_ok).await
+        self.watcher.measured(self.number, self.execute(operation), Result::is_ok).await
     }
 
     async fn execute(&self, operation: &Operation) -> Result<(), Statement> {

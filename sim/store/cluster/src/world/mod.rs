@@ -364,7 +364,9 @@ impl World {
     #[doc(hidden)]
     pub fn measure(&self) {
         let (net, disk) = (self.net.clone(), self.disk.clone());
-        self.watcher.measure(self.model.measure_from, move || Traffic {
+        let safety = Duration::from_millis(self.plan.configuration.phases.safety_ms);
+        let end = if self.plan.steps.is_empty() { safety } else { Duration::MAX };
+        self.watcher.measure(self.model.measure_from..end, move || Traffic {
             messages: net.counters().sent,
             bytes: net.sent_bytes(),
             fsyncs: disk.writes_so_far(),

@@ -53,6 +53,8 @@ pub(crate) struct NodeState {
     madsim_id: madsim::task::NodeId,
     /// The number of starts.
     incarnation: Arc<AtomicU64>,
+    /// The task that closes the sockets of its last process, if `network.reset_ms` delays that.
+    killing: Option<madsim::task::JoinHandle<()>>,
     is_up: bool,
     /// The fault that has ended the node and will start it again.
     pub owner: Option<String>,
@@ -171,6 +173,7 @@ impl World {
         let node = builder.init(move || start.clone().run()).build();
         lock(&self.machines).push(node.id());
         let state = NodeState {
+            killing: None,
             madsim_id: node.id(),
             incarnation,
             is_up: true,
@@ -381,15 +384,30 @@ impl World {
                 self.disk.torn_write(id);
             }
         }
-        self.handle.kill(madsim_id);
+        match self.model.reset.filter(|_| end == End::Process) {
+            Some(reset) => self.kill_after(id, madsim_id, reset),
+            None => self.handle.kill(madsim_id),
+        }
         self.supervisor().inspect(|supervisor| supervisor.process_ended(id));
         self.watcher.down(id);
         true
     }
 
+    /// Stops the tasks of a node now, and closes its sockets after `reset`. madsim ends the response of a peer's stream as soon as it
+    /// kills a node, whatever the simulated network says.
+    fn kill_after(&self, id: NodeId, madsim_id: madsim::task::NodeId, reset: Duration) {
+        self.handle.pause(madsim_id);
+        let handle = self.handle.clone();
+        let killing = self.spawn(async move {
+            madsim::time::sleep(reset).await;
+            handle.kill(madsim_id);
+        });
+        lock(&self.nodes).entry(id).and_modify(|node| node.killing = Some(killing));
+    }
+
     /// Starts a node. Returns false if it is not down.
     pub fn start(&self, id: NodeId) -> bool {
-        let madsim_id = {
+        let (madsim_id, killing) = {
             let mut nodes = lock(&self.nodes);
             let Some(node) = nodes.get_mut(&id).filter(|node| !node.is_up && !node.is_retired) else {
                 return false;
@@ -397,8 +415,12 @@ impl World {
             node.is_up = true;
             node.owner = None;
             node.met_at_start = self.disk.counters(id);
-            node.madsim_id
+            (node.madsim_id, node.killing.take())
         };
+        if let Some(killing) = killing {
+            killing.abort();
+            self.handle.kill(madsim_id);
+        }
         self.watcher.note(&places::name(id), "node.start", "");
         self.net.revive(Party::Node(id));
         self.handle.restart(madsim_id);

@@ -1,8 +1,10 @@
 //! Measures a run for a sweep. Measuring sets no timer and samples nothing, so it changes no run.
 //!
-//! The measured period begins when every group has had a leader, but not before `phases.measure_from_ms`, and ends with the fault phase.
+//! The measured period begins when the clients have started and every group has had a leader, but not before
+//! `phases.measure_from_ms`. It ends at `phases.safety_ms`, or with the last step of a script.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, Term};
@@ -43,10 +45,10 @@ pub struct Measurements {
     pub leader_changes: u64,
     /// The use of the network and the disks.
     pub traffic: Traffic,
-    /// The time since the start of the run at which every group had had a leader.
-    pub first_led: Duration,
-    /// The operations that clients have started, also before the period.
-    pub started: u64,
+    /// The time since the start of the run at which the clients had started and every group had had a leader.
+    pub ready_at: Duration,
+    /// The most operations that one client has started, also before the period.
+    pub most_started: u64,
     /// Whether the longest outage, or a time without a leader, still lasted at the end of the period.
     pub is_censored: bool,
 }
@@ -55,7 +57,11 @@ type Probe = Box<dyn Fn() -> Traffic + Send>;
 
 pub(super) struct Meter {
     probe: Probe,
-    earliest: Duration,
+    /// The earliest start and the latest end of the period.
+    window: Range<Duration>,
+    have_clients_started: bool,
+    /// The operations that each client has started.
+    started: BTreeMap<u64, u64>,
     /// The start of the period, and the counts at that time.
     start: Option<(Duration, Traffic)>,
     is_over: bool,
@@ -71,10 +77,12 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    fn new(groups: BTreeSet<Place>, earliest: Duration, probe: Probe) -> Self {
+    fn new(groups: BTreeSet<Place>, window: Range<Duration>, probe: Probe) -> Self {
         Self {
             probe,
-            earliest,
+            window,
+            have_clients_started: false,
+            started: BTreeMap::new(),
             start: None,
             is_over: false,
             terms: groups.iter().map(|group| (*group, Default::default())).collect(),
@@ -86,11 +94,15 @@ impl Meter {
         }
     }
 
-    /// Begins the period if it is due. Returns its start while it lasts. A node steps, or a client starts an operation, before it sends
-    /// or writes anything, so the counts have hardly changed since the period was due.
+    /// Begins or ends the period if that is due. Returns its start while it lasts. A node steps, or a client starts an operation, before
+    /// it sends or writes anything, so the counts have hardly changed since then.
     fn period(&mut self, now: Duration) -> Option<Duration> {
-        if self.start.is_none() && self.unled.is_empty() && now >= self.earliest {
-            self.start = Some((self.earliest.max(self.found.first_led), (self.probe)()));
+        if now > self.window.end && !self.is_over {
+            self.end(self.window.end);
+        }
+        let is_ready = self.have_clients_started && self.unled.is_empty();
+        if self.start.is_none() && is_ready && now >= self.window.start {
+            self.start = Some((self.window.start.max(self.found.ready_at), (self.probe)()));
         }
         self.start.filter(|_| !self.is_over).map(|(start, _)| start)
     }
@@ -113,13 +125,14 @@ impl Meter {
             *won = term;
             self.found.leader_changes += is_measured;
             if self.unled.remove(&Place::of(node)) {
-                self.found.first_led = now;
+                self.found.ready_at = now;
             }
         }
     }
 
     /// Notes the nodes' roles after a change.
     pub(super) fn see(&mut self, now: Duration, views: &BTreeMap<NodeId, NodeView>) {
+        self.period(now);
         let is_led =
             |group: &Place| views.iter().any(|(node, view)| view.is_leader && Place::of(*node) == *group);
         if self.terms.keys().all(is_led) {
@@ -131,9 +144,17 @@ impl Meter {
         }
     }
 
-    fn operation_started(&mut self, now: Duration) {
+    fn clients_started(&mut self, now: Duration) {
         self.period(now);
-        self.found.started += u64::from(!self.is_over);
+        self.have_clients_started = true;
+        self.found.ready_at = now;
+    }
+
+    fn operation_started(&mut self, client: u64, now: Duration) {
+        self.period(now);
+        let started = self.started.entry(client).or_default();
+        *started += u64::from(!self.is_over);
+        self.found.most_started = self.found.most_started.max(*started);
         self.pending += 1;
         self.waiting_since.get_or_insert(now);
     }
@@ -163,10 +184,11 @@ impl Meter {
         };
         let longest_finished = self.found.longest_outage;
         self.end_outage(now);
-        // Any operation is in flight for a while, so only a wait of twice the longest one counts as an open outage.
-        self.found.is_censored =
-            self.found.longest_outage > 2 * longest_finished || self.leaderless_since.is_some();
-
+        self.found.latencies.sort_unstable();
+        // Some operation is always in flight, so a wait counts as an open outage only if it is twice as long as a usual operation.
+        let usual = self.found.latencies.get(self.found.latencies.len() / 2).copied().unwrap_or_default();
+        let is_outage_open = self.found.longest_outage > longest_finished.max(2 * usual);
+        self.found.is_censored = is_outage_open || self.leaderless_since.is_some();
         let leaderless = self.elapsed(self.leaderless_since, now);
         let after = (self.probe)();
         self.found.leaderless += leaderless;
@@ -176,22 +198,27 @@ impl Meter {
             bytes: after.bytes - before.bytes,
             fsyncs: after.fsyncs - before.fsyncs,
         };
-        self.found.latencies.sort_unstable();
         self.is_over = true;
     }
 }
 
 #[doc(hidden)]
 impl Watcher {
-    /// Measures the run from `earliest` on. `probe` returns the counts since its start, and must not call the watcher.
-    pub fn measure(&self, earliest: Duration, probe: impl Fn() -> Traffic + Send + 'static) {
+    /// Measures the run within `window`. `probe` returns the counts since its start, and must not call the watcher.
+    pub fn measure(&self, window: Range<Duration>, probe: impl Fn() -> Traffic + Send + 'static) {
         let state = &mut *self.lock();
-        state.meter = Some(Meter::new(state.groups.keys().copied().collect(), earliest, Box::new(probe)));
+        state.meter = Some(Meter::new(state.groups.keys().copied().collect(), window, Box::new(probe)));
     }
 
-    /// Runs a client's `operation`, and measures it. `is_acknowledged` checks its result.
+    /// Notes that the cluster has been bootstrapped, and its clients start.
+    pub fn clients_started(&self) {
+        self.lock().meter.iter_mut().for_each(|meter| meter.clients_started(self.time.elapsed()));
+    }
+
+    /// Runs an `operation` of `client`, and measures it. `is_acknowledged` checks its result.
     pub async fn measured<T>(
         &self,
+        client: u64,
         operation: impl Future<Output = T>,
         is_acknowledged: fn(&T) -> bool,
     ) -> T {
@@ -204,7 +231,7 @@ impl Watcher {
             }
         }
         let mut pending = Pending(self, self.time.elapsed(), false);
-        self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(pending.1));
+        self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(client, pending.1));
         let result = operation.await;
         pending.2 = is_acknowledged(&result);
         result
@@ -219,7 +246,6 @@ impl Watcher {
     pub fn measurements(&self) -> Option<Measurements> {
         let state = self.lock();
         let meter = state.meter.as_ref()?;
-
         (!meter.found.duration.is_zero()).then(|| meter.found.clone())
     }
 }
@@ -228,19 +254,41 @@ impl Watcher {
 mod tests {
     use super::*;
 
+    fn meter_from_100_ms() -> Meter {
+        let window = Duration::from_millis(100)..Duration::from_secs(2);
+        let mut meter = Meter::new(BTreeSet::new(), window, Box::new(Traffic::default));
+        meter.clients_started(Duration::ZERO);
+        meter
+    }
+
+    #[test]
+    fn period_ends_with_its_window_and_censors_an_open_outage_after_a_finished_one() {
+        let at = Duration::from_millis;
+        let mut meter = meter_from_100_ms();
+        for (start, end) in [(100, 110), (110, 120), (120, 900)] {
+            meter.operation_started(1, at(start));
+            meter.operation_ended(at(start), at(end), true);
+        }
+        meter.operation_started(2, at(1_000));
+        meter.operation_ended(at(1_000), at(3_000), true);
+        meter.end(at(4_000));
+        let Measurements { duration, longest_outage, is_censored, most_started, .. } = meter.found;
+        assert_eq!((duration, longest_outage, is_censored, most_started), (at(1_900), at(1_000), true, 3));
+    }
+
     #[test]
     fn outage_spans_failed_operations_but_not_idle_time_and_is_clipped_to_the_period() {
         let at = Duration::from_millis;
-        let mut meter = Meter::new(BTreeSet::new(), at(100), Box::new(Traffic::default));
+        let mut meter = meter_from_100_ms();
         let mut operate = |start, end, is_acknowledged| {
-            meter.operation_started(at(start));
+            meter.operation_started(1, at(start));
             meter.operation_ended(at(start), at(end), is_acknowledged);
         };
         operate(0, 100, true);
         operate(900, 910, true);
         operate(1_000, 1_200, false);
         operate(1_210, 1_300, true);
-        meter.operation_started(at(1_400));
+        meter.operation_started(1, at(1_400));
         meter.end(at(1_450));
         let Measurements { duration, latencies, failed, longest_outage, .. } = meter.found;
         assert_eq!((duration, failed, longest_outage), (at(1_350), 1, at(300)));
@@ -250,8 +298,8 @@ mod tests {
     #[test]
     fn period_begins_on_time_without_any_event() {
         let at = Duration::from_millis;
-        let mut meter = Meter::new(BTreeSet::new(), at(100), Box::new(Traffic::default));
-        meter.operation_started(at(90));
+        let mut meter = meter_from_100_ms();
+        meter.operation_started(1, at(90));
         meter.end(at(500));
         let Measurements { duration, longest_outage, is_censored, .. } = meter.found;
         assert_eq!((duration, longest_outage, is_censored), (at(400), at(400), true));

@@ -143,7 +143,7 @@ section! {
         skew: f64 = 0.0, 0.0 => 4.0;
         /// The size of written values.
         value_bytes: u64 = 16, 1 => 1 << 20;
-        /// The mean pause before an operation.
+        /// The mean pause before an operation. Unless this is 0, each pause takes at least 1 ms.
         think_ms: u64 = 20, 0 => 60_000;
         /// Concurrent operations per client.
         pipeline: u64 = 1, 1 => 64;

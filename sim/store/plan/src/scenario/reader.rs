@@ -233,14 +233,15 @@ impl<'t> Section<'t> {
     ) -> Result<Option<Setting<T>>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(None) };
         // The model has the exact value. The bounds of the oracles use the whole number above it.
-        if FRACTIONAL.contains(&self.path_of(key).as_str())
-            && let Some(ms) = self.fraction(key, LATENCY_MS)?
-        {
+        let may_be_fraction = FRACTIONAL.contains(&self.path_of(key).as_str());
+        if may_be_fraction && let Some(ms) = self.fraction(key, LATENCY_MS)? {
             let whole =
                 DeValue::parse(&ms.ceil().to_string()).ok().and_then(|whole| T::read(whole.get_ref()));
             return Ok(whole.map(Setting::Fixed));
         }
-        let expected = format!("{}, a range [low, high] or {{ choices = [..] }}", T::KIND);
+        let kind = if may_be_fraction { "milliseconds without a unit" } else { T::KIND };
+        let whole = if may_be_fraction { " of whole numbers" } else { "" };
+        let expected = format!("{kind}, a range [low, high] or {{ choices = [..] }}{whole}");
         let one = |value: &Spanned<DeValue<'_>>| self.number(key, value, &bounds, &expected);
         let setting = match value.get_ref() {
             DeValue::Array(items) if items.len() == 2 => {

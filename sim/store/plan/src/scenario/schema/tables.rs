@@ -120,7 +120,7 @@ struct Network {
     /// The minimum one-way latency in milliseconds between two regions, nodes or clients, as in `east.west = 35`.
     #[schemars(schema_with = "any_table")]
     links: (),
-    /// The milliseconds until the peers of a killed process see their connections reset. Defaults to a random 1 to 50, with a mean of 5.
+    /// The milliseconds until the peers of a killed process see their connections reset. By default, nodes see it immediately, and clients after a random 1 to 50.
     #[schemars(schema_with = "number")]
     reset_ms: f64,
 }
@@ -167,7 +167,7 @@ struct Phases {
     settings: PhasesSettings,
     /// Which nodes of a group become healthy after the faults; defaults to all if the scenario has `steps`.
     heal: Heal,
-    /// The earliest start of a sweep's measurements. They also wait until each group has had a leader.
+    /// The earliest start of a sweep's measurements. They also wait until the clients have started and each group has had a leader.
     #[schemars(schema_with = "whole_number")]
     measure_from_ms: u64,
 }
