@@ -41,12 +41,17 @@ pub(super) async fn visit(
     let answering = groups.iter().zip(&asked).flat_map(|(at, asked)| {
         asked.iter().filter_map(move |(address, answer)| Some((at.group, *address, answer.as_ref().ok()?)))
     });
+    if let Some((group, address, _)) = answering.clone().find(|(.., status)| status.is_rolled_back()) {
+        let message = format!(
+            "{command} {group}: refused: {} is fenced, because a restored group serves one of its shards again. With --force, its data \
+             replaces the writes to that shard since the restore; see \"Restoring a sharded cluster\" in docs/operate/TROUBLESHOOTING.md",
+            written(address)
+        );
+        return Err(Failure::new(Code::Refused, message));
+    }
     let others = join_all(answering.map(|(group, address, status)| async move {
         let other = match other_service(group, status) {
             Some(other) => other,
-            None if status.is_rolled_back() => {
-                "fenced, because its data is from before a restore of the cluster, and needs an empty directory".to_owned()
-            }
             None => own.check(status, visitor.within, &visitor.around).await?.to_string(),
         };
         Some((group, address, other))

@@ -68,9 +68,7 @@ pub use follow::{Follow, Follower, adopt, follow};
 #[doc(hidden)]
 pub use live::{LIVE_START, SIZE_ONLY, decode_cursor, encode_cursor};
 #[doc(hidden)]
-#[doc(hidden)] // shared with the node
-pub use loss::leaving_copies;
-pub use loss::{Versions, disposable_copies, receiving_since};
+pub use loss::{Versions, disposable_copies, leaving_copies, receiving_since};
 #[doc(hidden)]
 pub use machine::OTHER_SHARD;
 pub use machine::{DELETE_BYTES_MAX, DELETE_PAIRS_MAX, ShardMachine, ShardReply};

@@ -20,9 +20,9 @@ pub(in crate::replica) fn notice(own: GroupIdentity, by: GroupIdentity) -> Strin
         Fence::OldCopy => "this node is fenced and does not serve: its data directory is an old copy, and another member has later entries. Stop the node \
                 and move the directory aside. Then start the node on its latest directory, or on an empty one to rejoin. If the other \
                 members are all learners, run `eraft data recover` on one of them instead of rejoining".to_owned(),
-        Fence::RolledBack => "this node is fenced and does not serve: the rest of its cluster was restored to a time before this group joined, and \
-            serves its shards again. Stop the group's nodes and keep their data directories, which have the later writes. To add the group \
-            again, start them on empty ones".to_owned(),
+        Fence::RolledBack => "this node is fenced and does not serve: the controllers were restored to a time before this group joined, and a \
+            restored group serves one of its shards again. Keep this data directory, which may have the only copy of other shards, and follow \
+            \"Restoring a sharded cluster\" in docs/operate/TROUBLESHOOTING.md".to_owned(),
         Fence::SecondCluster(by) => format!(
             "this node is fenced and does not serve: it bootstrapped group {own} on an empty data directory, but group {by} has a \
              member with its ID at its address. Stop the node and move the directory aside; it may hold writes that the other group \

@@ -67,7 +67,7 @@ pub(super) fn fenced(group: &RaftGroup<'_>) -> Option<Finding> {
         let why = if status.is_second_cluster() {
             "a member has started on an empty or old data directory, on which it would be a second cluster"
         } else if status.is_rolled_back() {
-            "the group has data from after the snapshots that the other groups were restored from"
+            "the group has data from after the snapshots that the controllers and another group were restored from"
         } else {
             continue;
         };

@@ -41,6 +41,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
         all.extend(cluster.migrations(id, group, leader));
         all.extend(cluster.old_copies(id, leader));
         all.extend(cluster.missing(id, leader));
+        all.extend(handed_over_by_lost_config(config, id, leader));
         if group.has_left && leader.shards.is_empty() && !cluster.waits_for(id) {
             let what = format!("group {id} has left and holds no shards");
             all.push(Finding::new(Advice, "left", what, "the cluster no longer needs it", "stop its nodes"));
@@ -56,6 +57,25 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
         }
     }
     all
+}
+
+/// Reports shards that the controllers assign to group `id`, which has given them away by a config that the controllers lack.
+fn handed_over_by_lost_config(config: &Config, id: GroupId, leader: &Status) -> Option<Finding> {
+    let is_served = |shard: &ShardId| {
+        let mut tenures = leader.shards.iter().filter(|held| held.shard == shard.0);
+        tenures.any(|held| ["Serving", "GCing", "Leaving"].contains(&held.state.as_str()))
+    };
+    let unserved: BTreeSet<ShardId> = config.shards_of(id).filter(|shard| !is_served(shard)).collect();
+    (leader.config > config.num.0 && !unserved.is_empty()).then(|| {
+        let what = format!("group {id} does not serve these of its shards: {}", ranges(unserved));
+        let why = format!(
+            "it has handed them over by config {}, and the controllers have lost the configs after {}",
+            leader.config, config.num
+        );
+        let remedy = "repeat the lost changes; see docs/operate/TROUBLESHOOTING.md#recovered-controllers";
+        Finding::new(Critical, "config", what, why, remedy)
+            .if_lasting(format!("{id} {} {}", leader.config, config.num))
+    })
 }
 
 /// The reason why a tenure has not reached a final state.

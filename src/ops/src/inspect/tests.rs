@@ -367,6 +367,18 @@ fn inspect_shows_only_the_migration_notices_of_a_group_that_has_left() {
 }
 
 #[test]
+fn shard_that_was_handed_over_by_a_lost_config_is_critical() {
+    let ahead = sharded(|group, _, status| {
+        if let Some(status) = status.as_mut().filter(|_| group == 101) {
+            status.config += 1;
+            status.shards.clear();
+        }
+    });
+    let finding = check(&ahead).into_iter().find(|finding| finding.check == "config").unwrap();
+    assert!(finding.what.starts_with("group 101 does not serve") && finding.severity == Severity::Critical);
+}
+
+#[test]
 fn shards_on_disks_that_are_older_than_they_were_are_found() {
     for there in [vec![], vec!["Deleting"]] {
         let lost = check(&states(&there, &["Pulling"])).into_iter().find(|finding| finding.check == "lost");

@@ -110,7 +110,7 @@ impl Worker {
         let words = format!(
             "group {} had reached config {reached}, but its data is older: it was restored from an older copy \
              or recovered from a lagging member. Later writes to its shards are lost, except in shards that \
-             it had already handed over",
+             it had already handed over. This notice ends with the next change of leader",
             self.group
         );
         self.tell(|topic| *topic == Topic::Older, [(Topic::Older, words)].into());

@@ -59,10 +59,10 @@ impl Worker {
     /// Stops serving the copies whose next owners already have the shards, and deletes the disposable ones. Never returns.
     ///
     /// It polls even if the group knows of no loss, because a group on old disks cannot know. A poll reads one small record per shard.
+    /// The first one is immediate, because writes to such a copy are lost.
     pub(super) async fn delete_obsolete_copies(&self) {
         let data_lost = self.data_lost;
         loop {
-            self.surroundings.clock.sleep(Duration::from_millis(self.options.config_poll_ms.max(100))).await;
             let copies = self
                 .handle
                 .inspect(move |view| Ok((disposable_copies(view, data_lost)?, leaving_copies(view)?)));
@@ -75,6 +75,7 @@ impl Worker {
             }
             // The next round repeats what has failed.
             join_all(by_owner.into_iter().map(|(owner, copies)| self.end_received(owner, copies))).await;
+            self.surroundings.clock.sleep(Duration::from_millis(self.options.config_poll_ms.max(100))).await;
         }
     }
 
