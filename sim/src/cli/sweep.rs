@@ -41,7 +41,7 @@ struct Varied(Vec<Override>);
     after_help = "Writes rows.csv, rows.jsonl, index.html and an SVG file for each metric to --out. The column `command` \
                         replays a row. With `explain` instead of `run`, and --html FILE, it draws the row's timeline.\n\nExamples:\n  \
                         cargo sim sweep scenarios/papers/raft_figure16.toml\n  \
-                        cargo sim sweep scenarios/papers/slow_disk.toml --vary cluster.nodes=3,5 --vary faults.0.factor=10,100\n  \
+                        cargo sim sweep scenarios/papers/slow_disk.toml --vary cluster.nodes=3,5 --vary workload.clients=1,8\n  \
                         cargo sim sweep my.toml --seeds 0..1000 --shard 1/2 --out all   # then 2/2, then --resume without --shard"
 )]
 pub(super) struct Arguments {

@@ -126,7 +126,11 @@ impl Experiment {
                     "the variant `{name}` sets {key} twice; set it in only one of the file's variants, --set and --vary"
                 ));
             }
-            variants.push(Variant { name, source: source.with(&overrides)?, overrides });
+            let source = source.with(&overrides).map_err(|why| match self.variants.is_empty() {
+                true => why,
+                false => format!("the variant `{name}`: {why}"),
+            })?;
+            variants.push(Variant { name, source, overrides });
         }
         Ok(variants)
     }

@@ -22,6 +22,8 @@ const TOP: f64 = 16.0;
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 300.0;
 const LEGEND_ROW: f64 = 18.0;
+/// More than the mean width of the legend's characters.
+const CHARACTER_WIDTH: f64 = 7.5;
 /// A curve has at most this many steps, so that the page does not grow with the number of runs.
 const STEPS_MAX: usize = 500;
 /// Values that span more than this factor get a logarithmic axis.
@@ -65,6 +67,16 @@ impl Axis {
     }
 }
 
+/// The legend's text for a variant. An SVG file is used without the page, and must not show a run that was cut off as an ordinary one.
+fn label(variant: &Variant, number: usize, rows: &[Row]) -> String {
+    let name = eraft::untrusted::escaped(&variant.name);
+    let runs = || rows.iter().filter(|row| row.variant == number);
+    match runs().filter(|row| row.warning.is_some()).count() {
+        0 => name.to_string(),
+        warned => format!("{name} (warnings in {warned} of {} runs)", runs().count()),
+    }
+}
+
 /// A standalone SVG file with one curve for each variant. Returns `None` if no run has a value.
 pub(crate) fn plot(
     metric: &Metric,
@@ -78,7 +90,10 @@ pub(crate) fn plot(
     let axis = Axis::covering(lowest_positive, values().reduce(f64::max)?, are_whole);
     let right = LEFT + WIDTH;
     let bottom = TOP + HEIGHT;
-    let width = right + 32.0;
+    let labels: Vec<String> =
+        variants.iter().enumerate().map(|(number, it)| label(it, number, rows)).collect();
+    let longest_label = labels.iter().map(|label| label.chars().count()).max().unwrap_or_default();
+    let width = (right + 32.0).max(LEFT + 40.0 + CHARACTER_WIDTH * longest_label as f64);
     let height = bottom + 56.0 + LEGEND_ROW * variants.len() as f64;
     let about = escape(metric.about);
     let mut svg = format!(
@@ -109,7 +124,7 @@ pub(crate) fn plot(
         r#"<text transform="translate(16 {}) rotate(-90)">runs with at most this value</text>"#,
         TOP + HEIGHT / 2.0
     );
-    for (number, (variant, Sample(values))) in variants.iter().zip(samples).enumerate() {
+    for (number, (label, Sample(values))) in labels.iter().zip(samples).enumerate() {
         let color = COLORS[number % COLORS.len()];
         let dashes = DASHES[number % DASHES.len()];
         let y = bottom + 58.0 + LEGEND_ROW * number as f64;
@@ -126,12 +141,7 @@ pub(crate) fn plot(
                 bottom - HEIGHT * count as f64 / values.len() as f64
             );
         }
-        let mut name = escape(&eraft::untrusted::escaped(&variant.name));
-        // The file is used without the page, and must not show a run that was cut off as an ordinary one.
-        let runs = || rows.iter().filter(|row| row.variant == number);
-        if let warned @ 1.. = runs().filter(|row| row.warning.is_some()).count() {
-            let _ = write!(name, " (warnings in {warned} of {} runs)", runs().count());
-        }
+        let name = escape(label);
         let _ = write!(
             svg,
             r#"<path d="{path}" fill="none" stroke="{color}" stroke-width="2" stroke-dasharray="{dashes}"/><text x="{}" y="{}" text-anchor="start">{name}</text>"#,

@@ -13,7 +13,7 @@ use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
 use crate::observer::Measurements;
-use crate::outcome::{Hit, Outcome, Verdict};
+use crate::outcome::{Outcome, Verdict};
 use crate::runner::{RunError, Simulate};
 use crate::scenario::{FaultKind, Model, Override};
 
@@ -102,6 +102,14 @@ pub(crate) struct Row {
     pub command: String,
 }
 
+/// The faults that replace the ordinary client with one that is made to test an interface.
+const TESTING_CLIENTS: [FaultKind; 4] = [
+    FaultKind::ClientApi,
+    FaultKind::ClientApplication,
+    FaultKind::ClientGateway,
+    FaultKind::ClientTransactions,
+];
+
 /// Returns the reasons to distrust the metrics of a run.
 fn warning(request: &RunRequest, outcome: &Outcome, measurements: Option<&Measurements>) -> Option<String> {
     let Some(found) = measurements else {
@@ -114,20 +122,26 @@ fn warning(request: &RunRequest, outcome: &Outcome, measurements: Option<&Measur
         });
     };
     let workload = &request.plan.configuration.workload;
-    // A random fault has no time to raise, and a change of the kind of client disturbs nothing.
-    let is_timed_fault = |id: &str| {
-        let fault = request.plan.faults.iter().find(|fault| fault.id == id);
-        let changes_client = |kind| {
-            matches!(kind, FaultKind::ClientGateway | FaultKind::ClientTransactions | FaultKind::ClientIdle)
-        };
-        fault.is_some_and(|fault| !fault.is_random() && !changes_client(fault.kind()))
-    };
+    let fired = outcome
+        .hits
+        .iter()
+        .filter_map(|hit| Some((hit, request.plan.faults.iter().find(|it| it.id == hit.fault)?)));
+    let (of_clients, others): (Vec<_>, Vec<_>) =
+        fired.partition(|(_, fault)| TESTING_CLIENTS.contains(&fault.kind()));
     let mut reasons = Vec::new();
-    let is_early =
-        |hit: &&Hit| Duration::from_millis(hit.at_ms) <= found.ready_at && is_timed_fault(&hit.fault);
-    if let Some(Hit { fault, .. }) = outcome.hits.iter().find(is_early) {
+    if let Some((_, fault)) = of_clients.first() {
         reasons.push(format!(
-            "the fault {fault} was due before the first leader or the first client; raise its at_ms"
+            "the clients of {} misbehave on purpose, and not all of their requests are measured",
+            fault.kind().id()
+        ));
+    }
+    // A random fault has no time to raise.
+    let mut timed =
+        others.iter().filter(|(_, fault)| !fault.is_random() && fault.kind() != FaultKind::ClientIdle);
+    if let Some((_, fault)) = timed.find(|(hit, _)| Duration::from_millis(hit.at_ms) <= found.ready_at) {
+        reasons.push(format!(
+            "the fault {} was due before the first leader or the first acknowledgement; raise its at_ms",
+            fault.id
         ));
     }
     if let Some(missed) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
@@ -140,7 +154,10 @@ fn warning(request: &RunRequest, outcome: &Outcome, measurements: Option<&Measur
         );
     }
     if found.is_censored {
-        reasons.push("an outage outlasted the measured period, so its length is a lower bound".to_owned());
+        reasons.push(
+            "an outage or an operation outlasted the measured period, so its length is a lower bound"
+                .to_owned(),
+        );
     }
     (!reasons.is_empty()).then(|| reasons.join(". Also, "))
 }

@@ -89,7 +89,6 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     });
     let configuration = world.plan.configuration.clone();
     run.operators.bootstrap().await;
-    world.watcher.clients_started();
     run.clients.start_clients();
     let idle_client = run.clients.start_idle_client().await;
     let operators = run.operators.start_operators();

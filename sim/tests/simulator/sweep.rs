@@ -113,13 +113,18 @@ fn sweep_warns_of_metrics_that_would_mislead() {
     for (setting, expected) in [
         ("workload.operations=10".to_owned(), "ran out of operations"),
         (fault("action = 'node.restart', at_ms = 0"), "before the first leader"),
+        ("faults=[{ action = 'client.gateway', at_ms = 0 }]".to_owned(), "misbehave on purpose"),
         (fault("action = 'node.crash', at_ms = 2000"), "a lower bound"),
         (fault("action = 'net.loss', at_ms = 2000, duration_ms = 9, rate = 0.0"), "never delivered"),
     ] {
         let row = rows(&[MEASURED, "--seeds", "0..1", "--set", &setting]).remove(0);
         assert!(row["warning"].as_str().is_some_and(|warning| warning.contains(expected)), "{row}");
     }
-    assert_eq!(rows(&[MEASURED, "--seeds", "0..1"])[0]["warning"], Value::Null);
+    let pause = "faults=[{ action = 'client.pause', target = 'c1', at_ms = 2000, duration_ms = 300 }]";
+    let settings = ["--set", pause, "--set", "workload.think_ms=0"];
+    for row in rows(&[&[MEASURED, "--seeds", "0..3"][..], &settings].concat()) {
+        assert_eq!(row["warning"], Value::Null);
+    }
 }
 
 #[test]

@@ -129,7 +129,12 @@ impl State {
         let now = self.time.elapsed();
         let Some(route) = self.wires.get(id).map(|wire| wire.route) else { return };
         let unreachable = self.death(route.to).is_some();
-        let receiver_paused = self.is_paused(route.to);
+        // A client that waits for this reply does nothing else that would meet its pause.
+        let receiver_paused = if matches!(route.to, Party::Client(_)) {
+            self.meets_pause(route.to)
+        } else {
+            self.is_paused(route.to)
+        };
         let Some(wire) = self.wires.get_mut(id) else { return };
         let link = &mut self.links[wire.link];
         link.messages += 1;

@@ -366,7 +366,8 @@ impl World {
         let (net, disk) = (self.net.clone(), self.disk.clone());
         let safety = Duration::from_millis(self.plan.configuration.phases.safety_ms);
         let end = if self.plan.steps.is_empty() { safety } else { Duration::MAX };
-        self.watcher.measure(self.model.measure_from..end, move || Traffic {
+        let has_clients = self.plan.operations.iter().any(|operations| !operations.is_empty());
+        self.watcher.measure(self.model.measure_from..end, has_clients, move || Traffic {
             messages: net.counters().sent,
             bytes: net.sent_bytes(),
             fsyncs: disk.writes_so_far(),

@@ -1,6 +1,6 @@
 //! Measures a run for a sweep. Measuring sets no timer and samples nothing, so it changes no run.
 //!
-//! The measured period begins when the clients have started and every group has had a leader, but not before
+//! The measured period begins when every group has had a leader and a client has had an acknowledgement, but not before
 //! `phases.measure_from_ms`. It ends at `phases.safety_ms`, or with the last step of a script.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub struct Traffic {
 pub struct Measurements {
     /// The length of the period.
     pub duration: Duration,
-    /// The latencies of the operations that were acknowledged, in ascending order.
+    /// The latencies of the operations that were acknowledged in the period, in ascending order.
     pub latencies: Vec<Duration>,
     /// The operations that ended without an acknowledgement.
     pub failed: u64,
@@ -45,12 +45,20 @@ pub struct Measurements {
     pub leader_changes: u64,
     /// The use of the network and the disks.
     pub traffic: Traffic,
-    /// The time since the start of the run at which the clients had started and every group had had a leader.
+    /// The time since the start of the run at which every group had had a leader, and any client an acknowledgement.
     pub ready_at: Duration,
     /// The most operations that one client has started, also before the period.
     pub most_started: u64,
-    /// Whether the longest outage, or a time without a leader, still lasted at the end of the period.
+    /// Whether the longest outage, the longest operation or a time without a leader still lasted at the end of the period.
     pub is_censored: bool,
+}
+
+/// How an operation has ended. A client that crashes abandons it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Acknowledged,
+    Failed,
+    Abandoned,
 }
 
 type Probe = Box<dyn Fn() -> Traffic + Send>;
@@ -59,7 +67,8 @@ pub(super) struct Meter {
     probe: Probe,
     /// The earliest start and the latest end of the period.
     window: Range<Duration>,
-    have_clients_started: bool,
+    /// Whether clients still wait for their first acknowledgement. They may be backing off from the bootstrap.
+    awaits_clients: bool,
     /// The operations that each client has started.
     started: BTreeMap<u64, u64>,
     /// The start of the period, and the counts at that time.
@@ -70,25 +79,26 @@ pub(super) struct Meter {
     leaderless_since: Option<Duration>,
     /// The latest term of each group with a candidate, and with a leader.
     terms: BTreeMap<Place, (Term, Term)>,
-    pending: u64,
+    /// The starts of the operations in flight.
+    pending: Vec<Duration>,
     /// The time since which clients have waited without an acknowledgement.
     waiting_since: Option<Duration>,
     found: Measurements,
 }
 
 impl Meter {
-    fn new(groups: BTreeSet<Place>, window: Range<Duration>, probe: Probe) -> Self {
+    fn new(groups: BTreeSet<Place>, window: Range<Duration>, has_clients: bool, probe: Probe) -> Self {
         Self {
             probe,
             window,
-            have_clients_started: false,
+            awaits_clients: has_clients,
             started: BTreeMap::new(),
             start: None,
             is_over: false,
             terms: groups.iter().map(|group| (*group, Default::default())).collect(),
             unled: groups,
             leaderless_since: None,
-            pending: 0,
+            pending: Vec::new(),
             waiting_since: None,
             found: Measurements::default(),
         }
@@ -100,7 +110,7 @@ impl Meter {
         if now > self.window.end && !self.is_over {
             self.end(self.window.end);
         }
-        let is_ready = self.have_clients_started && self.unled.is_empty();
+        let is_ready = !self.awaits_clients && self.unled.is_empty();
         if self.start.is_none() && is_ready && now >= self.window.start {
             self.start = Some((self.window.start.max(self.found.ready_at), (self.probe)()));
         }
@@ -144,31 +154,39 @@ impl Meter {
         }
     }
 
-    fn clients_started(&mut self, now: Duration) {
-        self.period(now);
-        self.have_clients_started = true;
-        self.found.ready_at = now;
-    }
-
     fn operation_started(&mut self, client: u64, now: Duration) {
         self.period(now);
         let started = self.started.entry(client).or_default();
         *started += u64::from(!self.is_over);
         self.found.most_started = self.found.most_started.max(*started);
-        self.pending += 1;
+        self.pending.push(now);
         self.waiting_since.get_or_insert(now);
     }
 
-    fn operation_ended(&mut self, started: Duration, now: Duration, is_acknowledged: bool) {
-        self.pending -= 1;
-        let is_measured = self.period(now).is_some_and(|start| started >= start);
-        if !is_acknowledged {
-            self.found.failed += u64::from(is_measured);
-            return;
+    /// An operation counts at its end, so that neither edge of the period lowers the throughput, and a fault at its start hides no latency.
+    fn operation_ended(&mut self, started: Duration, now: Duration, ending: Ending) {
+        let is_measured = self.period(now).is_some() && started >= self.found.ready_at;
+        if let Some(place) = self.pending.iter().position(|it| *it == started) {
+            self.pending.swap_remove(place);
         }
-        self.end_outage(now);
-        self.waiting_since = (self.pending > 0).then_some(now);
-        self.found.latencies.extend(is_measured.then(|| now - started));
+        let next_wait = (!self.pending.is_empty()).then_some(now);
+        match ending {
+            Ending::Acknowledged => {
+                self.end_outage(now);
+                self.waiting_since = next_wait;
+                self.found.latencies.extend(is_measured.then(|| now - started));
+                if std::mem::take(&mut self.awaits_clients) {
+                    self.found.ready_at = now;
+                }
+            }
+            // Nobody waits while the only busy client is down.
+            Ending::Abandoned if next_wait.is_none() => {
+                self.end_outage(now);
+                self.waiting_since = None;
+            }
+            Ending::Abandoned | Ending::Failed => {}
+        }
+        self.found.failed += u64::from(is_measured && ending != Ending::Acknowledged);
     }
 
     fn end_outage(&mut self, now: Duration) {
@@ -188,7 +206,9 @@ impl Meter {
         // Some operation is always in flight, so a wait counts as an open outage only if it is twice as long as a usual operation.
         let usual = self.found.latencies.get(self.found.latencies.len() / 2).copied().unwrap_or_default();
         let is_outage_open = self.found.longest_outage > longest_finished.max(2 * usual);
-        self.found.is_censored = is_outage_open || self.leaderless_since.is_some();
+        let longest = self.found.latencies.last().copied().unwrap_or_default();
+        let is_operation_open = self.pending.iter().any(|started| now - *started > 2 * longest);
+        self.found.is_censored = is_outage_open || is_operation_open || self.leaderless_since.is_some();
         let leaderless = self.elapsed(self.leaderless_since, now);
         let after = (self.probe)();
         self.found.leaderless += leaderless;
@@ -205,14 +225,15 @@ impl Meter {
 #[doc(hidden)]
 impl Watcher {
     /// Measures the run within `window`. `probe` returns the counts since its start, and must not call the watcher.
-    pub fn measure(&self, window: Range<Duration>, probe: impl Fn() -> Traffic + Send + 'static) {
+    pub fn measure(
+        &self,
+        window: Range<Duration>,
+        has_clients: bool,
+        probe: impl Fn() -> Traffic + Send + 'static,
+    ) {
         let state = &mut *self.lock();
-        state.meter = Some(Meter::new(state.groups.keys().copied().collect(), window, Box::new(probe)));
-    }
-
-    /// Notes that the cluster has been bootstrapped, and its clients start.
-    pub fn clients_started(&self) {
-        self.lock().meter.iter_mut().for_each(|meter| meter.clients_started(self.time.elapsed()));
+        state.meter =
+            Some(Meter::new(state.groups.keys().copied().collect(), window, has_clients, Box::new(probe)));
     }
 
     /// Runs an `operation` of `client`, and measures it. `is_acknowledged` checks its result.
@@ -223,17 +244,17 @@ impl Watcher {
         is_acknowledged: fn(&T) -> bool,
     ) -> T {
         /// Counts an operation as failed if its client crashes.
-        struct Pending<'a>(&'a Watcher, Duration, bool);
+        struct Pending<'a>(&'a Watcher, Duration, Ending);
         impl Drop for Pending<'_> {
             fn drop(&mut self) {
                 let now = self.0.time.elapsed();
                 self.0.lock().meter.iter_mut().for_each(|meter| meter.operation_ended(self.1, now, self.2));
             }
         }
-        let mut pending = Pending(self, self.time.elapsed(), false);
+        let mut pending = Pending(self, self.time.elapsed(), Ending::Abandoned);
         self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(client, pending.1));
         let result = operation.await;
-        pending.2 = is_acknowledged(&result);
+        pending.2 = if is_acknowledged(&result) { Ending::Acknowledged } else { Ending::Failed };
         result
     }
 
@@ -252,56 +273,70 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use super::Ending::{Abandoned, Acknowledged, Failed};
     use super::*;
 
-    fn meter_from_100_ms() -> Meter {
-        let window = Duration::from_millis(100)..Duration::from_secs(2);
-        let mut meter = Meter::new(BTreeSet::new(), window, Box::new(Traffic::default));
-        meter.clients_started(Duration::ZERO);
-        meter
+    fn at(ms: u64) -> Duration {
+        Duration::from_millis(ms)
     }
 
-    #[test]
-    fn period_ends_with_its_window_and_censors_an_open_outage_after_a_finished_one() {
-        let at = Duration::from_millis;
-        let mut meter = meter_from_100_ms();
-        for (start, end) in [(100, 110), (110, 120), (120, 900)] {
-            meter.operation_started(1, at(start));
-            meter.operation_ended(at(start), at(end), true);
+    /// Measures from 100 to 2,000 ms. One client runs the `finished` operations, and another starts one at `open`.
+    fn measure(finished: &[(u64, u64, Ending)], open: Option<u64>) -> Measurements {
+        let mut meter = Meter::new(BTreeSet::new(), at(100)..at(2_000), true, Box::new(Traffic::default));
+        let mut open = open;
+        for (start, end, ending) in finished {
+            open.take_if(|open| *open <= *start).inspect(|open| meter.operation_started(2, at(*open)));
+            meter.operation_started(1, at(*start));
+            meter.operation_ended(at(*start), at(*end), *ending);
         }
-        meter.operation_started(2, at(1_000));
-        meter.operation_ended(at(1_000), at(3_000), true);
+        open.inspect(|open| meter.operation_started(2, at(*open)));
         meter.end(at(4_000));
-        let Measurements { duration, longest_outage, is_censored, most_started, .. } = meter.found;
-        assert_eq!((duration, longest_outage, is_censored, most_started), (at(1_900), at(1_000), true, 3));
+        meter.found
     }
 
     #[test]
-    fn outage_spans_failed_operations_but_not_idle_time_and_is_clipped_to_the_period() {
-        let at = Duration::from_millis;
-        let mut meter = meter_from_100_ms();
-        let mut operate = |start, end, is_acknowledged| {
-            meter.operation_started(1, at(start));
-            meter.operation_ended(at(start), at(end), is_acknowledged);
-        };
-        operate(0, 100, true);
-        operate(900, 910, true);
-        operate(1_000, 1_200, false);
-        operate(1_210, 1_300, true);
-        meter.operation_started(1, at(1_400));
-        meter.end(at(1_450));
-        let Measurements { duration, latencies, failed, longest_outage, .. } = meter.found;
-        assert_eq!((duration, failed, longest_outage), (at(1_350), 1, at(300)));
+    fn outage_spans_failed_operations_but_not_idle_time_or_a_crashed_client() {
+        let operations = [
+            (0, 10, Acknowledged),
+            (200, 210, Abandoned),
+            (900, 910, Acknowledged),
+            (1_000, 1_200, Failed),
+            (1_210, 1_300, Acknowledged),
+        ];
+        let Measurements { duration, latencies, failed, longest_outage, is_censored, .. } =
+            measure(&operations, None);
+        assert_eq!((duration, failed, longest_outage, is_censored), (at(1_900), 2, at(300), false));
         assert_eq!(latencies, [at(10), at(90)]);
     }
 
     #[test]
-    fn period_begins_on_time_without_any_event() {
-        let at = Duration::from_millis;
-        let mut meter = meter_from_100_ms();
-        meter.operation_started(1, at(90));
-        meter.end(at(500));
-        let Measurements { duration, longest_outage, is_censored, .. } = meter.found;
-        assert_eq!((duration, longest_outage, is_censored), (at(400), at(400), true));
+    fn operation_counts_in_the_period_in_which_it_ends() {
+        let operations = [(0, 10, Acknowledged), (90, 600, Acknowledged), (1_990, 2_010, Acknowledged)];
+        assert_eq!(measure(&operations, None).latencies, [at(510)]);
+    }
+
+    #[test]
+    fn period_begins_with_the_first_acknowledgement() {
+        let found = measure(&[(0, 400, Acknowledged), (400, 410, Acknowledged)], None);
+        assert_eq!((found.duration, found.longest_outage), (at(1_600), at(10)));
+    }
+
+    #[test]
+    fn open_outage_after_a_finished_one_is_censored() {
+        let operations = [
+            (0, 10, Acknowledged),
+            (100, 110, Acknowledged),
+            (110, 120, Acknowledged),
+            (120, 900, Acknowledged),
+        ];
+        let Measurements { longest_outage, is_censored, most_started, .. } =
+            measure(&operations, Some(1_000));
+        assert_eq!((longest_outage, is_censored, most_started), (at(1_000), true, 4));
+    }
+
+    #[test]
+    fn operation_that_never_ends_is_censored_while_others_succeed() {
+        let steady: Vec<_> = (0..200).map(|number| (10 * number, 10 * number + 10, Acknowledged)).collect();
+        assert!(measure(&steady, Some(500)).is_censored && !measure(&steady, Some(1_990)).is_censored);
     }
 }

@@ -167,7 +167,7 @@ struct Phases {
     settings: PhasesSettings,
     /// Which nodes of a group become healthy after the faults; defaults to all if the scenario has `steps`.
     heal: Heal,
-    /// The earliest start of a sweep's measurements. They also wait until the clients have started and each group has had a leader.
+    /// The earliest start of a sweep's measurements. They also wait until each group has had a leader, and a client an acknowledgement.
     #[schemars(schema_with = "whole_number")]
     measure_from_ms: u64,
 }
