@@ -192,6 +192,12 @@ pub(super) fn facts(
         facts.push(("determinism", format!("{checked} seeds run twice, {differ} with different digests")));
     }
     facts.push(("states", summary.coverage.counts()));
+    if statistics.layers.is_some() {
+        facts.push((
+            "left out",
+            "LevelDB, TCP, TLS and the commands; `make fuzz-production` covers them".to_owned(),
+        ));
+    }
     if details {
         facts.extend(unreached(&summary.coverage).map(|state| ("never reached", state)));
     }

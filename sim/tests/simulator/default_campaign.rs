@@ -71,6 +71,7 @@ fn default_campaign_has_the_same_runs_when_it_is_split_and_resumed() {
     let summary = shell(&home, "eraft-sim merge parts --details --junit all.xml", 0);
     assert_eq!(rows(&summary, "runs"), ["12 (12 pass)"]);
     assert!(rows(&summary, "raft_scheduler")[0].contains("elections"), "{summary}");
+    assert!(rows(&summary, "left out")[0].contains("make fuzz-production"), "{summary}");
     assert!(rows(&summary, "not run")[0].contains("shard_combined"), "{summary}");
     assert!(std::fs::read_to_string(home.path().join("all.xml")).unwrap().contains("<skipped"));
 }
