@@ -113,7 +113,10 @@ fn sweep_warns_of_metrics_that_would_mislead() {
     for (setting, expected) in [
         ("workload.operations=10".to_owned(), "ran out of operations"),
         (fault("action = 'node.restart', at_ms = 0"), "before the first leader"),
-        ("faults=[{ action = 'client.gateway', at_ms = 0 }]".to_owned(), "misbehave on purpose"),
+        (
+            "faults=[{ action = 'client.gateway', target = 'c1', at_ms = 0 }]".to_owned(),
+            "misbehave on purpose",
+        ),
         (fault("action = 'node.crash', at_ms = 2000"), "a lower bound"),
         (fault("action = 'net.loss', at_ms = 2000, duration_ms = 9, rate = 0.0"), "never delivered"),
     ] {
