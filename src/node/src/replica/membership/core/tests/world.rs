@@ -433,7 +433,13 @@ impl World {
         let listed = core.identity.nodes.get(&peer).copied();
         let mut address = core.way_to(peer, listed.or(one_dialable(recorded))?);
         let hello = core.hello_to_member(peer);
-        if Some(address) != listed && matches!(self.decide(from, Input::Dial(address)), Decision::Reject(_)) {
+        if Some(address) != listed
+            && let Decision::Reject(reason) = self.decide(from, Input::Dial(address))
+        {
+            // Without a listed address to fall back on, the transport treats the reason like a peer's rejection.
+            if listed.is_none() && matches!(reason, Rejection::Duplicate { .. }) {
+                self.exit(from, &reason);
+            }
             address = listed?;
         }
         if let Some(to) = self.running_at(address) {
