@@ -119,13 +119,18 @@ impl Connection {
     /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
     #[doc(hidden)]
     pub async fn groups(&self) -> Result<Vec<Cluster>, Error> {
+        let groups = self.listed_groups().await?;
+        let joined = groups.iter().skip(1);
+        try_join_all(joined.map(|group| self.check_listed(group.nodes().into_values().collect()))).await?;
+        Ok(groups)
+    }
+
+    /// Like [`Self::groups`], but asks only the controllers. The joined groups may therefore belong to another cluster.
+    pub(crate) async fn listed_groups(&self) -> Result<Vec<Cluster>, Error> {
         let Some(ctrlers) = self.ctrlers() else { return Ok(vec![self.nodes.clone()]) };
         let found = ctrlers.query(Which::Latest).await;
         let Found { config, .. } = outcome("finding the groups", found, "check `eraft query`")?;
         let groups = config.into_iter().flat_map(|config| config.groups.into_values().map(Cluster::from));
-        let groups: Vec<Cluster> = groups.collect();
-        try_join_all(groups.iter().map(|group| self.check_listed(group.nodes().into_values().collect())))
-            .await?;
         Ok(std::iter::once(self.nodes.clone()).chain(groups).collect())
     }
 

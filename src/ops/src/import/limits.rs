@@ -37,7 +37,8 @@ impl Sizes {
 /// Reads the limits from the nodes that store keys. Returns the lowest, because any of these nodes may become a leader.
 pub(super) async fn of_cluster(connection: &Connection) -> Result<Sizes, String> {
     let around = &connection.surroundings;
-    let groups = around.clock.within(ANSWER_MAX, pin!(connection.groups())).await;
+    // Reading a limit is harmless at a foreign group, which refuses the records.
+    let groups = around.clock.within(ANSWER_MAX, pin!(connection.listed_groups())).await;
     let groups = groups.ok_or("the controllers did not respond")?.map_err(|error| error.message)?;
     let controllers = usize::from(connection.is_sharded);
     let nodes = groups.iter().skip(controllers).flat_map(|group| group.nodes().into_values()).collect();
