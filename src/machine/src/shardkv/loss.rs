@@ -1,7 +1,7 @@
 //! Reads the state that a group's leader needs to repair the effects of a loss of data.
 
 use super::anew::SOMEBODY;
-use super::migrate::{Next, Stage};
+use super::migrate::{Next, Stage, Tenure, TenureId};
 use super::record::{data_prefix, load_adopted, load_all_tenures};
 use crate::txn::load_state;
 use crate::view::{View, ViewError, Within};
@@ -14,27 +14,27 @@ use eraft_messages::shardkv as pb;
 /// A group that has lost data replays handovers that are long complete, so no next owner will confirm them. A copy with keys is
 /// included only if the operator has declared `data_lost` and the next owner is known, because it may be needed for a manual repair.
 pub fn disposable_copies(view: &dyn View, data_lost: bool) -> Result<Vec<pb::Confirm>, ViewError> {
-    let mut copies = Vec::new();
-    for (shard, tenures) in load_all_tenures(view)? {
-        for tenure in tenures.0.values().filter(|tenure| matches!(tenure.stage, Stage::Here | Stage::Leaving))
-        {
-            if let Next::Group(next) = tenure.next
-                && (tenure.user_keys == 0 || (data_lost && next.group != SOMEBODY))
-            {
-                copies.push(pb::Confirm { shard: shard.0, epoch: tenure.epoch.0, by: Some(next.into()) });
-            }
-        }
-    }
-    Ok(copies)
+    copies_where(view, |tenure, next| {
+        let may_go = tenure.user_keys == 0 || (data_lost && next.group != SOMEBODY);
+        matches!(tenure.stage, Stage::Here | Stage::Leaving) && may_go
+    })
 }
 
 /// Returns the copies that the group serves until their known next owners pull them, in the form of [`disposable_copies`].
 pub fn leaving_copies(view: &dyn View) -> Result<Vec<pb::Confirm>, ViewError> {
+    copies_where(view, |tenure, next| matches!(tenure.stage, Stage::Leaving) && next.group != SOMEBODY)
+}
+
+/// Returns the confirmation of each tenure that passes to another group, if `is_selected` accepts it and its next tenure.
+fn copies_where(
+    view: &dyn View,
+    is_selected: impl Fn(&Tenure, TenureId) -> bool,
+) -> Result<Vec<pb::Confirm>, ViewError> {
     let mut copies = Vec::new();
     for (shard, tenures) in load_all_tenures(view)? {
-        for tenure in tenures.0.values().filter(|tenure| matches!(tenure.stage, Stage::Leaving)) {
+        for tenure in tenures.0.values() {
             if let Next::Group(next) = tenure.next
-                && next.group != SOMEBODY
+                && is_selected(tenure, next)
             {
                 copies.push(pb::Confirm { shard: shard.0, epoch: tenure.epoch.0, by: Some(next.into()) });
             }

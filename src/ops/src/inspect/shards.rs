@@ -15,6 +15,7 @@ use crate::status::ClusterStatus;
 use crate::text::ranges;
 use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement};
+use eraft_machine::shardkv::ShardState;
 use eraft_proto::admin::{ShardStatus, Status};
 
 pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
@@ -63,7 +64,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
 fn handed_over_by_lost_config(config: &Config, id: GroupId, leader: &Status) -> Option<Finding> {
     let is_served = |shard: &ShardId| {
         let mut tenures = leader.shards.iter().filter(|held| held.shard == shard.0);
-        tenures.any(|held| ["Serving", "GCing", "Leaving"].contains(&held.state.as_str()))
+        tenures.any(|held| ShardState::is_served(&held.state))
     };
     let unserved: BTreeSet<ShardId> = config.shards_of(id).filter(|shard| !is_served(shard)).collect();
     (leader.config > config.num.0 && !unserved.is_empty()).then(|| {

@@ -3,6 +3,7 @@
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Warning};
 use super::groups::RaftGroup;
+use eraft_machine::shardkv::ShardState;
 use eraft_machine::txn::{EVENTS_MAX, EXPIRING_MAX};
 
 /// A leader ends an abandoned lock after two seconds, so an older one waits for a shard that is unavailable.
@@ -39,8 +40,7 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
         all.push(Finding::new(Advice, "watchers", what, why, remedy));
     }
     // The status has only the group's totals, but hashing spreads leases and keys evenly over its shards.
-    let shards =
-        leader.shards.iter().filter(|shard| ["Serving", "Leaving", "GCing"].contains(&shard.state.as_str()));
+    let shards = leader.shards.iter().filter(|shard| ShardState::is_served(&shard.state));
     let limit = EXPIRING_MAX * shards.count().max(1) as u64;
     if is_near(txn.leases.saturating_add(txn.expiring_keys), limit) {
         // The total includes keys with a lease, which do not count towards the limit.

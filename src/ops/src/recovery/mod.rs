@@ -182,7 +182,8 @@ pub async fn unfence(
         error => RecoveryError::Unfence(error),
     })?;
     reporter.warn(
-        "this node now supersedes the recovered group: writes that only that group has are no longer served",
+        "this node serves its own data again. If its group was recovered elsewhere, the writes that only the recovered \
+         group has are no longer served",
     );
     Ok(identity)
 }

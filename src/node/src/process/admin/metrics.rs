@@ -26,6 +26,7 @@ use super::vitals::{TIMED, Vitals};
 use crate::service::traffic;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Measured, Observer};
+use eraft_machine::shardkv::ShardState;
 use eraft_proto::admin::Status;
 use eraft_proto::status::NodeRole;
 use eraft_raft::{Body, Effect, Payload, Raft};
@@ -543,8 +544,7 @@ impl Observer for Metrics {
     fn describe(&self, status: &mut Status) {
         status.process = Some(self.vitals.now());
         let (of_late, totals) = (self.vitals.of_late(), self.vitals.heat.in_all());
-        let is_served = |state: &str| ["Serving", "GCing", "Leaving"].contains(&state);
-        for shard in status.shards.iter_mut().filter(|shard| is_served(&shard.state)) {
+        for shard in status.shards.iter_mut().filter(|shard| ShardState::is_served(&shard.state)) {
             shard.requests = of_late.get(&ShardId(shard.shard)).copied().unwrap_or_default();
             shard.requests_total = totals.get(&ShardId(shard.shard)).copied().unwrap_or_default();
         }
