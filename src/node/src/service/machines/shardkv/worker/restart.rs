@@ -124,10 +124,8 @@ impl Worker {
 /// A group hands a shard over only after it has adopted the config that takes the shard away. A node that is merely behind its group
 /// therefore gets that config from the log, without the controllers. A shard that is still being pulled proves nothing.
 fn last_handover(owned: &[u64], adopted: ConfigNum, other: &Status, mutants: Mutants) -> Option<ConfigNum> {
-    let taken = other
-        .shards
-        .iter()
-        .filter(|held| owned.contains(&held.shard) && ShardState::is_served(&held.state));
+    let taken =
+        other.shards.iter().filter(|held| owned.contains(&held.shard) && ShardState::is_served(&held.state));
     let last = taken.map(|held| ConfigNum(held.epoch)).max();
     mutate!(mutants, last.filter(|epoch| *epoch > adopted), FencingNewOwnerIgnored => None)
 }
