@@ -16,7 +16,7 @@ demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:a
 
 .PHONY: help help-more setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench release deb deploy-check mutants torture soak
 .PHONY: adapters compatibility fuzz-production fuzz-scenarios programs
-.PHONY: crash-states coverage mutations dist dist-check etcd-suites etcd-differential
+.PHONY: crash-states branches coverage mutations dist dist-check etcd-suites etcd-differential
 
 # Lists the targets of a file whose descriptions start with a given mark.
 describe = sed -nE 's/^([a-z-]+):.* $(2) /\1\t/p' $(1) | expand -t 20
@@ -212,6 +212,10 @@ mutants: setup ## measure how quickly each layer detects each mutant
 coverage: setup ### list the product lines that no simulation executes: COVERAGE="--scale 5" make coverage
 	@scripts/blind-spots test
 	@scripts/blind-spots coverage $(COVERAGE)
+
+branches: setup ### list the branches of the client and the node that a core-minute of `fuzz` takes fewer than 30 times
+	@scripts/blind-spots test
+	@scripts/blind-spots branches
 
 mutations: setup ### measure how many mechanical mutations `make fuzz` detects: MUTATIONS="--half held-out" make mutations
 	@scripts/blind-spots test

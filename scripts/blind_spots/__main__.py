@@ -1,4 +1,4 @@
-"""Measures which product code the simulator never executes, and which mechanical mutations it does not detect."""
+"""Measures which product code the simulator rarely or never executes, and which mechanical mutations it does not detect."""
 
 import argparse
 import math
@@ -6,7 +6,7 @@ import os
 import sys
 import unittest
 
-from . import coverage, mutations, sample
+from . import branches, coverage, mutations, sample
 from .workspace import HERE, Failure
 
 
@@ -26,9 +26,13 @@ def parser() -> argparse.ArgumentParser:
     main = argparse.ArgumentParser(prog="scripts/blind-spots", description=__doc__, epilog="See docs/test/BLIND_SPOTS.md.")
     commands = main.add_subparsers(dest="command", required=True)
     lines = commands.add_parser("coverage", help="report the product lines that no simulation executes")
+    rare = commands.add_parser("branches", help="report the branches of the client and the node that `fuzz` rarely takes")
     mutate = commands.add_parser("mutations", help="report how many sampled mutations the runs of `make fuzz` detect")
     commands.add_parser("test", help="run the tests of this tool")
-    lines.add_argument("step", nargs="?", choices=["build", "run", "report"], help="perform only this step")
+    for command in (lines, rare):
+        command.add_argument("step", nargs="?", choices=["build", "run", "report"], help="perform only this step")
+    rare.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
+    rare.add_argument("--seeds", type=count, default=600, help="the number of seeds (default: 600, about one core-minute)")
     mutate.add_argument("step", nargs="?", choices=["build", "record", "run", "report"], help="perform only this step")
     lines.add_argument(
         "--scale", type=positive, default=1.0, help="multiply the time of the random runs and models (default: 1)"
@@ -36,7 +40,7 @@ def parser() -> argparse.ArgumentParser:
     mutate.add_argument(
         "--scale", type=positive, default=1.0, help="multiply the seeds and seconds of `make fuzz` (default: 1)"
     )
-    for command in (lines, mutate):
+    for command in (lines, rare, mutate):
         command.add_argument(
             "--jobs", type=count, default=os.cpu_count() or 1, help="parallel runs (default: the number of CPUs)"
         )
@@ -61,11 +65,19 @@ def main() -> int:
         tests = unittest.defaultTestLoader.discover(str(HERE), "*_tests.py", str(HERE.parent))
         return 0 if unittest.TextTestRunner().run(tests).wasSuccessful() else 1
     steps = [options.step] if options.step else ["build", "run", "report"]
-    if options.command == "coverage":
+    if options.command != "mutations" and "report" in steps:
+        # A missing tool is reported before minutes are spent on the build.
+        coverage.llvm_tool("llvm-profdata")
+        coverage.llvm_tool("llvm-cov")
+    if options.command == "branches":
+        if "build" in steps:
+            branches.build()
+        if "run" in steps:
+            branches.run(options.seed, options.seeds, options.jobs)
         if "report" in steps:
-            # A missing tool is reported before minutes are spent on the build.
-            coverage.llvm_tool("llvm-profdata")
-            coverage.llvm_tool("llvm-cov")
+            branches.report()
+        return 0
+    if options.command == "coverage":
         if "build" in steps:
             coverage.build()
         if "run" in steps:

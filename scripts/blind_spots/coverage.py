@@ -23,6 +23,7 @@ STATE = ROOT / "target/coverage"
 SIMULATOR = STATE / "eraft-sim"
 PRODUCTION = STATE / "eraft-sim-production"
 PROFILES = STATE / "profiles"
+REASONS = ROOT / "sim/store/blind_spots/uncovered.toml"
 # The number of seeds of each scenario of the production build, at scale 1.
 PRODUCTION_SEEDS = 100
 # CPU seconds at scale 1. Each of the other scenarios runs once, and so does the corpus.
@@ -134,13 +135,18 @@ def run_production(scale: float, jobs: int) -> None:
         print(f"warning: the production build has failed:\n{result.stdout}{result.stderr}", file=sys.stderr)
 
 
+def merge_profiles(directory: Path, command: str) -> Path:
+    """Merges the profiles that the runs of `command` have written to `directory`."""
+    raw, profile = sorted(directory.glob("*.profraw")), directory / "merged.profdata"
+    if not raw:
+        raise Failure(f"{directory} has no profiles; run `scripts/blind-spots {command} run` first")
+    subprocess.run([llvm_tool("llvm-profdata"), "merge", *raw, "-o", profile], check=True)
+    return profile
+
+
 def measure(binary: Path, root: str) -> dict[str, Measured]:
     """Returns the executable lines of each product file. `root` is the directory in which `binary` was built."""
-    raw = sorted((PROFILES / binary.name).glob("*.profraw"))
-    if not raw:
-        raise Failure(f"{PROFILES} has no profiles; run `scripts/blind-spots coverage run` first")
-    profdata, profile = llvm_tool("llvm-profdata"), STATE / "merged.profdata"
-    subprocess.run([profdata, "merge", *raw, "-o", profile], check=True)
+    profdata, profile = llvm_tool("llvm-profdata"), merge_profiles(PROFILES / binary.name, "coverage")
     export = [llvm_tool("llvm-cov"), "export", str(binary), f"--instr-profile={profile}", "--skip-expansions"]
     export.append(f"--ignore-filename-regex=^{re.escape(root)}/(sim|target)/")
     lcov = subprocess.check_output([*export, "--format=lcov", "--skip-functions"], text=True)
@@ -169,7 +175,7 @@ def report() -> None:
         for crate in crates
         for file in read_crate(source, crate, ALL_BUILDS if crate in built["crates"] else production)
     ]
-    reasons = coverage_report.read_reasons(ROOT / "sim/store/blind_spots/uncovered.toml")
+    reasons = coverage_report.read_reasons(REASONS)
     simulated = measure(SIMULATOR, built["root"])
     summary, details = coverage_report.render(files, simulated, reasons)
     product = [*files, *read_crate(source, ".", production)]

@@ -6,6 +6,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from .branches import Regions, branches_of, render
+from .coverage_report import Reason
 from .operators import Mutation, mutations_of, number_of
 from .sample import HALVES, blamed, read_scope, shuffled, viable_prefix
 from .schemata import Rewritten
@@ -19,6 +21,19 @@ def mutations_in(code: str) -> list[Mutation]:
 
 def operators_in(code: str) -> list[str]:
     return [mutation.operator for mutation in mutations_in(code)]
+
+
+class BranchTests(unittest.TestCase):
+    def test_branches_get_the_hits_of_their_regions_unless_they_cannot_run(self) -> None:
+        code = "fn send() {\nif a {\n} else {\n}\nlet Ok(b) = c else {\n};\nmatch d {\nE => never(),\n} }"
+        file = SourceFile("src/client/a.rs", code.encode())
+        starts = [(1, 1, 50), (2, 6, 30), (3, 8, 20), (4, 2, 50), (5, 20, 0), (6, 2, 50), (8, 6, 0)]
+        regions = Regions([[line, column, hits, True] for line, column, hits in starts])
+        branches = list(branches_of(file, regions, [Reason(file.path, ("send",), "never()", "a reason")]))
+        self.assertEqual([(branch.line, branch.hits) for branch in branches], [(2, 30), (3, 20), (5, 0)])
+        summary, details = render(branches)
+        self.assertEqual(summary.splitlines()[1].split(), ["src/client", "3", "1", "33.3%", "1", "1"])
+        self.assertIn("send: 3 (20), 5 (0)\n", details)
 
 
 class SyntaxTests(unittest.TestCase):
