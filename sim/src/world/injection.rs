@@ -17,7 +17,7 @@ use crate::scenario::{Action, Direction, FaultKind, RotStore, Stores};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;
 use crate::world::Run;
-use eraft_sim_cluster::world::{End, Mistake, lock};
+use eraft_sim_cluster::world::{End, Mistake, Phase, lock};
 
 /// The fraction of messages that `net.delay` delays.
 const DELAYED_SHARE: f64 = 0.5;
@@ -139,6 +139,7 @@ pub(super) fn of(action: &Action) -> Injection {
                 }
             }),
         Action::DiskLow => Injection::once(|run, fired| {
+            run.excuse_full_groups();
             fired.nodes().filter(|id| run.world.tell_of_room(*id, true)).count() > 0
         })
         .undo(|run, fired| fired.nodes().for_each(|id| _ = run.world.tell_of_room(id, false))),
@@ -399,6 +400,18 @@ impl Run {
     /// Stops the targets until the fault ends. Returns whether any of them was running.
     fn stop_nodes(&self, fired: &Fired, end: End) -> bool {
         fired.nodes().filter(|id| self.world.stop(*id, end, Some(&fired.fault.id))).count() > 0
+    }
+
+    /// Tells the oracles of API clients that groups may be full. A leader learns of free space from its followers, which faults can delay.
+    fn excuse_full_groups(&self) {
+        let world = self.world.clone();
+        if world.plans(FaultKind::ClientApi) {
+            world.watcher.set_low_on_space(true);
+            self.world.spawn(async move {
+                world.phases.reached(Phase::Final).await;
+                world.watcher.set_low_on_space(false);
+            });
+        }
     }
 
     /// Makes one link of the first target refuse connections: the link to its leader, or else to another member.

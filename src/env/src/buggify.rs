@@ -64,6 +64,9 @@ points! {
     EagerFlush = "state.eager_flush", "The applied state is flushed immediately.";
     SlowFlush = "state.slow_flush", "A scheduled flush of the applied state is postponed.";
     SlowApply = "state.slow_apply", "Committed entries are applied one iteration of the driver loop later.";
+    ShortSlice = "state.short_slice", "The time slice for applying entries ends after one entry.";
+    LargeEntry = "state.large_entry",
+        "An entry is applied to a copy of the state while the driver handles other events, as a large one is.";
     FullPeerQueue = "transport.full_queue", "A message is dropped as if the queue to its peer were full.";
     ShortAppend = "transport.short_append", "An AppendEntries message is truncated to its first entry.";
     ReopenedStream = "transport.reopened_stream", "A healthy stream to a peer is closed and reopened.";

@@ -6,8 +6,14 @@
 use serde::{Deserialize, Serialize};
 
 /// The oracles that check only premises.
-pub const PREMISE_ORACLES: [&str; 5] =
-    ["raft.premises", "raft.pre_vote", "raft.check_quorum", "raft.transfer", "shard.premises"];
+pub const PREMISE_ORACLES: [&str; 6] = [
+    "raft.premises",
+    "raft.pre_vote",
+    "raft.check_quorum",
+    "raft.transfer",
+    "shard.premises",
+    "driver.premises",
+];
 
 /// The rules that a run checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -227,6 +227,9 @@ catalogue! {
     SnapshotOldStoreKept = "snapshot"."old_store_kept", caught by "resource.disk" at [Simulation],
         "A node does not delete its previous state store after it installs a snapshot.",
         seen in "no public report known";
+    SnapshotLogNotKept = "snapshot"."log_not_kept", caught by "driver.premises" at [Simulation],
+        "A leader compacts the entries that follow a snapshot while it sends that snapshot.",
+        seen in "no public report known";
     SnapshotLogNeverCompacted = "snapshot"."log_never_compacted", caught by "resource.log" at [Simulation],
         "A node does not compact its log when the log exceeds its size limit.",
         seen in "no public report known";
@@ -330,6 +333,9 @@ catalogue! {
         "A client keeps using an unresponsive connection until the kernel's TCP timeout closes it, after \
          about 15 minutes.",
         seen in "cortexproject/cortex#2278, kubernetes/client-go#374";
+    AsyncNoBackoff = "async"."no_backoff", caught by "resource.retries" at [Simulation],
+        "A client's pauses between the attempts of a request do not grow.",
+        seen in "no public report known";
     AsyncSlowTransferCut = "async"."slow_transfer_cut", caught by "sim.liveness" at [Simulation],
         "Every attempt of a request has the same time limit, however slow the link is.",
         seen in "this project: a value of 1 MB could not be written over 4 Mbit/s";
@@ -458,6 +464,9 @@ catalogue! {
     RoomStaysShort = "room"."stays_short", caught by "sim.script" at [Simulation],
         "A group that ran low on disk space continues to reject writes after space is freed.",
         seen in "etcd-io/etcd#9992, etcd-io/etcd#16779";
+    RoomFollowersIgnored = "room"."followers_ignored", caught by "resource.reserve" at [Simulation],
+        "A leader accepts writes although the followers that it needs for a quorum are low on disk space.",
+        seen in "no public report known";
     RoomDeletesRefused = "room"."deletes_refused", caught by "sim.script" at [Simulation],
         "A group that is low on disk space also rejects deletes, so clients cannot free any space.",
         seen in "openzfs/zfs#5843, openvstorage/alba#573";

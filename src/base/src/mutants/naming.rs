@@ -79,8 +79,8 @@ mod tests {
             let kind = mutant.oracle.split_once('.').map(|(kind, _)| kind);
             let kinds =
                 ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "availability", "resource", "sim"];
-            let is_known =
-                |kind| kinds.contains(&kind) || ["txn", "lease", "watch", "version", "admin"].contains(&kind);
+            let more = ["txn", "lease", "watch", "version", "admin", "driver"];
+            let is_known = |kind| kinds.contains(&kind) || more.contains(&kind);
             assert!(kind.is_some_and(is_known), "{}", mutant.id);
             assert!(mutant.layers.is_sorted() && !mutant.layers.is_empty(), "{}: cheapest first", mutant.id);
         }

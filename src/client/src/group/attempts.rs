@@ -414,6 +414,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn slow_down(&mut self) {
+        mutate!(self.context.options.mutants, (), AsyncNoBackoff => return);
         self.backoff_ms = self.context.longer(self.backoff_ms);
     }
 

@@ -40,6 +40,7 @@ use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, SimNet};
 use crate::observer::{NodeView, Traffic, Watcher};
 use crate::outcome::Hit;
+use crate::scenario::oracles::RESOURCE_RETRIES;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{FaultKind, Model};
 use crate::scene::{Stage, label};
@@ -143,7 +144,8 @@ impl World {
         for ((from, to), latency) in &model.links {
             net.set_link(*from, *to, Some(latencies::link(&configuration.network, &model, Some(*latency))));
         }
-        net.set_sink(stage.clone().map(explained));
+        let retries = watcher.checks(RESOURCE_RETRIES).then(|| retries_checked_by(watcher.clone()));
+        net.set_sink(retries.into_iter().chain(stage.clone().map(explained)).reduce(both));
         net.log_to(stage.as_ref());
         Arc::new(Self {
             seed,
@@ -392,6 +394,22 @@ pub fn is_led(watcher: &Watcher, healthy: &[NodeId]) -> bool {
         views.get(id).is_some_and(|other| {
             other.is_up && other.term == view.term && (id == leader || other.leader == Some(*leader))
         })
+    })
+}
+
+/// A sink that passes the messages of clients' connections to the oracle resource.retries.
+fn retries_checked_by(watcher: Arc<Watcher>) -> net::Sink {
+    Box::new(move |message, frame| {
+        if message.route.channel == Channel::Client {
+            watcher.client_frame_sent(message.sent_at, message.route.from, frame);
+        }
+    })
+}
+
+fn both(mut first: net::Sink, mut second: net::Sink) -> net::Sink {
+    Box::new(move |message, frame| {
+        first(message, frame);
+        second(message, frame);
     })
 }
 

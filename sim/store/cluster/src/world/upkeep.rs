@@ -19,6 +19,7 @@ impl World {
             Some(Reached::Shard(handle)) => handle.set_no_room(why),
             None => return false,
         }
+        self.watcher.disk_is_low(id, is_short);
         if let Some(node) = lock(&self.nodes).get_mut(&id) {
             node.low_since = is_short.then(|| node.low_since.unwrap_or(self.time.elapsed()));
         }

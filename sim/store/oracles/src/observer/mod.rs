@@ -445,6 +445,7 @@ impl Observer for Watcher {
     fn leader_suspected(&self, node: NodeId, leader: NodeId) {
         self.note(&places::name(node), "leader.suspected", &places::name(leader));
         let state = &mut *self.lock();
+        state.health.iter_mut().for_each(|health| health.leader_suspected(node));
         // A node reports only a suspicion that its core has accepted, which is one about its current term.
         if let (Some(group), Some(view)) = (state.groups.get_mut(&Place::of(node)), state.views.get(&node)) {
             group.suite.leader_suspected(node, leader, view.term);

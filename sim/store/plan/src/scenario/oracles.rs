@@ -24,6 +24,9 @@ const RAFT_PREMISES: &str = "raft.premises";
 /// The same for each entry of the controllers and the shard groups.
 #[doc(hidden)]
 pub const SHARD_PREMISES: &str = "shard.premises";
+/// The same for the driver around the Raft core.
+#[doc(hidden)]
+pub const DRIVER_PREMISES: &str = "driver.premises";
 
 /// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
 #[doc(hidden)]
@@ -102,6 +105,11 @@ pub const RESOURCE_SESSIONS: &str = "resource.sessions";
 pub const RESOURCE_DISK: &str = "resource.disk";
 #[doc(hidden)]
 pub const RESOURCE_IDLE: &str = "resource.idle";
+#[doc(hidden)]
+pub const RESOURCE_RESERVE: &str = "resource.reserve";
+/// It depends on the backoff of the simulated clients, and decodes every request, so it checks only scenarios that name it.
+#[doc(hidden)]
+pub const RESOURCE_RETRIES: &str = "resource.retries";
 
 /// The oracles of `client.api` and `client.application`. By default they check only scenarios that have API clients.
 pub(crate) const API_ORACLES: [&str; 5] = [KV_MODEL, API_WRITE, API_READ, API_REFUSAL, API_STATUS];
@@ -540,6 +548,21 @@ pub const ORACLES: &[Oracle] = &[
         source: "Raft, 7; this project's settings",
     },
     Oracle {
+        id: RESOURCE_RESERVE,
+        about: "a group stores no more keys once its leader knows that no quorum has disk space above the reserve",
+        source: "this project's settings",
+    },
+    Oracle {
+        id: RESOURCE_RETRIES,
+        about: "a client or a migration repeats a request only as often as its backoff allows",
+        source: "this project's settings",
+    },
+    Oracle {
+        id: DRIVER_PREMISES,
+        about: "a replica keeps its rules for compaction, backpressure, the election timer and the replacement of a disk",
+        source: "this project's design of the driver",
+    },
+    Oracle {
         id: RESOURCE_SESSIONS,
         about: "only idle sessions are evicted, sessions and their stored replies stay within their limits, and reads store nothing",
         source: "Raft dissertation, 6.3",
@@ -592,7 +615,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
-        AVAILABILITY_FAILOVER | RAFT_PREMISES | SHARD_PREMISES => false,
+        AVAILABILITY_FAILOVER | RAFT_PREMISES | SHARD_PREMISES | DRIVER_PREMISES | RESOURCE_RETRIES => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
         REPLICA_DRILL => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tokio::sync::Notify;
 
 use super::context::Context;
@@ -21,6 +23,9 @@ use eraft_env::timers::Moment;
 use eraft_machine::view::{Batch, ViewError};
 use eraft_raft::{Entry, Log, Membership, Payload, Position, Raft};
 use eraft_storage::{BoxFuture, StorageError, Store};
+
+/// The time that a large entry takes in a simulation.
+const SIMULATED_LARGE_ENTRY: Duration = Duration::from_millis(5);
 
 /// One write of the overlay to the state store.
 pub(super) struct Flush {
@@ -179,7 +184,8 @@ impl Applier {
             return None;
         }
         let now = context.now();
-        if now >= *self.slice_end.get_or_insert(now.after(context.time_slice())) {
+        let is_cut_short = self.slice_end.is_some() && context.forces(Point::ShortSlice);
+        if is_cut_short || now >= *self.slice_end.get_or_insert(now.after(context.time_slice())) {
             self.ran_out_of_time = true;
             return None;
         }
@@ -197,10 +203,13 @@ impl Applier {
         self.state.begin_entry();
         let (batch, reply) = match &entry.payload {
             Payload::Command(command) => {
-                let Some((batch, reply)) = self.machine.apply_if_small(&self.state, position, command)?
-                else {
+                let small = match context.forces(Point::LargeEntry) {
+                    true => None,
+                    false => self.machine.apply_if_small(&self.state, position, command)?,
+                };
+                let Some((batch, reply)) = small else {
                     self.state.abandon_entry();
-                    self.start_large_entry(position, command.clone())?;
+                    self.start_large_entry(position, command.clone(), context)?;
                     self.backlog.push_front(entry.clone());
                     return Ok(Progress::InBackground);
                 };
@@ -214,13 +223,24 @@ impl Applier {
         Ok(Progress::Applied(reply))
     }
 
-    fn start_large_entry(&mut self, position: Position, command: Bytes) -> Result<(), StorageError> {
+    fn start_large_entry(
+        &mut self,
+        position: Position,
+        command: Bytes,
+        context: &Context,
+    ) -> Result<(), StorageError> {
         let machine = self.machine.clone();
         let copy = self.state.copy()?;
-        self.large_entry = Some(in_background(move || {
+        let applying = in_background(move || {
             let (batch, reply) = machine.apply(&copy, position, &command)?;
             let prepared = LargeBatch::new(&copy, &batch, machine.is_own())?;
             Ok(LargeEntry { batch, prepared, reply })
+        });
+        // Computation takes no simulated time, so without a delay no other event could come in between.
+        let delay = cfg!(madsim).then(|| context.surroundings.clock.sleep(SIMULATED_LARGE_ENTRY));
+        self.large_entry = Some(Box::pin(async move {
+            OptionFuture::from(delay).await;
+            applying.await
         }));
         Ok(())
     }

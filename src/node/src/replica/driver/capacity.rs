@@ -83,7 +83,9 @@ impl Capacity {
     ) -> Option<Full> {
         let low_space = |node: NodeId| match node == context.id {
             true => self.low_space(),
-            false => Some(peers.verified(node, raft)?.no_room.clone()).filter(|reason| !reason.is_empty()),
+            false => mutate!(context.mutants,
+                Some(peers.verified(node, raft)?.no_room.clone()).filter(|reason| !reason.is_empty()),
+                RoomFollowersIgnored => None),
         };
         let membership = raft.membership();
         let voters = membership.voters.union(&membership.outgoing);

@@ -52,7 +52,9 @@ impl Compactor {
         }
         let target = log.last_to_drop(if is_eager { 0 } else { context.options.log_bytes_max / 2 });
         let mut through = mutate!(context.mutants, target.min(flushed), SnapshotLogCutTooFar => target);
-        if let Some(snapshot_index) = snapshots.oldest_index() {
+        if let Some(snapshot_index) =
+            mutate!(context.mutants, snapshots.oldest_index(), SnapshotLogNotKept => None)
+        {
             if log.bytes() <= log_bytes_max_with_snapshot(&context.options) {
                 through = through.min(snapshot_index);
             } else {

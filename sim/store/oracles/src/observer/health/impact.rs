@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
 use eraft_env::link::Party;
 
@@ -44,6 +45,8 @@ const CLIENT_POINTS: &[Point] = &[
     Point::ShortWrite,
     Point::SlowFlush,
     Point::SlowApply,
+    Point::ShortSlice,
+    Point::LargeEntry,
     Point::ShortAppend,
     Point::StaleRoute,
     Point::ForgottenGroup,
@@ -94,7 +97,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         // These faults start separate nodes.
         K::OpsBadStart | K::ReplicaRequests | K::ReplicaStatus | K::ReplicaStorage => Impact::Nobody,
         K::ReplicaSnapshots | K::ReplicaThrottle | K::ReplicaProtocol | K::OpsDirectories => Impact::Nobody,
-        K::ClientApi | K::ClientApplication => Impact::ClientsPermanently,
+        K::ClientApi | K::ClientApplication | K::DiskLow => Impact::ClientsPermanently,
         // These operations outlast their faults, and their drills stop nodes and change timeouts.
         K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsSettings => Impact::ClusterPermanently,
         K::OpsShutdown | K::OpsDrain | K::OpsReplace | K::OpsOldDisk => Impact::ClusterPermanently,
@@ -110,7 +113,7 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
         // API clients misuse sessions on purpose, and kv.model checks those instead.
         K::ClientApi | K::ClientApplication => matches!(oracle, RESOURCE_SESSIONS | RESOURCE_IDLE),
         // These clients keep their connections and long polls.
-        K::ClientTransactions => oracle == RESOURCE_IDLE,
+        K::ClientTransactions | K::ClientGateway => oracle == RESOURCE_IDLE,
         // The operator keeps its connections and sessions, and periodic consistency checks write to the log.
         K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsDrain => oracle == RESOURCE_IDLE,
         K::OpsShutdown | K::OpsReplace | K::OpsOldDisk => oracle == RESOURCE_IDLE,
@@ -118,10 +121,12 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
     }
 }
 
-/// Whether the resource oracle `oracle` is sound with all faults of the plan.
+/// Whether the resource oracle `oracle` is sound with all faults and limits of the plan.
 #[doc(hidden)]
 pub fn applies_to(plan: &Plan, oracle: &str) -> bool {
-    !plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle))
+    let compares = plan.configuration.buggify.contains_key(Limit::CompareInterval.id());
+    !(compares && oracle == RESOURCE_IDLE)
+        && !plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle))
 }
 
 /// Whether a node's wall clock may be ahead of the true time.

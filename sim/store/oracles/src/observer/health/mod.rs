@@ -7,11 +7,14 @@ mod calls;
 mod clients;
 mod compaction;
 mod disturbances;
+mod driver;
 mod failover;
 mod flow_control;
 mod handover;
 mod impact;
 mod leadership;
+mod reserve;
+mod retries;
 mod sessions;
 #[cfg(test)]
 mod testing;
@@ -20,6 +23,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use bytes::Bytes;
 use eraft_base::types::{ConfigNum, NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_env::observe::Event;
@@ -30,7 +34,8 @@ use super::{State, Watcher};
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
     AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
-    AVAILABILITY_LEADER, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_SESSIONS, occasions_key,
+    AVAILABILITY_LEADER, DRIVER_PREMISES, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_RESERVE,
+    RESOURCE_RETRIES, RESOURCE_SESSIONS, occasions_key,
 };
 use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
@@ -42,12 +47,15 @@ pub use clients::Via;
 use clients::{Clients, Route};
 use compaction::Compaction;
 use disturbances::{Disturbances, Subject};
+use driver::Drivers;
 use failover::{Exit, Failovers};
 use flow_control::FlowControl;
 use handover::Handovers;
 #[doc(hidden)]
 pub use impact::applies_to;
 use leadership::Leadership;
+use reserve::Reserves;
+use retries::Retries;
 use sessions::Sessions;
 pub(super) use sessions::command_in;
 #[doc(hidden)]
@@ -64,8 +72,12 @@ pub(super) struct Health {
     former_owners: BTreeSet<Place>,
     flow_control: FlowControl,
     handovers: Handovers,
-    /// Each of these two is `None` if a fault of the plan invalidates its oracle.
+    retries: Retries,
+    /// `None` if the run does not check its oracle.
+    drivers: Option<Drivers>,
+    /// Each of these three is `None` if a fault of the plan invalidates its oracle.
     compaction: Option<Compaction>,
+    reserves: Option<Reserves>,
     sessions: Option<Sessions>,
     usage: BTreeMap<NodeId, Usage>,
 }
@@ -85,6 +97,9 @@ impl Health {
             former_owners: BTreeSet::new(),
             flow_control: FlowControl::default(),
             handovers: Handovers::new(impact::handovers_undisturbed_until(plan), &Bounds::new(configuration)),
+            retries: Retries::new(plan),
+            drivers: configuration.checks.iter().any(|id| id == DRIVER_PREMISES).then(|| Drivers::new(plan)),
+            reserves: Reserves::new(plan),
             compaction: applies_to(plan, RESOURCE_LOG).then(|| Compaction::new(configuration)),
             sessions: applies_to(plan, RESOURCE_SESSIONS)
                 .then(|| Sessions::new(&configuration.cluster, true_epoch)),
@@ -108,6 +123,12 @@ impl Health {
         usage.observe(event);
         if let Some(compaction) = &mut self.compaction {
             enabled(compaction.observe(node, event, usage))?;
+        }
+        if let Some(drivers) = &mut self.drivers {
+            drivers.observe(now, node, event)?;
+        }
+        if let Some(reserves) = &mut self.reserves {
+            enabled(reserves.observe(node, event))?;
         }
         match event {
             Event::Opened { .. } => {
@@ -152,6 +173,11 @@ impl Health {
         let term = group.and_then(|group| group.replaceable_leader(node, since, now, &self.disturbances));
         self.failovers.exit = term.map(|term| Exit { leader: node, term, at: now });
         self.disturbances.stopped(node);
+        self.reserves.iter_mut().for_each(|reserves| reserves.set_low(node, false));
+    }
+
+    pub(super) fn leader_suspected(&mut self, node: NodeId) {
+        self.drivers.iter_mut().for_each(|drivers| drivers.leader_suspected(node));
     }
 
     /// Returns the number of checks of each oracle in `checks`, and the occasions of those that do not always apply.
@@ -169,6 +195,9 @@ impl Health {
             (AVAILABILITY_HANDOVER, self.handovers.judged, None),
             (RESOURCE_FLOW_CONTROL, self.flow_control.judged, None),
             (RESOURCE_LOG, self.compaction.as_ref().map_or(0, |compaction| compaction.judged), None),
+            (RESOURCE_RESERVE, self.reserves.as_ref().map_or(0, |reserves| reserves.judged), None),
+            (RESOURCE_RETRIES, self.retries.judged, None),
+            (DRIVER_PREMISES, self.drivers.as_ref().map_or(0, |drivers| drivers.judged), None),
             (RESOURCE_SESSIONS, self.sessions.as_ref().map_or(0, |sessions| sessions.judged), None),
         ];
         let mut judged = Vec::new();
@@ -243,6 +272,20 @@ impl Watcher {
             }
             failovers.fault_started(now, fault.kind(), hit, disturbances, bounds);
         });
+    }
+
+    /// Records whether the process of `node` has been told that its disk is at its reserve.
+    #[doc(hidden)]
+    pub fn disk_is_low(&self, node: NodeId, is_low: bool) {
+        self.with_health(|health, _| health.reserves.iter_mut().for_each(|it| it.set_low(node, is_low)));
+    }
+
+    /// Checks a `frame` that `from` has sent on a client's connection `at` that time, against resource.retries.
+    #[doc(hidden)]
+    pub fn client_frame_sent(&self, at: Duration, from: Party, frame: &Bytes) {
+        if let Some(Err(breach)) = self.with_health(|health, _| health.retries.sent(at, from, frame)) {
+            self.report(breach);
+        }
     }
 
     /// Records the end of the fault phase.
