@@ -3,16 +3,18 @@
 //! Each seed belongs to one layer. The assignment follows from fixed shares and typical costs, and not from measured times, so the
 //! same seeds give the same results on any machine, with any number of jobs or shards, and after a resume.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::results::{DEFAULT_CAMPAIGN, hash_of};
 use super::schedulers::Scheduler;
 use super::{Campaign, Head, Run, Source, Summary};
 use crate::runner::{RunError, Simulate};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Variable};
 
 /// The assignment repeats after this many seeds. A campaign from a multiple of it begins with the cheapest layers.
 const CYCLE_SEEDS: usize = 1_000;
+const DENSE: &str = "scenarios/dense/";
 
 enum Subject {
     Scheduler(Scheduler),
@@ -41,28 +43,49 @@ fn parsed(file: &str, text: &str) -> Subject {
 
 static LAYERS: LazyLock<Vec<Layer>> = LazyLock::new(|| {
     vec![
-        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 5, cost_ms: 30 },
-        Layer { subject: Subject::Scheduler(Scheduler::Shard), percent: 6, cost_ms: 40 },
-        Layer { subject: Subject::Scheduler(Scheduler::Transactions), percent: 4, cost_ms: 40 },
-        Layer { subject: scenario!("dense/raft.toml"), percent: 7, cost_ms: 80 },
-        Layer { subject: scenario!("dense/snapshots.toml"), percent: 8, cost_ms: 90 },
+        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 4, cost_ms: 30 },
+        Layer { subject: Subject::Scheduler(Scheduler::Shard), percent: 5, cost_ms: 40 },
+        Layer { subject: Subject::Scheduler(Scheduler::Transactions), percent: 3, cost_ms: 40 },
+        Layer { subject: scenario!("dense/raft.toml"), percent: 5, cost_ms: 80 },
+        Layer { subject: scenario!("dense/snapshots.toml"), percent: 7, cost_ms: 90 },
         Layer { subject: scenario!("dense/membership.toml"), percent: 5, cost_ms: 95 },
         Layer { subject: scenario!("dense/growth.toml"), percent: 2, cost_ms: 50 },
         Layer { subject: scenario!("dense/sessions.toml"), percent: 6, cost_ms: 110 },
         Layer { subject: scenario!("dense/controllers.toml"), percent: 2, cost_ms: 70 },
-        Layer { subject: scenario!("dense/routing.toml"), percent: 4, cost_ms: 100 },
-        Layer { subject: scenario!("dense/watches.toml"), percent: 5, cost_ms: 220 },
-        Layer { subject: scenario!("dense/retries.toml"), percent: 6, cost_ms: 190 },
-        Layer { subject: scenario!("dense/migration.toml"), percent: 7, cost_ms: 290 },
-        Layer { subject: scenario!("dense/transactions.toml"), percent: 7, cost_ms: 450 },
+        Layer { subject: scenario!("dense/routing.toml"), percent: 4, cost_ms: 200 },
+        Layer { subject: scenario!("dense/watches.toml"), percent: 6, cost_ms: 220 },
+        Layer { subject: scenario!("dense/retries.toml"), percent: 5, cost_ms: 150 },
+        Layer { subject: scenario!("dense/migration.toml"), percent: 7, cost_ms: 320 },
+        Layer { subject: scenario!("dense/transactions.toml"), percent: 9, cost_ms: 450 },
         Layer { subject: scenario!("dense/recovery.toml"), percent: 6, cost_ms: 190 },
-        Layer { subject: scenario!("dense/backups.toml"), percent: 4, cost_ms: 230 },
-        Layer { subject: scenario!("dense/directories.toml"), percent: 3, cost_ms: 200 },
+        Layer { subject: scenario!("dense/backups.toml"), percent: 4, cost_ms: 200 },
+        Layer { subject: scenario!("dense/repairs.toml"), percent: 4, cost_ms: 80 },
+        Layer { subject: scenario!("dense/capacity.toml"), percent: 2, cost_ms: 70 },
+        Layer { subject: scenario!("dense/directories.toml"), percent: 2, cost_ms: 90 },
         Layer { subject: scenario!("dense/autoscaler.toml"), percent: 3, cost_ms: 400 },
         Layer { subject: scenario!("swarm/combined.toml"), percent: 4, cost_ms: 550 },
-        Layer { subject: scenario!("swarm/shard_combined.toml"), percent: 6, cost_ms: 1200 },
+        Layer { subject: scenario!("swarm/shard_combined.toml"), percent: 5, cost_ms: 1200 },
     ]
 });
+
+/// The dense scenarios that are varied, by the index of their layer.
+static VARIABLES: LazyLock<BTreeMap<usize, Variable>> = LazyLock::new(|| {
+    let variable = |(index, layer): (usize, &Layer)| match &layer.subject {
+        Subject::Cluster(source) if source.file.starts_with(DENSE) => {
+            Some((index, Variable::new(&source.scenario, &source.text)?))
+        }
+        _ => None,
+    };
+    LAYERS.iter().enumerate().filter_map(variable).collect()
+});
+
+/// Returns `source`, the scenario of the layer `index`, as it is varied for `seed`.
+fn varied(source: &Source, index: usize, seed: u64) -> Result<Source, RunError> {
+    let others: Vec<&Variable> =
+        VARIABLES.iter().filter(|(other, _)| **other != index).map(|(_, it)| it).collect();
+    let overrides = VARIABLES.get(&index).map(|own| own.overrides(&others, seed));
+    source.with(&overrides.unwrap_or_default()).map_err(RunError::Internal)
+}
 
 /// Returns the index of the layer of each seed in a cycle.
 ///
@@ -115,12 +138,11 @@ pub(crate) fn fuzz(
     let scope = campaign.scope();
     let work = |position| {
         let seed = campaign.seed(position)?;
-        let layer = &LAYERS[cycle[(seed % CYCLE_SEEDS as u64) as usize]];
-        Some(match &layer.subject {
+        let index = cycle[(seed % CYCLE_SEEDS as u64) as usize];
+        Some(match &LAYERS[index].subject {
             Subject::Scheduler(scheduler) => scheduler.run(campaign, seed, scope),
-            Subject::Cluster(source) => {
-                super::run_scenario(simulate, campaign, &Source::clone(source).within(scope), seed)
-            }
+            Subject::Cluster(source) => varied(source, index, seed)
+                .and_then(|source| super::run_scenario(simulate, campaign, &source.within(scope), seed)),
         })
     };
     super::drive(campaign, head, work, each)
@@ -148,9 +170,28 @@ mod tests {
     }
 
     #[test]
+    fn variations_are_valid_and_both_focus_and_cross() {
+        let (cycle, mut keys) = (cycle(), BTreeSet::new());
+        for (seed, index) in (0..).zip(cycle) {
+            let Subject::Cluster(source) = &LAYERS[index].subject else { continue };
+            let source = varied(source, index, seed).unwrap();
+            let overrides = crate::scenario::Override::recorded_in(&source.text);
+            let own: Vec<String> = overrides.map(|it| it.split('=').next().unwrap().to_owned()).collect();
+            if own.iter().any(|key| key == "buggify.points") {
+                let forced = source.request(seed, None).plan.configuration.buggify;
+                let points = forced.iter().filter(|(id, _)| !id.starts_with("limits."));
+                assert!(points.filter(|(_, chance)| **chance >= 0.3).count() >= 2, "{forced:?}");
+            }
+            keys.extend(own);
+        }
+        for key in ["buggify.points", "random_faults.kinds", "cluster.log_bytes_max", "checks.also"] {
+            assert!(keys.contains(key), "{key}: {keys:?}");
+        }
+    }
+
+    #[test]
     fn dense_scenarios_are_all_layers_and_draw_every_fault() {
-        let dense: Vec<Source> =
-            sources().filter(|source| source.file.starts_with("scenarios/dense/")).collect();
+        let dense: Vec<Source> = sources().filter(|source| source.file.starts_with(DENSE)).collect();
         let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/dense")).unwrap();
         assert_eq!(files.count(), dense.len(), "add the new scenario to LAYERS");
         let plans = dense.iter().flat_map(|source| (0..40).map(|seed| source.request(seed, None).plan));

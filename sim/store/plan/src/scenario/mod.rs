@@ -33,6 +33,7 @@ mod step;
 mod steps;
 mod target;
 mod text;
+mod variation;
 mod who;
 
 pub use buggify::Buggify;
@@ -70,6 +71,8 @@ pub use text::read as read_text;
 )]
 #[doc(hidden)]
 pub use text::{elsewhere, with_ending};
+#[doc(hidden)]
+pub use variation::Variable;
 pub use who::Who;
 
 use hint::nearest_or_all;

@@ -1,0 +1,133 @@
+//! Varies a dense scenario from seed to seed, for the default campaign.
+//!
+//! A scenario samples each buggify point, fault and setting independently, so three rare conditions seldom coincide, and features
+//! of different scenarios never do. A variation is a list of `--set` overrides, so its run is repeated like any other.
+
+use std::collections::BTreeSet;
+
+use eraft_base::limits::Limit;
+use eraft_env::buggify::Point;
+use eraft_env::random::{Draw, Draws};
+use toml::{Table, Value};
+
+use super::oracles::RESOURCE_IDLE;
+use super::{Cluster, FaultKind, Heal, Override, RandomFault, Scenario};
+
+/// The shares of the runs with each variation. They are independent.
+const FOCUSED_SHARE: f64 = 0.4;
+const CROSSED_SHARE: f64 = 0.3;
+const IDLE_SHARE: f64 = 0.1;
+/// A focused run lowers this many limits.
+const FOCUSED_LIMITS: usize = 4;
+/// The settings that say which nodes exist and how fast they must be, and not how they work.
+const OF_TOPOLOGY: [&str; 8] =
+    ["nodes", "ctrlers", "groups", "joined", "shards", "spares", "election_timeout_ms", "heartbeat_ms"];
+
+/// A scenario that is varied, or that lends its faults and settings to others.
+#[derive(Debug)]
+pub struct Variable {
+    scenario: Scenario,
+    written: Table,
+}
+
+impl Variable {
+    /// Returns `None` for a scenario without random faults. `text` is the source of `scenario`.
+    pub fn new(scenario: &Scenario, text: &str) -> Option<Self> {
+        let written = text.parse().ok().filter(|_| !scenario.is_scripted())?;
+        Some(Self { scenario: scenario.clone(), written })
+    }
+
+    /// Returns the overrides of the run with `seed`, which may borrow from one of `others`.
+    pub fn overrides(&self, others: &[&Self], seed: u64) -> Vec<Override> {
+        let draws = Draws::new(seed, "variation");
+        let draw = |site| draws.draw(site, 0, 0);
+        let mut overrides = Vec::new();
+        if draw("is crossed").chance(CROSSED_SHARE)
+            && let Some(other) = draw("other").pick(others)
+        {
+            overrides.extend(self.crossed_with(other));
+        }
+        if draw("is focused").chance(FOCUSED_SHARE) {
+            overrides.extend(self.focused(&mut draw("focus")));
+        }
+        // The addresses of a shard group whose members change are checked by new clients, which leave their sessions open.
+        let cluster = self.scenario.cluster.largest();
+        if draw("is idle").chance(IDLE_SHARE) && (cluster.groups == 0 || cluster.spares == 0) {
+            let also = self.written.get("checks").and_then(|checks| checks.get("also")?.as_array());
+            let also = also.into_iter().flatten().cloned().chain([RESOURCE_IDLE.into()]);
+            overrides.push(set(&["checks", "also"], also.collect::<Vec<_>>()));
+        }
+        overrides
+    }
+
+    /// Forces two or three buggify points most of the time and no others, with more or fewer clients.
+    fn focused(&self, draw: &mut Draw) -> Vec<Override> {
+        let Some(buggify) = &self.scenario.buggify else { return Vec::new() };
+        let (mut limits, mut points): (Vec<&str>, Vec<&str>) =
+            buggify.points.iter().partition(|id| Limit::named(id).is_some());
+        // This point acts once, when a group is bootstrapped.
+        points.retain(|id| *id != Point::BootstrapWithoutId.id());
+        for (ids, count) in [(&mut points, draw.between(2, 3) as usize), (&mut limits, FOCUSED_LIMITS)] {
+            draw.shuffle(ids);
+            ids.truncate(count);
+        }
+        let mut overrides = vec![
+            set(&["buggify", "points"], [points, limits].concat()),
+            set(&["buggify", "share"], 1),
+            set(&["buggify", "chance"], vec![0.3, 0.7]),
+        ];
+        if self.scenario.workload.clients.high() > 1 {
+            overrides.push(set(&["workload", "clients"], vec![2, 4]));
+        }
+        overrides
+    }
+
+    /// Takes the faults, their triggers and the settings of `other`. The nodes, the workload and the faults that have a table stay.
+    fn crossed_with(&self, other: &Self) -> Vec<Override> {
+        let cluster = self.scenario.cluster.smallest();
+        let borrowed = other.random_faults().filter(|fault| fits(fault, &cluster));
+        let borrowed: Vec<FaultKind> = borrowed.map(|fault| fault.profile.kind).collect();
+        let own = self.random_faults().map(|fault| fault.profile.kind);
+        let kept = own.filter(|kind| is_workload(*kind) || self.table_of(*kind).is_some());
+        let kinds: BTreeSet<&str> = kept.chain(borrowed.iter().copied()).map(FaultKind::id).collect();
+
+        let mut overrides = vec![set(&["random_faults", "kinds"], Vec::from_iter(kinds))];
+        let table =
+            |kind: &FaultKind| Some(set(&["random_faults", kind.id()], other.table_of(*kind)?.clone()));
+        overrides.extend(borrowed.iter().filter_map(table));
+        let settings = other.written.get("cluster").and_then(Value::as_table).into_iter().flatten();
+        let settings = settings.filter(|(key, _)| !OF_TOPOLOGY.contains(&key.as_str()));
+        overrides.extend(settings.map(|(key, value)| set(&["cluster", key], value.clone())));
+        if other.scenario.heal == Heal::All {
+            overrides.push(set(&["phases", "heal"], "all"));
+        }
+        overrides
+    }
+
+    fn random_faults(&self) -> impl Iterator<Item = &RandomFault> {
+        self.scenario.random_faults.iter().flat_map(|random| &random.kinds)
+    }
+
+    fn table_of(&self, kind: FaultKind) -> Option<&Value> {
+        self.written.get("random_faults")?.get(kind.id())
+    }
+}
+
+/// Whether `kind` is part of a scenario's workload: it starts clients or autoscalers, or changes the placement or the members.
+fn is_workload(kind: FaultKind) -> bool {
+    use FaultKind as K;
+    let starts_clients =
+        [K::ClientApi, K::ClientApplication, K::ClientGateway, K::ClientTransactions, K::ClientIdle];
+    kind.is_operation() || starts_clients.contains(&kind) || [K::OpsMembers, K::OpsAutoscale].contains(&kind)
+}
+
+/// Whether a scenario of `cluster` can borrow `fault`.
+fn fits(fault: &RandomFault, cluster: &Cluster) -> bool {
+    let (kind, mut triggers) = (fault.profile.kind, fault.profile.after.iter().flatten());
+    let can_fire = cluster.groups > 0 || !triggers.any(|trigger| trigger.is_of_shards());
+    !is_workload(kind) && kind.check_cluster(cluster).is_ok() && can_fire
+}
+
+fn set(path: &[&str], value: impl Into<Value>) -> Override {
+    Override { path: path.iter().map(|part| (*part).to_owned()).collect(), value: value.into() }
+}
