@@ -219,6 +219,10 @@ fn strip_context(message: &str) -> Option<&str> {
 
 /// Returns the text that each `*` of `pattern` matches, or `None` if `text` does not match.
 fn captures<'a>(pattern: &str, text: &'a str) -> Option<Vec<&'a str>> {
+    // A text is compared with over a hundred patterns, and the first byte rules out most of them.
+    if pattern.bytes().next().is_some_and(|first| first != b'*' && text.bytes().next() != Some(first)) {
+        return None;
+    }
     let mut literals = pattern.split('*');
     let mut rest = text.strip_prefix(literals.next()?)?;
     let Some(last) = literals.next_back() else { return rest.is_empty().then(Vec::new) };

@@ -400,7 +400,8 @@ pub fn is_led(watcher: &Watcher, healthy: &[NodeId]) -> bool {
 /// A sink that passes the messages of clients' connections to the oracle resource.retries.
 fn retries_checked_by(watcher: Arc<Watcher>) -> net::Sink {
     Box::new(move |message, frame| {
-        if message.route.channel == Channel::Client {
+        // A client gets only replies, which need not be decoded.
+        if message.route.channel == Channel::Client && !matches!(message.route.to, Party::Client(_)) {
             watcher.client_frame_sent(message.sent_at, message.route.from, frame);
         }
     })

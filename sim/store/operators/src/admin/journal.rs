@@ -93,8 +93,14 @@ impl ReplicaState {
             Role::Leader(leader) => leader.progress.get(&peer).map_or(0, |progress| progress.matched.0),
             _ => 0,
         };
-        let peers = raft.membership().members().into_iter().filter(|member| *member != raft.id());
-        self.peers = peers.map(|peer| (peer.0, matched(peer))).collect();
+        // This runs after every step of every node, so it reuses the list.
+        let members = raft.membership();
+        let members = members.voters.iter().chain(&members.outgoing).chain(&members.learners);
+        self.peers.clear();
+        self.peers
+            .extend(members.filter(|member| **member != raft.id()).map(|peer| (peer.0, matched(*peer))));
+        self.peers.sort_unstable();
+        self.peers.dedup();
     }
 }
 

@@ -18,7 +18,8 @@ fn ms(ms: u64) -> Duration {
 
 #[track_caller]
 fn assert_breaks(ruling: Ruling, words: &str) {
-    let text = ruling.expect_err("driver.premises is violated").text();
+    let breach = ruling.expect_err("driver.premises is violated");
+    let text = breach.text();
     assert!(text.contains(words), "{text}");
 }
 

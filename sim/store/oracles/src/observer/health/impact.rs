@@ -125,8 +125,8 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
 #[doc(hidden)]
 pub fn applies_to(plan: &Plan, oracle: &str) -> bool {
     let compares = plan.configuration.buggify.contains_key(Limit::CompareInterval.id());
-    !(compares && oracle == RESOURCE_IDLE)
-        && !plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle))
+    let is_invalidated = plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle));
+    !(is_invalidated || (compares && oracle == RESOURCE_IDLE))
 }
 
 /// Whether a node's wall clock may be ahead of the true time.
