@@ -52,7 +52,7 @@ def parser() -> argparse.ArgumentParser:
     mutate.add_argument(
         "--limit", type=count, metavar="N", help="run only the first N mutations, which are a uniform sample too"
     )
-    mutate.add_argument("--seed", type=int, default=0, help="build: the seed of the sample and of its halves (default: 0)")
+    mutate.add_argument("--seed", type=int, default=1, help="build: the seed of the sample and of its halves (default: 1)")
     mutate.add_argument(
         "--size", type=count, default=300, help="build: the number of mutations in both halves (default: 300)"
     )

@@ -9,6 +9,8 @@ from .operators import number_of
 from .sample import HALVES, Sampled
 from .workspace import Failure, read_entries
 
+CLASSES = ("missed", "harmless", "equivalent")
+
 
 @dataclass(frozen=True)
 class Result:
@@ -29,27 +31,25 @@ class Result:
 
 @dataclass(frozen=True)
 class Label:
-    is_equivalent: bool
+    kind: str  # one of CLASSES
     reason: str
 
 
 def read_labels(path: Path) -> dict[str, Label]:
     labels = {}
     for entry in read_entries(path, "survivor", {"id": str, "class": str, "reason": str}, {}):
-        if entry["class"] not in ("missed", "equivalent"):
-            raise Failure(f"{path}: `{entry['id']}` has the class `{entry['class']}`; expected missed or equivalent")
+        if entry["class"] not in CLASSES:
+            raise Failure(f"{path}: `{entry['id']}` has the class `{entry['class']}`; expected one of {', '.join(CLASSES)}")
         if entry["id"] in labels:
             raise Failure(f"{path}: `{entry['id']}` is listed twice; remove one entry")
-        labels[entry["id"]] = Label(entry["class"] == "equivalent", entry["reason"])
+        labels[entry["id"]] = Label(entry["class"], entry["reason"])
     return labels
 
 
 def class_of(result: Result, label: Label | None) -> str:
     if result.detection:
         return "detected"
-    if label is None:
-        return "unclassified"
-    return "equivalent" if label.is_equivalent else "missed"
+    return label.kind if label else "unclassified"
 
 
 def render(sample: list[Sampled], results: dict[str, Result], labels: dict[str, Label], listed_half: str) -> str:
@@ -65,10 +65,12 @@ def render(sample: list[Sampled], results: dict[str, Result], labels: dict[str, 
             continue
         counts = Counter(class_of(result, label) for _, result, label in tested)
         total = len(tested) - counts["equivalent"]
+        harmful = total - counts["harmless"]
         unfinished = sum(not result.detection and result.done < result.runs for _, result, _ in tested)
         detectors = Counter(result.detection.split(":")[0] for _, result, _ in tested if result.detection)
         rates += [
             f"{half}: {percent(counts['detected'], total)} detected ({counts['detected']} of {total}, without {counts['equivalent']} equivalent)",
+            f"    harmful: {percent(counts['detected'], harmful)} detected ({counts['detected']} of {harmful}, without {counts['harmless']} harmless)",
             f"    tested {len(tested)} of {len(members)} in {sum(result.seconds for _, result, _ in tested):.0f} core-seconds",
             f"    survivors: {counts['missed']} missed, {counts['unclassified']} unclassified; {unfinished} stopped at the time limit",
             f"    detected by: {', '.join(f'{name} {count}' for name, count in detectors.most_common())}",
@@ -82,4 +84,6 @@ def render(sample: list[Sampled], results: dict[str, Result], labels: dict[str, 
                 ]
             elif label:
                 rows.append(f"detected, so remove it from the survivors: {mutation.id}")
+    sampled = {mutation.id for mutation in sample}
+    rows += [f"not in this sample: {identity}" for identity in labels if identity not in sampled]
     return "\n".join([*rows, "", *rates])

@@ -150,14 +150,17 @@ class ReportTests(unittest.TestCase):
         self.assertIn("used: 5\n", explained)
         self.assertIn("src/a/b.rs: 1 lines: 8", details)
 
-    def test_detection_rate_excludes_only_equivalent_survivors(self) -> None:
-        names = ["found", "mislabelled", "same", "missed", "new"]
+    def test_detection_rate_excludes_equivalent_and_then_harmless_survivors(self) -> None:
+        names = ["found", "mislabelled", "same", "missed", "new", "slower"]
         sample = [*(Sampled(name, "tuning", 1, "") for name in [*names, "pending"]), Sampled("secret", "held-out", 1, "")]
         results = {name: Result(0, 1, 1, 1, "hang" if name in names[:2] else None) for name in [*names, "secret"]}
-        labels = {"mislabelled": Label(True, "why"), "same": Label(True, "why"), "missed": Label(False, "why")}
+        labels = {"mislabelled": Label("equivalent", "why"), "same": Label("equivalent", "why")}
+        labels |= {"missed": Label("missed", "why"), "slower": Label("harmless", "why"), "old": Label("missed", "why")}
         report = mutation_report.render(sample, results, labels, "tuning")
         for text in (
-            "tuning: 50.0% detected (2 of 4, without 1 equivalent)",
+            "tuning: 40.0% detected (2 of 5, without 1 equivalent)",
+            "harmful: 50.0% detected (2 of 4, without 1 harmless)",
+            "not in this sample: old",
             "tested 5 of 6",
             "held-out: 0.0%",
             "survivors: mislabelled",
