@@ -8,6 +8,9 @@ bench-list: ## show this list
 bench-basic: setup ## measure throughput, latency and simulator speed; the default
 	@scripts/bench
 
+bench-alarms: ## count the false alarms and the warnings of the testbed on correct programs
+	@scripts/bench-alarms $(ARGS)
+
 bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
 	@scripts/bench-api
 	@scripts/bench-api watches

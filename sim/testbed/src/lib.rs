@@ -60,6 +60,8 @@ mod rng;
 
 mod plan;
 
+mod warnings;
+
 mod description;
 
 #[cfg(feature = "programs")]

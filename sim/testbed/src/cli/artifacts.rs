@@ -87,9 +87,19 @@ pub(super) fn read<'a>(path: &Path, tests: &'a [Test]) -> Result<(Artifact, &'a 
     Ok((artifact, test))
 }
 
+/// Prints a run. Its notes are included if it has failed, because they may explain that.
 pub(super) fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) -> Result<(), Failure> {
+    print_run_with(out, plan, outcome, outcome.violation.is_some())
+}
+
+pub(super) fn print_run_with(
+    out: &mut impl Write,
+    plan: &Plan,
+    outcome: &Outcome,
+    has_notes: bool,
+) -> Result<(), Failure> {
     story::of(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
-    print_remarks(out, outcome)?;
+    print_warnings(out, outcome, has_notes)?;
     if let (started @ 1.., succeeded) = outcome.operations {
         output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;
     }
@@ -101,11 +111,13 @@ pub(super) fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) ->
     }
 }
 
-pub(super) fn print_remarks(out: &mut impl Write, outcome: &Outcome) -> Result<(), Failure> {
-    for (remark, text) in &outcome.remarks {
-        output::line(out, format!("{}: {}", remark.word(), eraft_checker::text::message(text)))?;
-    }
-    Ok(())
+pub(super) fn print_warnings(
+    out: &mut impl Write,
+    outcome: &Outcome,
+    has_notes: bool,
+) -> Result<(), Failure> {
+    let mut lines = outcome.warnings.iter().filter_map(|warning| outcome.levels.line(warning, has_notes));
+    lines.try_for_each(|line| output::line(out, line))
 }
 
 fn refuse_overwriting(path: &Path, artifact: &Path, flag: &str) -> Result<(), Failure> {

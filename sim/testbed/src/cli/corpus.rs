@@ -79,9 +79,13 @@ impl<'a> Corpus<'a> {
     /// The failures that the test can still have, the shrunk ones first.
     pub fn failures(&self) -> Vec<Entry> {
         let read = |file: PathBuf| {
-            let Artifact { found_by, case, violation, .. } =
+            let Artifact { found_by, mut case, violation, .. } =
                 Artifact::read(&file).map_err(|it| it.to_string())?;
             self.check(&case.plan).map_err(|why| format!("{}: {why}", file.display()))?;
+            // An earlier release may have kept a run in which a program has only given up.
+            if case.plan.outage().is_some() {
+                self.refine_restarts(&mut case.plan);
+            }
             let origin =
                 if file.to_string_lossy().ends_with(SHRUNK) { Origin::Shrunk } else { Origin::Corpus };
             let runs_twice = violation.is_some_and(|it| it.oracle == campaign::DETERMINISM);
@@ -103,12 +107,17 @@ impl<'a> Corpus<'a> {
             ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, mut case)| {
                 // These plans have no digests to keep, and their continuations must not starve threads as release 0.1.5 did.
                 case.plan.refines_programs = self.test.config.kind.programs().is_some();
+                self.refine_restarts(&mut case.plan);
                 let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
                 (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })
             }));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         distinct(ranked.into_iter().map(|(_, entry)| entry), |entry| &entry.trial.case)
+    }
+
+    fn refine_restarts(&self, plan: &mut Plan) {
+        plan.refines_restarts = plan.refines_programs && !self.test.config.kind.is_crash_test();
     }
 
     fn read_plans(&self, file: &Path) -> Result<Vec<Case<Plan>>, LogError> {

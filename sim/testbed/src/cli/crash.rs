@@ -15,15 +15,17 @@ use eraft_testbed_os::stored::DiskModel;
 
 use super::crash_inputs::Inputs;
 use super::sweep::{Options, Sweep};
-use super::{artifacts, crash_review, paths, tally};
+use super::{artifacts, crash_review, crash_shell, paths, tally};
 use crate::description::programs::{Hosts, ProgramTest};
 use crate::description::test_file;
 use crate::description::values::{Date, Lines, Time, Words};
 use crate::execution::test::Test;
+use crate::images;
 use crate::plan::{DURATION_MAX, FaultKind, Plan};
 use crate::programs::build;
 use crate::recording::artifact::Artifact;
-use crate::recording::outcome::{Outcome, Remark};
+use crate::recording::outcome::Outcome;
+use crate::warnings::{Id, Level};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// After a crash, the check may take this long, plus a multiple of its time without a crash. A check that polls costs real time
@@ -98,6 +100,15 @@ pub(super) struct Arguments {
     /// Continue after a failure, and report one for each cause.
     #[arg(long)]
     keep_going: bool,
+    /// Hide the warning with this ID, which is in brackets at the end of its line. It can be repeated.
+    #[arg(long, value_name = "ID")]
+    allow: Vec<Id>,
+    /// Fail the test if it has the warning with this ID. It can be repeated.
+    #[arg(long, value_name = "ID")]
+    deny: Vec<Id>,
+    /// Print the notes too, and help for each warning.
+    #[arg(long)]
+    details: bool,
     /// Start no run after this wall-clock time. If a state has not been tried by then, the test is undecided.
     #[arg(long)]
     seconds: Option<u64>,
@@ -258,14 +269,15 @@ impl Arguments {
         let Baseline { description, test: undisturbed, case, outcome: mut first } =
             self.baseline(&mut inputs, &options)?;
         self.print_inputs(&inputs, out)?;
-        first.remarks.extend(inputs.differences(&description.hosts[0].env));
-        if self.copy.iter().any(|it| Path::new(it) == Path::new(".")) {
-            let text = "`--copy .` makes a subdirectory with this directory's name; `cd` into it, or copy its entries";
-            first.remarks.extend([(Remark::Note, text.to_owned())]);
-        }
-        first.remarks.extend(crash_review::of_check(&self.check, &first.crash));
+        // The runs do not get these levels, because a denied warning must not look like a failed check.
+        let (allowed, denied) =
+            (self.allow.iter().map(|id| (*id, Level::Allow)), self.deny.iter().map(|id| (*id, Level::Deny)));
+        first.levels.chosen = allowed.chain(denied).collect();
+        let shell = inputs.shell(&description, &self.copy, &first);
+        first.warnings.extend(images::take_warnings());
+        first.warnings.extend(crash_shell::warnings(&shell));
+        first.warnings.extend(crash_review::of_check(&self.check, &first.crash));
         if first.violation.is_some() {
-            first.remarks.extend(inputs.absolute_path_note(&description.directory));
             artifacts::print_run(out, &case.plan, &first)?;
             let artifact = Artifact::new(&undisturbed.config.name, 0, &case, &first);
             let path = options.directory.join(artifact.file_name());
@@ -275,7 +287,7 @@ impl Arguments {
                 "the commands fail even without a crash; `{replay}` shows their output"
             )));
         } else if first.crash.operations == 0 {
-            artifacts::print_remarks(out, &first)?;
+            artifacts::print_warnings(out, &first, true)?;
             return Err(Failure::usage(
                 "the command changes no file, so a crash cannot hurt it; give a command that writes",
             ));
@@ -284,7 +296,6 @@ impl Arguments {
                 "the command needs no disk space, so a full disk cannot hurt it; try --fault error",
             ));
         }
-        first.remarks.extend(inputs.leftover_warning(&first.crash.changed_copies));
         if self.command_timeout.is_none() {
             options.check_limit_ms = CHECK_MS + CHECK_FACTOR * (first.crash.check_ms / 1_000 * 1_000);
         }
@@ -313,6 +324,7 @@ impl Arguments {
             kind,
             samples: self.rounds,
             keeps_going: self.keep_going,
+            has_details: self.details,
             check_limit_ms: 0,
             limit,
             jobs,

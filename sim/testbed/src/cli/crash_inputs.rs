@@ -1,13 +1,13 @@
-//! Decides which real files a crash test gets without being asked, and names what else differs from the user's shell.
+//! Decides which real files a crash test gets without being asked, and records what else differs from the user's shell.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io::IsTerminal;
 use std::path::{Component, Path, PathBuf};
 
-use eraft_testbed_core::plural::count;
-
+use super::crash_shell::Shell;
+use crate::description::programs::ProgramTest;
 use crate::programs::{can_copy, scripts, shim, words};
-use crate::recording::outcome::Remark;
+use crate::recording::outcome::Outcome;
 
 /// The hosts and their shell set these themselves.
 const OWN_VARIABLES: [&str; 9] = ["_", "HOME", "LANG", "OLDPWD", "PAGER", "PATH", "PWD", "SHLVL", "TERM"];
@@ -124,58 +124,9 @@ impl Inputs {
         names.filter(|name| !name.starts_with('.') && is_match(name) && !is_provided(name)).collect()
     }
 
-    /// The note for commands that fail, and that use the absolute path of the working directory.
-    pub fn absolute_path_note(&self, here: &Path) -> Option<(Remark, String)> {
-        let text = format!(
-            "the commands cannot write to the real {}; use relative paths for the files that they change",
-            here.display()
-        );
-        self.lines.contains(&format!("{}/", here.display())).then_some((Remark::Note, text))
-    }
-
-    /// Warns of what the lines would do differently in the user's shell.
-    fn shell_differences(&self) -> Vec<(Remark, String)> {
-        let mut texts = Vec::new();
-        if let Some(name) = self.missed_by_patterns().first() {
-            texts.push(format!("a pattern with `*` matches real files that the commands lack, such as {name}; `--copy` adds them"));
-        }
-        let is_dash =
-            !self.has_image && Path::new("/bin/sh").canonicalize().is_ok_and(|it| it.ends_with("dash"));
-        if is_dash && self.lines.lines().any(|line| line.contains("&>") && !line.contains("bash")) {
-            texts.push(
-                "in `sh`, `&>` runs a command in the background and ignores its status; write `>FILE 2>&1`"
-                    .to_owned(),
-            );
-        }
-        let input = std::io::stdin();
-        if !input.is_terminal() && rustix::io::ioctl_fionread(&input).is_ok_and(|bytes| bytes > 0) {
-            texts.push(
-                "the commands do not get your standard input; put the pipe or `<FILE` inside the command"
-                    .to_owned(),
-            );
-        }
-        texts.into_iter().map(|text| (Remark::Warning, text)).collect()
-    }
-
     /// Git works without the tracked files, but takes them for deleted.
     pub fn has_repository(&self) -> bool {
         self.copies.contains(".git")
-    }
-
-    /// A file that is left over from a real run of the command already has what a crash could lose.
-    pub fn leftover_warning(&self, changed: &[String]) -> Option<(Remark, String)> {
-        let mut files =
-            changed.iter().filter(|file| self.copies.iter().any(|top| Path::new(file).starts_with(top)));
-        let first = files.next()?;
-        let others = match files.count() as u64 {
-            0 => String::new(),
-            more => format!(" and {}", count(more, "other file")),
-        };
-        let text = format!(
-            "the command changes {first}{others}, copied from the real directory; if an earlier run has left it, it can \
-             hide a bug; if it is an input, confirm the copy with --copy"
-        );
-        Some((Remark::Warning, text))
     }
 
     /// The text of the user's own copied files, among which are the modules that no script names.
@@ -193,8 +144,8 @@ impl Inputs {
         text
     }
 
-    /// Names the variables and programs that the commands would get only in the user's shell. It never shows a variable's value.
-    pub fn differences(&self, passed: &BTreeMap<String, String>) -> Vec<(Remark, String)> {
+    /// Compares the user's shell with what the commands of `test` have got in their `first` run. `copied` is the value of `--copy`.
+    pub fn shell(&self, test: &ProgramTest, copied: &[String], first: &Outcome) -> Shell {
         let identifiers: BTreeSet<&str> =
             self.words.iter().flat_map(|word| word.split(is_punctuation)).collect();
         let is_assigned = |name: &str| {
@@ -202,32 +153,35 @@ impl Inputs {
         };
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let dropped = names.filter(|name| {
-            !passed.contains_key(name) && !OWN_VARIABLES.contains(&name.as_str()) && !is_assigned(name)
+            !test.hosts[0].env.contains_key(name)
+                && !OWN_VARIABLES.contains(&name.as_str())
+                && !is_assigned(name)
         });
+        let (named_variables, mut optional_variables): (Vec<_>, Vec<_>) =
+            dropped.partition(|name| identifiers.contains(name.as_str()));
         let sources = self.copied_sources();
-        let mut remarks = self.shell_differences();
-        for name in dropped {
-            let text = format!(
-                "the variable {name} is set in your shell, but not for the commands; `--env {name}` passes it"
-            );
-            if identifiers.contains(name.as_str()) {
-                remarks.push((Remark::Warning, text));
-            } else if (SEARCH_VARIABLES.contains(&name.as_str()) && !self.has_image)
+        optional_variables.retain(|name| {
+            (SEARCH_VARIABLES.contains(&name.as_str()) && !self.has_image)
                 || sources.split(is_punctuation).any(|word| word == name)
-            {
-                remarks.push((Remark::Note, text));
-            }
-        }
+        });
         // A virtual environment precedes the shims in the user's shell too.
         let sees_shims = !self.has_image && !self.words.iter().any(|word| word.ends_with("bin/activate"));
-        for (shim, other) in self.words.iter().filter(|_| sees_shims).filter_map(|word| shim(word)) {
-            let other = other.map_or_else(|| "no such program".to_owned(), |it| it.display().to_string());
-            let text = format!(
-                "your shell runs the shim {}, but the commands get {other}; put the directory of the real program into PATH, as `pyenv which` or its equivalent prints it",
-                shim.display()
-            );
-            remarks.push((Remark::Note, text));
+        let is_unasked = |file: &&String| self.copies.iter().any(|top| Path::new(file).starts_with(top));
+        let input = std::io::stdin();
+        Shell {
+            lines: self.lines.clone(),
+            directory: test.directory.clone(),
+            has_failed: first.violation.is_some(),
+            is_dash: !self.has_image
+                && Path::new("/bin/sh").canonicalize().is_ok_and(|it| it.ends_with("dash")),
+            has_input: !input.is_terminal()
+                && rustix::io::ioctl_fionread(&input).is_ok_and(|bytes| bytes > 0),
+            copies_directory: copied.iter().any(|it| Path::new(it) == Path::new(".")),
+            missed_by_pattern: self.missed_by_patterns().pop_first(),
+            changed_copies: first.crash.changed_copies.iter().filter(is_unasked).cloned().collect(),
+            named_variables,
+            optional_variables,
+            shims: self.words.iter().filter(|_| sees_shims).filter_map(|word| shim(word)).collect(),
         }
-        remarks
     }
 }

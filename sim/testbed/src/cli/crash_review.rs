@@ -1,26 +1,26 @@
 //! Says what the passing runs of a crash test have left unproved.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_testbed_os::stored::Attention;
 
 use crate::recording::crash::CrashReport;
-use crate::recording::outcome::Remark;
+use crate::warnings::{Id, Warning};
 
 /// The summary shows this many different outputs of passing checks, with this many lines of each.
 const OUTPUTS_MAX: usize = 5;
 const LINES_MAX: usize = 3;
+/// A line with one of these words reports an error.
+const ERROR_WORDS: [&str; 7] = ["corrupt", "damaged", "error", "fail", "invalid", "malformed", "traceback"];
 
-/// Returns the remarks on the line of a check, and on its run without a fault.
-pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<(Remark, String)> {
-    let mut remarks = Vec::new();
+/// Returns the warnings about the line of a check, and about its run without a fault.
+pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
+    let mut warnings = Vec::new();
     // A pattern that never matches this output turns the check off.
     if let Some(lines) = &report.read_output {
         let end = lines[lines.len().saturating_sub(LINES_MAX)..].join(" | ");
-        remarks.push((
-            Remark::Note,
-            format!("the check reads the command's output, which ends with `{end}` without a fault"),
-        ));
+        let text = format!("the check reads the command's output, which ends with `{end}` without a fault");
+        warnings.push(Id::CommandOutput.with(text));
     }
     let statements: Vec<&str> = line.split([';', '\n']).map(str::trim).filter(|it| !it.is_empty()).collect();
     let is_negation = |it: &str| it.starts_with("! ") && !it.contains("||") && !it.contains("&&");
@@ -28,21 +28,21 @@ pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<(Remark, String)
         it.split_whitespace().next().is_some_and(|word| ["}", "done", "elif", "else", "fi"].contains(&word))
     };
     for pair in statements.windows(2).filter(|it| is_negation(it[0]) && !ends_block(it[1])) {
-        remarks.push((
-            Remark::Warning,
-            format!("`sh -e` ignores a failure of `{}`; append `|| exit 1` to it", pair[0]),
-        ));
+        let text = format!("`sh -e` ignores a failure of `{}`; append `|| exit 1` to it", pair[0]);
+        warnings.push(Id::ShellSyntax.with(text));
     }
-    remarks
+    warnings
 }
 
 #[derive(Default)]
 pub(super) struct Review {
     /// The lines that the check prints before and after the command, without a fault.
     usual_lines: BTreeSet<String>,
+    /// The lines that it prints in all of those runs, if it prints nothing else in any.
+    verdict: Option<Vec<String>>,
     /// The fewest lines that it prints in one of those runs.
     fewest_lines: Option<usize>,
-    outputs: BTreeSet<String>,
+    outputs: BTreeMap<Id, BTreeSet<String>>,
     /// The files that the check finds with contents in all of those runs.
     nonempty_files: Option<BTreeSet<String>>,
     /// Real files that the check's listings may have lacked.
@@ -54,6 +54,10 @@ pub(super) struct Review {
 
 impl Review {
     pub fn add_baseline(&mut self, report: &CrashReport) {
+        let verdict = self.verdict.get_or_insert_with(|| report.check_output.clone());
+        if *verdict != report.check_output {
+            verdict.clear();
+        }
         self.usual_lines.extend(report.check_output.iter().cloned());
         self.fewest_lines = Some(report.check_output.len().min(self.fewest_lines.unwrap_or(usize::MAX)));
         let files = self.nonempty_files.get_or_insert_with(|| report.lengths.keys().cloned().collect());
@@ -68,76 +72,96 @@ impl Review {
         self.attention = self.attention.max(report.attention);
     }
 
-    /// Returns the remarks on a run that has passed after a fault.
-    pub fn add_pass(&mut self, report: &CrashReport) -> Vec<(Remark, String)> {
+    /// Returns the warnings about a run that has passed after a fault.
+    pub fn add_pass(&mut self, report: &CrashReport) -> Vec<Warning> {
         self.add_attention(report);
         self.has_server |= report.has_server;
-        let mut remarks = Vec::new();
-        let unusual = report.check_output.iter().filter(|line| !self.usual_lines.contains(*line));
-        let output = Vec::from_iter(unusual.take(LINES_MAX).cloned()).join(" | ");
-        if !output.is_empty() {
-            self.outputs.extend((self.outputs.len() < OUTPUTS_MAX).then(|| output.clone()));
-            let text = match self.outputs.contains(&output) {
-                true => {
-                    format!("a passing check has printed what it does not print without a fault: {output}")
-                }
-                false => "passing checks have printed further outputs, which are not listed".to_owned(),
-            };
-            remarks.push((Remark::Note, text));
-        } else if Some(report.check_output.len()) < self.fewest_lines {
-            remarks.push((
-                Remark::Note,
-                "a passing check has printed fewer lines than it does without a fault".to_owned(),
-            ));
-        }
+        let mut warnings = Vec::from_iter(self.add_output(&report.check_output));
         if let Some(file) =
             self.nonempty_files.iter().flatten().find(|file| report.lengths.get(*file) == Some(&0))
         {
-            let text = format!(
+            warnings.push(Id::EmptyFileAccepted.with(format!(
                 "the check has passed although {file} was empty; the file has contents before and after the command, so the check should probably require them, as `test -s` does"
-            );
-            remarks.push((Remark::Warning, text));
+            )));
         }
-        if report.has_ignored_error {
-            let text = "the command has exited with status 0 after a disk error";
-            remarks.push(match report.has_read_status {
-                true => (Remark::Note, text.to_owned()),
-                false => (
-                    Remark::Warning,
-                    format!(
-                        "{text}, and the check has not read /run/crash/status to require the new data then"
-                    ),
-                ),
-            });
+        if report.has_ignored_error && !report.has_read_status {
+            warnings.push(Id::IgnoredDiskError.with(
+                "the command has exited with status 0 after a disk error, and the check has not read /run/crash/status to require the new data then",
+            ));
         }
-        remarks
+        warnings
     }
 
-    /// The remark on a test in which every run has passed.
-    pub fn conclusion(&self) -> Option<(Remark, String)> {
-        let (remark, text) = match self.attention {
+    fn add_output(&mut self, lines: &[String]) -> Option<Warning> {
+        let unusual = lines.iter().filter(|line| !self.usual_lines.contains(*line));
+        let output = Vec::from_iter(unusual.take(LINES_MAX).cloned()).join(" | ");
+        if output.is_empty() {
+            let text = "a passing check has printed fewer lines than it does without a fault";
+            return (Some(lines.len()) < self.fewest_lines).then(|| Id::CheckOutput.with(text));
+        }
+        // A line such as `7 records, 0 errors` is no error if the check always has one like it.
+        let has = |line: &String, word: &str| line.to_lowercase().contains(word);
+        let is_new = |word: &&str| has(&output, word) && !self.usual_lines.iter().any(|line| has(line, word));
+        // A check that prints the same before and after the command, such as `ok`, prints a verdict and not the data.
+        let lacks_verdict = self.verdict.iter().flatten().any(|line| !lines.contains(line));
+        let id = if lacks_verdict || ERROR_WORDS.iter().any(is_new) {
+            Id::CheckPrintsError
+        } else {
+            Id::CheckOutput
+        };
+        let listed = self.outputs.entry(id).or_default();
+        listed.extend((listed.len() < OUTPUTS_MAX).then(|| output.clone()));
+        Some(id.with(match listed.contains(&output) {
+            true => format!("a passing check has printed what it does not print without a fault: {output}"),
+            false => "passing checks have printed further outputs, which are not listed".to_owned(),
+        }))
+    }
+
+    /// The warning about a test in which every run has passed.
+    pub fn conclusion(&self) -> Option<Warning> {
+        let (id, text) = match self.attention {
             Attention::None if self.has_server => (
-                Remark::Note,
+                Id::IndirectCheck,
                 "the check has looked at none of the changed files, so it could not fail unless it asks a server",
             ),
             Attention::None => (
-                Remark::Warning,
+                Id::BlindCheck,
                 "the check has never looked at anything that the command changes, so it could not fail",
             ),
             // A test runner that finds no tests passes.
             Attention::Listed | Attention::Examined if !self.unlisted.is_empty() => {
-                let text = format!(
+                return Some(Id::BlindCheck.with(format!(
                     "the check has opened none of the changed files, and has listed a directory that lacks {}; if it searches for tests, name them with `--copy`",
                     self.unlisted
-                );
-                return Some((Remark::Warning, text));
+                )));
             }
             Attention::Listed => (
-                Remark::Note,
+                Id::IndirectCheck,
                 "the check has listed or entered a directory that the command changes, but has looked at none of the changed files",
             ),
             Attention::Examined | Attention::Opened => return None,
         };
-        Some((remark, format!("{text}; compare the paths in both")))
+        Some(id.with(format!("{text}; compare the paths in both")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unusual_output_is_a_warning_only_with_a_new_error_or_another_verdict() {
+        let report =
+            |line: &str| CrashReport { check_output: vec![line.to_owned()], ..CrashReport::default() };
+        let mut review = Review::default();
+        review.add_baseline(&report("3 rows, 0 errors"));
+        review.add_baseline(&report("1 rows, 0 errors"));
+        let ids = ["2 rows, 0 errors", "database disk image is malformed"]
+            .map(|line| review.add_pass(&report(line))[0].id);
+        assert_eq!(ids, [Id::CheckOutput, Id::CheckPrintsError]);
+
+        let mut review = Review::default();
+        review.add_baseline(&report("ok"));
+        assert_eq!(review.add_pass(&report("row 2 missing from index i"))[0].id, Id::CheckPrintsError);
     }
 }

@@ -199,7 +199,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
             true => tally::Tally::new(&test.config.name, 0, Shard::WHOLE),
             false => campaign::run(arguments, test, out)?,
         };
-        for warning in tally.warnings().filter(|_| arguments.github) {
+        for warning in tally.warnings(arguments.fail_unreached).filter(|_| arguments.github) {
             ci::warn(out, &test.config.name, annotated_file(test), &warning.to_string())?;
         }
         tallies.push(tally);

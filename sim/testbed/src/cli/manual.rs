@@ -1,4 +1,4 @@
-//! Keeps the manual's pages of commands and of test file keys in step with the code.
+//! Keeps the manual's pages of commands, test file keys and warnings in step with the code.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,9 +8,11 @@ use clap::{Arg, CommandFactory};
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::description::programs::{Hosts, ProgramTest};
+use crate::warnings::{Id, Level, Scope, Strictness};
 
 const COMMANDS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/CLI.md");
 const KEYS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/TEST_FILE.md");
+const WARNINGS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/WARNINGS.md");
 const ARGUMENTS_HEADER: &str = "| Argument | Meaning |\n";
 
 /// The text from a heading of the second level to the next one.
@@ -61,8 +63,34 @@ fn commands_page_lists_every_command_and_argument() {
             &format!("{ARGUMENTS_HEADER}|---|---|\n{rows}"),
         );
     }
+    check_or_write(COMMANDS_PAGE, &stored, &page);
+}
+
+#[test]
+fn warnings_page_lists_the_catalogue() {
+    let stored = fs::read_to_string(WARNINGS_PAGE).unwrap();
+    let mut page = stored[..section(&stored, "Catalogue").start].to_owned();
+    page += "## Catalogue\n\n| ID | Default | Denied by | Meaning |\n|---|---|---|---|\n";
+    for entry in Id::ALL.iter().map(|id| id.entry()) {
+        let level = if entry.severity == Level::Note { "note" } else { "warn" };
+        let scope = if entry.scope == Scope::EveryRun { ", if every run has it" } else { "" };
+        let options = match entry.strictness {
+            Strictness::Lenient => "",
+            Strictness::FailOnWarnings => "W",
+            Strictness::Strict => "W, U",
+        };
+        page += &format!(
+            "| `{}` | {level}{scope} | {options} | {} |\n",
+            entry.name,
+            entry.help.replace('|', "\\|")
+        );
+    }
+    check_or_write(WARNINGS_PAGE, &stored, &page);
+}
+
+fn check_or_write(path: &str, stored: &str, page: &str) {
     if std::env::var_os("WRITE_DOCS").is_some() {
-        fs::write(COMMANDS_PAGE, page).unwrap();
+        fs::write(path, page).unwrap();
     } else {
         let fix = "WRITE_DOCS=1 cargo test -p eraft-testbed --features programs --lib manual";
         page.lines().zip(stored.lines()).for_each(|(new, old)| assert_eq!(old, new, "{fix}"));

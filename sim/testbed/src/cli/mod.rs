@@ -12,6 +12,8 @@ mod crash_causes;
 mod crash_inputs;
 #[cfg(feature = "programs")]
 mod crash_review;
+#[cfg(feature = "programs")]
+mod crash_shell;
 mod fuzz;
 mod groups;
 mod harness;
@@ -20,6 +22,7 @@ mod log;
 #[cfg(all(test, feature = "programs"))]
 mod manual;
 mod merge;
+mod notices;
 mod parallel;
 mod paths;
 #[cfg(feature = "programs")]
@@ -89,7 +92,7 @@ fn print_error(failure: Failure) -> ExitCode {
     ExitCode::from(failure.code)
 }
 
-/// Prints a line on standard error about something that does not change the result.
+/// Prints a line on standard error about one of the command's own files. It is not about the test, so it has no ID.
 fn warn(what: impl std::fmt::Display) {
     progress::Progress::clear();
     let _ = writeln!(std::io::stderr(), "warning: {}", text::message(&what.to_string()));

@@ -16,6 +16,7 @@ use crate::execution::test::{Test, WORKER_VARIABLE};
 use crate::images;
 use crate::programs;
 use crate::recording::artifact::Artifact;
+use crate::warnings::{Level, Warning};
 
 const FILE_HELP: &str = "The test file (TOML) or Compose file (YAML) that describes the test";
 
@@ -40,9 +41,19 @@ impl Files {
     }
 }
 
-/// Reads a test in the command's own process, which alone prints the warnings.
-fn load(name: &str) -> Result<Test, Failure> {
-    programs::load(name, |warning| super::warn(warning))
+/// Reads a test in the command's own process, which alone reports the warnings about its files.
+fn load(name: &str, has_details: bool) -> Result<Test, Failure> {
+    let mut warnings = Vec::new();
+    let test = programs::load(name, &mut warnings);
+    warnings.extend(images::take_warnings());
+    let levels = test.as_ref().map(|it| it.config.warnings.clone()).unwrap_or_default();
+    if let Some(Warning { id, text }) = warnings.iter().find(|it| levels.of(it.id) == Level::Deny) {
+        return Err(Failure::usage(format!("{text}; the test denies this warning{}", id.tag())));
+    }
+    for line in warnings.iter().filter_map(|warning| levels.line(warning, has_details)) {
+        let _ = writeln!(std::io::stderr(), "{line}");
+    }
+    test
 }
 
 fn check_outputs<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), Failure> {
@@ -77,6 +88,9 @@ struct Run {
     /// Let a system call that is not simulated return the usual error, and list all such calls at the end.
     #[arg(long)]
     continue_on_unknown: bool,
+    /// Print the notes too, which are otherwise shown only if the run fails.
+    #[arg(long)]
+    details: bool,
     /// The directory for the artifact. The default is target/testbed.
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
@@ -84,13 +98,13 @@ struct Run {
 
 impl Run {
     fn execute(self) -> Result<ExitCode, Failure> {
-        let (test, out) = (load(&self.files.name(self.test))?, &mut Stream(std::io::stdout()));
+        let (test, out) = (load(&self.files.name(self.test), self.details)?, &mut Stream(std::io::stdout()));
         check_outputs(&self.out)?;
         let mut case = test.case(self.seed);
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
         let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
-        artifacts::print_run(out, &case.plan, &outcome)?;
+        artifacts::print_run_with(out, &case.plan, &outcome, self.details || outcome.violation.is_some())?;
         let artifact = Artifact::new(&test.config.name, self.seed, &case, &outcome);
         let directory = self.out.unwrap_or_else(paths::artifacts);
         paths::create_out(&directory)?;
@@ -191,13 +205,13 @@ fn replaced_option(error: &clap::Error) -> Option<Failure> {
 
 fn run() -> Result<ExitCode, Failure> {
     if let Ok(name) = std::env::var(WORKER_VARIABLE) {
-        return super::serve(&programs::load(&name, |_| {})?);
+        return super::serve(&programs::load(&name, &mut Vec::new())?);
     }
     let matches = parser()
         .try_get_matches()
         .map_err(|error| replaced_option(&error).unwrap_or_else(|| error.exit()))?;
     let options = parsed::<ImageOptions>(&matches);
-    images::configure(options.images, |error| super::warn(error));
+    images::configure(options.images);
     match matches.subcommand() {
         Some(("init", matches)) => return parsed::<Init>(matches).execute(),
         Some(("run", matches)) => return parsed::<Run>(matches).execute(),
@@ -215,7 +229,7 @@ fn run() -> Result<ExitCode, Failure> {
     }
     let test = match &command {
         Command::Fuzz(arguments) => {
-            let test = arguments.test.as_deref().map(load).transpose()?;
+            let test = arguments.test.as_deref().map(|name| load(name, arguments.details)).transpose()?;
             let directory = arguments.directory();
             check_outputs(arguments.corpus.iter().chain(&arguments.junit).chain([&directory]))?;
             test
@@ -236,7 +250,7 @@ fn run() -> Result<ExitCode, Failure> {
                     format!("{} names this file; run the command where `fuzz` ran", artifact.display());
                 Failure::usage(format!("{} ({origin})", failure.message))
             };
-            Some(load(&test).map_err(hint)?)
+            Some(load(&test, true).map_err(hint)?)
         }
         Command::Merge(_) | Command::Keep(_) => None,
     };

@@ -128,7 +128,7 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
     let properties = tally.all_properties();
     let missed = properties.iter().filter(|(_, it)| it.status().is_missed());
     let missed: Vec<String> = missed.map(|(name, it)| format!("{name} ({})", it.status().word())).collect();
-    let warnings = tally.warnings().count() as u64;
+    let warnings = tally.warnings(false).count() as u64;
     let (class, verdict) = match (tally.failures.len() as u64, missed.len()) {
         (0, _) if tally.incomplete().next().is_some() => {
             ("never", format!("Incomplete after {}", count(tally.runs, "run")))

@@ -28,9 +28,10 @@ use crate::plan::crash::{Crash, Survey};
 use crate::plan::{Fault, FaultKind, Plan};
 use crate::recording::artifact::Artifact;
 use crate::recording::crash::{Candidate, Listed, SeenStates};
-use crate::recording::outcome::{Outcome, Remark, can_repeat};
+use crate::recording::outcome::{Outcome, can_repeat};
 use crate::recording::story;
 use crate::search;
+use crate::warnings::Id;
 
 const SHRINK_SECONDS: u64 = 20;
 /// One of this many crashes runs twice, to check that the execution repeats.
@@ -42,6 +43,7 @@ pub(super) struct Options {
     pub kind: FaultKind,
     pub samples: u32,
     pub keeps_going: bool,
+    pub has_details: bool,
     /// See [`Crash::check_limit_ms`].
     pub check_limit_ms: u64,
     pub limit: Option<Duration>,
@@ -148,7 +150,7 @@ impl<'a, W: Write> Sweep<'a, W> {
         self.review.add_baseline(&old_state.outcome.crash);
         self.rejects_old_state = old_state.is_rejected();
         if self.rejects_old_state {
-            self.tally.add_remark(Remark::Note, REJECTS_OLD_STATE.to_owned(), (1, 0));
+            self.tally.warn(Id::StrictCheck.with(REJECTS_OLD_STATE), (1, 0));
         }
         Ok(())
     }
@@ -253,7 +255,7 @@ impl<'a, W: Write> Sweep<'a, W> {
     fn record(&mut self, case: Case<Plan>, mut outcome: Outcome) -> Result<(), Failure> {
         let number = self.tally.runs;
         if outcome.violation.is_none() {
-            outcome.remarks.extend(self.review.add_pass(&outcome.crash));
+            outcome.warnings.extend(self.review.add_pass(&outcome.crash));
             self.causes.note(&case.plan, &outcome, None);
         }
         self.tally.add(number, &case.plan, &outcome);
@@ -433,11 +435,11 @@ impl<'a, W: Write> Sweep<'a, W> {
             };
             self.tally.gaps.push(format!("{cause} before {untried} had been tried"));
         }
-        if let Some((remark, text)) = self.review.conclusion().filter(|_| self.tally.failures.is_empty()) {
-            self.tally.add_remark(remark, text, (self.tally.runs, 0));
+        if let Some(warning) = self.review.conclusion().filter(|_| self.tally.failures.is_empty()) {
+            self.tally.warn(warning, (self.tally.runs, 0));
         }
         self.tally.seconds = self.progress.elapsed().as_secs_f64();
-        self.tally.print(false, self.out)?;
+        self.tally.print(self.options.has_details, self.out)?;
         let directory = &self.options.directory;
         if !interrupt::is_requested() {
             report::draw(self.test, directory, &mut self.tally.exhibits)?;

@@ -15,11 +15,13 @@ use eraft_testbed_core::{RunResult, output};
 use serde::{Deserialize, Serialize};
 
 use super::groups;
+use super::notices::{self, Notice, Occurrences};
 use super::report::Exhibit;
 use crate::plan::Plan;
-use crate::recording::outcome::{Outcome, Remark};
+use crate::recording::outcome::Outcome;
 use crate::recording::property::{Claim, PROPERTIES_MAX, Property, Status};
 use crate::search::profile::OutageCosts;
+use crate::warnings::{Id, Level, Levels, Warning};
 
 /// Without `--details`, the summary names at most this many properties that were missed.
 const MISSED_LISTED_MAX: usize = 50;
@@ -60,6 +62,8 @@ pub(super) struct Tally {
     /// For each kind of operation, the numbers that have started and succeeded.
     operation_kinds: BTreeMap<String, (u64, u64)>,
     fails_on_warnings: bool,
+    /// The levels that the test has chosen for warnings.
+    levels: BTreeMap<Id, Level>,
     /// The faults that have taken effect.
     faults: BTreeMap<String, u64>,
     /// The kinds of the others.
@@ -70,8 +74,8 @@ pub(super) struct Tally {
     pub outage_costs: Option<OutageCosts>,
     assertions: Vec<Assertion>,
     properties: BTreeMap<String, Property>,
-    /// The number of runs with each remark, and the seed of the first one.
-    remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
+    #[serde(rename = "remarks")]
+    occurrences: Occurrences,
     /// The number of runs that have continued from a snapshot.
     from_snapshots: u64,
     /// The programs that have prevented snapshots.
@@ -84,22 +88,6 @@ pub(super) struct Tally {
     uses_sdk: bool,
     sim_seconds: f64,
     pub core_seconds: f64,
-}
-
-/// A line of the summary that qualifies its verdict.
-pub(super) struct Notice {
-    word: &'static str,
-    text: String,
-    /// The runs or operations to which it applies.
-    extent: String,
-    /// Whether `--fail-unreached` and `fail_on_warnings` make it fail the campaign.
-    can_fail: bool,
-}
-
-impl std::fmt::Display for Notice {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ({})", self.text, self.extent)
-    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -203,10 +191,11 @@ impl Tally {
             operations: (0, 0),
             operation_kinds: BTreeMap::new(),
             fails_on_warnings: false,
+            levels: BTreeMap::new(),
             faults: BTreeMap::new(),
             assertions: registry::sites().map(assertion).collect(),
             properties: BTreeMap::new(),
-            remarks: BTreeMap::new(),
+            occurrences: Occurrences::default(),
             from_snapshots: 0,
             uncopyable: BTreeSet::new(),
             idle_faults: BTreeSet::new(),
@@ -260,7 +249,8 @@ impl Tally {
         self.uses_sdk |= outcome.uses_sdk;
         self.add_digest(outcome.digest());
         self.add_totals(outcome.events.records, outcome.operations, &outcome.operation_kinds);
-        self.fails_on_warnings |= outcome.fails_on_warnings;
+        self.fails_on_warnings |= outcome.levels.fails_on_warnings;
+        self.levels.extend(&outcome.levels.chosen);
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
         let outage_ms =
@@ -269,7 +259,7 @@ impl Tally {
         for fault in outcome.effective_faults(plan) {
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
-        outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));
+        outcome.warnings.iter().for_each(|warning| self.warn(warning.clone(), (1, seed)));
         for (total, run) in self.assertions.iter_mut().zip(&outcome.assertions) {
             total.held += u64::from(run.1 > 0);
             total.reached += u64::from(run.1 > 0) + u64::from(run.0 > run.1);
@@ -288,7 +278,7 @@ impl Tally {
         }
         if is_full {
             let text = format!("only {PROPERTIES_MAX} properties are listed; keep values out of their names");
-            self.add_remark(Remark::Warning, text, (1, seed));
+            self.warn(Id::TooManyProperties.with(text), (1, seed));
         }
     }
 
@@ -320,9 +310,9 @@ impl Tally {
         all
     }
 
-    pub fn add_remark(&mut self, remark: Remark, text: String, (runs, seed): (u64, u64)) {
-        let total = self.remarks.entry(remark).or_default().entry(text).or_insert((0, seed));
-        *total = (total.0.saturating_add(runs), total.1.min(seed));
+    /// Adds a warning that a number of runs have had, from a seed on.
+    pub fn warn(&mut self, warning: Warning, (runs, seed): (u64, u64)) {
+        self.occurrences.add(warning, (runs, seed));
     }
 
     fn add_digest(&mut self, digest: u64) {
@@ -370,6 +360,7 @@ impl Tally {
         self.guided = (self.guided.0.saturating_add(other.guided.0), self.guided.1.max(other.guided.1));
         self.add_totals(other.events, other.operations, &other.operation_kinds);
         self.fails_on_warnings |= other.fails_on_warnings;
+        self.levels.extend(other.levels);
         self.shrinking_runs = self.shrinking_runs.saturating_add(other.shrinking_runs);
         self.gaps.extend(other.gaps);
         self.seconds = self.seconds.max(other.seconds);
@@ -390,9 +381,7 @@ impl Tally {
             let total = self.faults.entry(kind).or_default();
             *total = total.saturating_add(count);
         }
-        for (remark, texts) in other.remarks {
-            texts.into_iter().for_each(|(text, runs)| self.add_remark(remark, text, runs));
-        }
+        self.occurrences.merge(other.occurrences);
         for (place, theirs) in other.assertions.into_iter().enumerate() {
             // A line can have several assertions, and another build can list them in another order.
             let is_same =
@@ -409,49 +398,44 @@ impl Tally {
         }
     }
 
-    /// The kinds of operation that have never succeeded, and the remarks that `is_wanted` selects.
-    fn notices(&self, is_wanted: fn(Remark) -> bool) -> impl Iterator<Item = Notice> {
+    /// The warnings that the test does not allow.
+    fn notices(&self, fails_unreached: bool) -> Vec<Notice> {
         // A failure cuts its run short.
         let has_passed = self.runs > self.failures.len() as u64;
-        let kinds =
-            self.operation_kinds.iter().filter(move |(_, (_, succeeded))| has_passed && *succeeded == 0);
-        let kinds = kinds.map(|(kind, (started, _))| Notice {
-            word: Remark::Warning.word(),
-            text: format!("no `{kind}` has succeeded, so no result of one was checked"),
-            extent: count(*started, "operation"),
-            can_fail: true,
+        let kinds = self.operation_kinds.iter().filter(|(_, (_, succeeded))| has_passed && *succeeded == 0);
+        let kinds = kinds.map(|(kind, (started, _))| {
+            let text = format!("no `{kind}` has succeeded, so no result of one was checked");
+            (Id::NoSuccess.with(text), count(*started, "operation"))
         });
-        let remarks = self.remarks.iter().filter(move |(remark, _)| is_wanted(**remark));
-        kinds.chain(remarks.flat_map(move |(remark, texts)| {
-            let texts = texts.iter().filter(move |(_, (runs, _))| {
-                !matches!(remark, Remark::Persistent | Remark::Unreached)
-                    || (has_passed && *runs == self.runs)
-            });
-            texts.map(|(text, (runs, seed))| Notice {
-                word: remark.word(),
-                text: eraft_checker::text::message(text),
-                extent: format!("{}, first seed {seed}", count(*runs, "run")),
-                can_fail: matches!(remark, Remark::Tolerated | Remark::Unreached),
-            })
-        }))
+        let levels = Levels { chosen: self.levels.clone(), fails_on_warnings: self.fails_on_warnings };
+        let all = kinds.chain(self.occurrences.counted(has_passed.then_some(self.runs)));
+        all.map(|(Warning { id, text }, extent)| Notice {
+            id,
+            level: levels.in_campaign(id, fails_unreached),
+            text,
+            extent,
+        })
+        .filter(|notice| notice.level != Level::Allow)
+        .collect()
     }
 
-    pub fn warnings(&self) -> impl Iterator<Item = Notice> {
-        self.notices(|remark| !matches!(remark, Remark::Absent | Remark::Unknown | Remark::Note))
-    }
-
-    fn fails_on(&self, warning: &Notice, fails_unreached: bool) -> bool {
-        warning.can_fail && (fails_unreached || self.fails_on_warnings)
+    /// The warnings that are shown by default.
+    pub fn warnings(&self, fails_unreached: bool) -> impl Iterator<Item = Notice> + use<> {
+        self.notices(fails_unreached).into_iter().filter(|notice| notice.level.is_shown(false))
     }
 
     /// Says why the campaign fails even if no run has.
     fn shortfall(&self, fails_unreached: bool) -> Option<String> {
         let mut properties = self.all_properties().into_iter();
         let missed = properties.find(|(_, it)| fails_unreached && it.status().is_missed());
+        let denied = self.warnings(fails_unreached).find(|it| it.level == Level::Deny);
+        let option = match &denied {
+            Some(denied) if self.levels.contains_key(&denied.id) => "its denied warnings",
+            _ if fails_unreached => "--fail-unreached",
+            _ => "`fail_on_warnings`",
+        };
         let missed = missed.map(|(name, it)| format!("{name} ({})", it.status().word()));
-        let cause =
-            self.warnings().find(|it| self.fails_on(it, fails_unreached)).map(|it| it.text).or(missed)?;
-        let option = if fails_unreached { "--fail-unreached" } else { "`fail_on_warnings`" };
+        let cause = denied.map(|it| it.text + &it.id.tag()).or(missed)?;
         Some(format!("{} fails under {option}: {cause}", self.test))
     }
 
@@ -463,9 +447,9 @@ impl Tally {
         }
         self.checked.iter().for_each(|states| suite.add_check(&format!("checked {states}"), None));
         self.incomplete().for_each(|why| suite.add_error("the campaign is complete", "incomplete", why));
-        for warning in self.warnings() {
-            let name = format!("{}: {}", warning.word, warning.text);
-            match self.fails_on(&warning, fails_unreached) {
+        for warning in self.warnings(fails_unreached) {
+            let name = format!("{}: {}", warning.id.word(warning.level), warning.text);
+            match warning.level == Level::Deny {
                 true => suite.add_failure(&name, &warning.extent),
                 false => suite.add_check(&name, Some(&warning.extent)),
             }
@@ -577,7 +561,7 @@ impl Tally {
         if started > 0 {
             facts.push(("clients", format!("{succeeded} of {} succeeded", count(started, "operation"))));
         }
-        facts.extend(self.notices(|_| true).map(|notice| (notice.word, notice.to_string())));
+        facts.extend(notices::lines(&self.notices(false), details));
         for (name, are_commands) in [("commands", true), ("properties", false)] {
             let mut results = BTreeMap::<Status, u64>::new();
             let own = self.properties.values().filter(|it| (it.claim == Claim::Command) == are_commands);

@@ -27,6 +27,7 @@ use variables::{PROJECT_NAME, Values};
 
 use crate::description::programs::{Invalid, ProgramTest};
 use crate::description::test_file::Outline;
+use crate::warnings::{Id, Warning};
 
 /// Separates the files in the name of a test, as in `COMPOSE_FILE`.
 const SEPARATOR: &str = ":";
@@ -35,7 +36,7 @@ const USUAL_STEMS: [&str; 2] = ["compose", "docker-compose"];
 pub(crate) struct Composed {
     pub test: ProgramTest,
     /// What was ignored or assumed, for the user.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     tree: Node,
 }
 
@@ -92,7 +93,8 @@ impl Composed {
             .flat_map(|base| ["override.yaml", "override.yml"].map(|it| base.with_extension(it)))
             .collect();
         composed.warnings.extend(others.iter().filter(|it| files.len() == 1 && it.is_file()).map(|other| {
-            format!("{} is not read; to merge it, use -f {} -f {0}", other.display(), first.display())
+            let (other, first) = (other.display(), first.display());
+            Id::UnreadComposeFile.with(format!("{other} is not read; to merge it, use -f {first} -f {other}"))
         }));
         Ok(composed)
     }
@@ -148,13 +150,13 @@ impl Composed {
         }
         test.derives_timeout = derives_timeout;
         test.inputs = loader.files;
-        let mut warnings = loader.context.notes.lines();
+        let mut warnings = loader.context.notes.warnings();
         if let Some(files) = scope.get("COMPOSE_FILE").filter(|it| it.split(SEPARATOR).count() > paths.len())
         {
-            warnings.push(format!(
+            warnings.push(Id::UnreadComposeFile.with(format!(
                 "COMPOSE_FILE in .env is not read; to merge its files, use -f {}",
                 files.replace(SEPARATOR, " -f ")
-            ));
+            )));
         }
         Ok(Self { test, warnings, tree })
     }

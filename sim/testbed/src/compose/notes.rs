@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::node::Position;
+use crate::warnings::{Id, Warning};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
@@ -25,27 +26,32 @@ impl Notes {
         }
     }
 
-    /// A line for each topic and file.
-    pub fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+    /// A warning for each topic and file.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
         for (topic, names) in &self.0 {
-            let heading = match topic {
-                Topic::Ignored => "ignored in the simulation",
-                Topic::Inactive => "not started (no replicas, or no profile in COMPOSE_PROFILES)",
-                Topic::Environment => "taken from your environment, so a replay needs the same values",
-                Topic::Unset => "not set, and replaced with an empty string",
-                Topic::Truncated => {
-                    "cut off at the first of ; & | < >, as Compose does (use sh -c for a shell)"
+            let (id, heading) = match topic {
+                Topic::Ignored => (Id::IgnoredKey, "ignored in the simulation"),
+                Topic::Inactive => {
+                    (Id::InactiveService, "not started (no replicas, or no profile in COMPOSE_PROFILES)")
                 }
+                Topic::Environment => {
+                    (Id::ShellVariable, "taken from your environment, so a replay needs the same values")
+                }
+                Topic::Unset => (Id::UnsetVariable, "not set, and replaced with an empty string"),
+                Topic::Truncated => (
+                    Id::TruncatedCommand,
+                    "cut off at the first of ; & | < >, as Compose does (use sh -c for a shell)",
+                ),
             };
             let mut names: Vec<_> = names.iter().collect();
             names.sort_by_key(|(_, at)| at.order());
             for names in names.chunk_by(|one, other| one.1.file.name == other.1.file.name) {
                 let list: Vec<_> =
                     names.iter().map(|(name, at)| format!("{name} (line {})", at.line)).collect();
-                lines.push(format!("{}: {heading}: {}", names[0].1.file.name, list.join(", ")));
+                warnings.push(id.with(format!("{}: {heading}: {}", names[0].1.file.name, list.join(", "))));
             }
         }
-        lines
+        warnings
     }
 }

@@ -80,7 +80,7 @@ fn read_in(directory: &TempDir, files: &[(&str, &str)], named: &[&str]) -> Resul
         config.map_err(|invalid| it.locate(invalid)).map(|_| it)
     });
     let mut composed = checked.map_err(|error| error.to_string().replace(&root, ""))?;
-    composed.warnings.iter_mut().for_each(|warning| *warning = warning.replace(&root, ""));
+    composed.warnings.iter_mut().for_each(|warning| warning.text = warning.text.replace(&root, ""));
     Ok(composed)
 }
 
@@ -117,7 +117,7 @@ fn services_become_tables_in_their_order() {
     assert_eq!((test.invocations, test.command_timeout()), (Some(3), Duration::from_secs(120)));
     assert!(test.hosts[1].service.clone().unwrap().build.unwrap().ends_with("c.yaml build db"));
     assert_eq!(
-        composed.warnings,
+        Vec::from_iter(composed.warnings.iter().map(|it| &it.text)),
         [
             "c.yaml: ignored in the simulation: ports (line 17), build (line 26), the isolation of networks (line 28)",
             "c.yaml: taken from your environment, so a replay needs the same values: FROM_SHELL (line 15)",
@@ -221,7 +221,11 @@ name: demo";
         2,
         json!({"image": "main-own", "volumes": ["././part:/p:rw"], "copy": ["part/f"]}),
     );
-    assert!(composed.warnings[0].ends_with("COMPOSE_PROFILES): debug (line 4)"), "{:?}", composed.warnings);
+    assert!(
+        composed.warnings[0].text.ends_with("COMPOSE_PROFILES): debug (line 4)"),
+        "{:?}",
+        composed.warnings
+    );
     assert_eq!(composed.test.inputs.len(), files.len());
 }
 

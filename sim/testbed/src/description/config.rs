@@ -10,6 +10,7 @@ use super::oracles::Checks;
 use super::workload::Generate;
 use crate::plan::{DURATION_MAX, Fault, FaultKind, INVOCATIONS_MAX, OPERATIONS_MAX};
 use crate::rng::Rng;
+use crate::warnings::Levels;
 
 /// This outlasts a timeout of ten minutes.
 pub(crate) const DEFAULT_OUTAGE_MAX: Duration = Duration::from_secs(12 * 60);
@@ -52,6 +53,9 @@ pub(crate) struct Config {
     /// Generates the final operations, which then go to all members in turn.
     pub final_operation: Option<Generate>,
     pub seeds: u64,
+    pub warnings: Levels,
+    /// The error about a name that a builder has given for a warning, and that is not an ID.
+    pub unknown_warning: Option<String>,
 }
 
 /// The kind of a test, with the settings that only this kind has.
@@ -86,6 +90,9 @@ pub(crate) struct ProgramSettings {
     pub commands: Vec<Command>,
     pub invocations_max: u64,
     pub outage_max: Duration,
+    /// Whether the test sets `max_outage`, and so promises that its programs do not give up during such an outage.
+    #[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only programs have outages"))]
+    pub must_outlast_outages: bool,
     /// Whether the test sets `recovers_within`.
     #[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "only programs have outages"))]
     pub bounds_recovery: bool,
@@ -168,6 +175,8 @@ impl Config {
             retries: false,
             final_operation: None,
             seeds: 100,
+            warnings: Levels::default(),
+            unknown_warning: None,
         }
     }
 
@@ -247,6 +256,7 @@ impl Config {
     /// Describes the first setting that is out of range.
     pub fn validate(&self) -> Result<(), String> {
         self.nodes.validate()?;
+        self.unknown_warning.clone().map_or(Ok(()), Err)?;
         if self.operations_max > OPERATIONS_MAX {
             return Err(format!("operations({}): use at most {OPERATIONS_MAX}", self.operations_max));
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::description::config::Config;
 use crate::description::oracles::Oracle;
+use crate::warnings::{Id, Level};
 
 /// The description of a test. Start with [`Sim::protocol`] or `Sim::tokio`, and end with [`Sim::main`].
 ///
@@ -100,6 +101,24 @@ impl<Kind> Sim<Kind> {
     /// Enables one of the [`oracles`](crate::oracles).
     pub fn check(mut self, oracle: Oracle) -> Self {
         oracle.enable(&mut self.config.checks);
+        self
+    }
+
+    /// Hides the warning with this ID, which is in brackets at the end of its line.
+    pub fn allow(self, warning: &str) -> Self {
+        self.with_level(warning, Level::Allow)
+    }
+
+    /// Makes the warning with this ID fail the test.
+    pub fn deny(self, warning: &str) -> Self {
+        self.with_level(warning, Level::Deny)
+    }
+
+    fn with_level(mut self, warning: &str, level: Level) -> Self {
+        match warning.parse::<Id>() {
+            Ok(id) => _ = self.config.warnings.chosen.insert(id, level),
+            Err(error) => self.config.unknown_warning = Some(error.to_string()),
+        }
         self
     }
 

@@ -26,9 +26,10 @@ use crate::lock::lock;
 use crate::plan::{Invocation, Plan};
 use crate::recording::drawing::Drawing;
 use crate::recording::observer::Observer;
-use crate::recording::outcome::{Outcome, Remark, STUCK, violation};
+use crate::recording::outcome::{Outcome, STUCK, violation};
 use crate::recording::{backtrace, output, story};
 use crate::rng::Rng;
+use crate::warnings::Id;
 
 /// The variable that makes the test binary a worker. Its value is the name of the test.
 pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
@@ -168,7 +169,7 @@ impl Test {
             Ok(None) => self.execute_with(case, attachment, None),
             Ok(Some(prepared)) => {
                 let mut outcome = self.execute_with(case, attachment, Some(&prepared.file))?;
-                outcome.remarks.extend(prepared.outcome.remarks.iter().cloned());
+                outcome.warnings.extend(prepared.outcome.warnings.iter().cloned());
                 // Artifacts of earlier releases do not list these files, which would then seem new.
                 if !outcome.files.is_empty() && case.plan.refines_programs {
                     outcome.files.extend_from_slice(&prepared.outcome.files);
@@ -223,7 +224,7 @@ impl Test {
                 "`ulimit -v` allows each process only {} MiB, which may have caused the failure",
                 bytes >> 20
             );
-            outcome.remarks.insert((Remark::Warning, text));
+            outcome.warnings.insert(Id::AddressSpace.with(text));
         }
         outcome.core_seconds = ended.cpu.as_secs_f64();
         outcome.outage_ms = self.outage_ms(&case.plan, &outcome);

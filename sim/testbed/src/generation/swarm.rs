@@ -62,6 +62,7 @@ pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays:
         refines_threads: programs.is_some(),
         refines_root: programs.is_some(),
         refines_programs: programs.is_some(),
+        refines_restarts: programs.is_some_and(|it| it.crash_points.is_none()),
         date: programs.and_then(|it| it.date),
         crash: None,
         members,

@@ -1,4 +1,4 @@
-//! The one list of the rules that let a program or a command fail without failing the run.
+//! The rules that let a program or a command fail without failing the run, apart from long outages.
 //! A use of one is a warning, unless the failure is the expected effect of a signal, of a slow start or of a crash test.
 
 use std::os::unix::process::ExitStatusExt;
@@ -10,7 +10,7 @@ use super::processes;
 use super::shared::Shared;
 use super::warnings::is_crash;
 use crate::recording::observer::Observer;
-use crate::recording::outcome::Remark;
+use crate::warnings::Id;
 
 const SIGTERM: i32 = 15;
 
@@ -21,7 +21,7 @@ pub(crate) enum Excuse {
     DiskError,
     /// The host has got `SIGTERM`.
     Shutdown,
-    /// The table of a main program has `restart = true`.
+    /// The table of a main program has `restart = true`, or the program has started while a service that it depends on was down.
     Restart,
     /// A program or a workload reports that `process.kill` has killed its child, as a shell does.
     ChildKilled,
@@ -52,7 +52,7 @@ impl Shared {
         self.is_terminating(host).then_some(Excuse::Shutdown).or(disk_error)
     }
 
-    /// Reports that `who` has ended with `status`, which `excuse` permits. Nothing excuses a crash from `fail_on_warnings`.
+    /// Reports that `who` has ended with `status`, which `excuse` permits. A crash has a warning of its own.
     pub fn excuse_exit(
         &self,
         observer: &mut Observer,
@@ -67,7 +67,7 @@ impl Shared {
             // `check_exit` has warned of a crash during a shutdown.
             _ if status.success() || (self.is_terminating(host) && (obeys_sigterm || is_crash(status))) => {}
             _ if is_crash(status) => {
-                self.tolerate(observer, host, "crash", &format!("{text} {}", excuse.reason()))
+                self.warn(observer, host, Id::ExcusedCrash, &format!("{text} {}", excuse.reason()))
             }
             Excuse::NotReady | Excuse::ChildKilled | Excuse::Checked => {}
             _ => self.excuse(observer, host, &text, excuse),
@@ -76,12 +76,11 @@ impl Shared {
 
     /// Reports a failure that `excuse` permits.
     pub fn excuse(&self, observer: &mut Observer, host: Host, failure: &str, excuse: Excuse) {
-        let text = format!("excused: {failure} {}", excuse.reason());
-        if excuse == Excuse::Restart {
-            // The test itself has asked for this, so `fail_on_warnings` does not overrule it.
-            observer.remark(Remark::Warning, format!("{}: {text}", self.lane(host)));
-        } else {
-            self.tolerate(observer, host, "excused", &text);
-        }
+        let id = match excuse {
+            Excuse::Restart => Id::Restarted,
+            Excuse::Eventually => Id::LateWorkload,
+            _ => Id::ExcusedExit,
+        };
+        self.warn(observer, host, id, &format!("excused: {failure} {}", excuse.reason()));
     }
 }

@@ -74,7 +74,6 @@ pub(crate) struct Shared {
     pub workers: AtomicU64,
     /// Whether the nodes run in this process.
     pub shares_statics: bool,
-    pub fails_on_warnings: bool,
     /// A short name for the label of each command, such as `workload #3`.
     pub command_names: Mutex<BTreeMap<u32, String>>,
     /// The file of packets, if one is written, and its first error.
@@ -82,7 +81,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The state of a run whose nodes have processes of their own, and whose warnings are not failures.
+    /// The state of a run whose nodes have processes of their own.
     pub fn new(Job { config, request, first }: Job<'_>, observer: Observer) -> Self {
         let pcap =
             if let Attachment::Replay { pcap, .. } = &request.attachment { pcap.as_ref() } else { None };
@@ -101,7 +100,6 @@ impl Shared {
             is_terminating: AtomicU64::new(0),
             has_restarted: AtomicBool::new(false),
             shares_statics: false,
-            fails_on_warnings: false,
             command_names: Mutex::default(),
             capture: pcap.map(|path| File::create(path).and_then(Capture::new).into()),
         }

@@ -12,8 +12,9 @@ use crate::plan::FaultKind;
 use crate::plan::events::Class;
 use crate::recording::behavior::Activity;
 use crate::recording::observer::Observer;
-use crate::recording::outcome::{Remark, Taken};
+use crate::recording::outcome::Taken;
 use crate::recording::output;
+use crate::warnings::Id;
 
 /// The stream of output for system calls, whose lines must not join an incomplete one of the program.
 const CALLS: i32 = 3;
@@ -59,9 +60,11 @@ impl Shared {
             Event::Call(host, ref line) => {
                 output::write(&self.lane(host), now, CALLS, format!("{line}\n").as_bytes())
             }
-            Event::Absent(ref call) => observer.remark(Remark::Absent, call.clone()),
-            Event::Unknown(ref call) => observer.remark(Remark::Unknown, call.clone()),
-            Event::DiskFull(host) => self.warn(observer, host, "disk", "the disk is full; raise `disk_size`"),
+            Event::Absent(ref call) => observer.warn(Id::AbsentFeature.with(call)),
+            Event::Unknown(ref call) => observer.warn(Id::UnknownCall.with(call)),
+            Event::DiskFull(host) => {
+                self.warn(observer, host, Id::DiskFull, "the disk is full; raise `disk_size`")
+            }
             Event::Written(host, bytes) => {
                 self.record_data(observer, host, "write", || xxhash_rust::xxh3::xxh3_64(bytes))
             }

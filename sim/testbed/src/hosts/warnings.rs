@@ -8,33 +8,18 @@ use eraft_testbed_os::kernel::{Exit, Host, Origin};
 use super::shared::Shared;
 use super::{Excuse, processes};
 use crate::recording::observer::Observer;
-use crate::recording::outcome::Remark;
+use crate::warnings::Id;
 
 /// `SIGILL`, `SIGTRAP`, `SIGABRT`, `SIGBUS`, `SIGFPE` and `SIGSEGV`. Other signals come from outside a program.
 const CRASHES: [i32; 6] = [4, 5, 6, 7, 8, 11];
 
-pub(super) fn is_crash(status: ExitStatus) -> bool {
+pub(crate) fn is_crash(status: ExitStatus) -> bool {
     status.signal().is_some_and(|signal| CRASHES.contains(&signal))
 }
 
 impl Shared {
-    /// `class` names the kind of warning, for shrinking.
-    pub fn warn(&self, observer: &mut Observer, host: Host, class: &str, text: &str) {
-        self.report(observer, host, Remark::Warning, class, text);
-    }
-
-    /// Warns of a crash or a failure after which the run continues.
-    pub(super) fn tolerate(&self, observer: &mut Observer, host: Host, class: &str, text: &str) {
-        self.report(observer, host, Remark::Tolerated, class, text);
-    }
-
-    fn report(&self, observer: &mut Observer, host: Host, remark: Remark, class: &str, text: &str) {
-        let text = format!("{}: {text}", self.lane(host));
-        if self.fails_on_warnings {
-            observer.violate(self.node(host), "warning", class, text);
-        } else {
-            observer.remark(remark, text);
-        }
+    pub fn warn(&self, observer: &mut Observer, host: Host, id: Id, text: &str) {
+        observer.warn_of(self.node(host), id.with(format!("{}: {text}", self.lane(host))));
     }
 
     /// Warns of an end that would otherwise go unnoticed.
@@ -48,17 +33,19 @@ impl Shared {
         let name = started_as.as_ref().filter(|_| self.plan.refines_programs).unwrap_or(name);
         let (has_crashed, how) = (is_crash(*status), processes::describe(*status));
         let has_error = status.code().is_some_and(|code| code != 0);
-        let (class, text) = match (origin, self.excuse_of(host)) {
+        let (id, text) = match (origin, self.excuse_of(host)) {
             (_, Some(Excuse::Shutdown)) if has_crashed => {
-                ("shutdown", format!("{name} {how} during its shutdown"))
+                (Id::ShutdownCrash, format!("{name} {how} during its shutdown"))
             }
             (Origin::Daemon, Some(excuse)) if has_error => {
                 return self.excuse_exit(observer, host, &format!("the daemon {name}"), *status, excuse);
             }
-            (Origin::Daemon, _) if has_crashed || has_error => ("daemon", format!("the daemon {name} {how}")),
-            (Origin::Child, _) if has_crashed => ("child", format!("the child process {name} {how}")),
+            (Origin::Daemon, _) if has_crashed || has_error => {
+                (Id::DaemonExit, format!("the daemon {name} {how}"))
+            }
+            (Origin::Child, _) if has_crashed => (Id::ChildCrash, format!("the child process {name} {how}")),
             _ => return,
         };
-        self.tolerate(observer, host, class, &text);
+        self.warn(observer, host, id, &text);
     }
 }

@@ -14,6 +14,7 @@ use super::error::{ImageError, Reason};
 use super::manifests::{self, Listed};
 use super::name::Name;
 use super::{Image, engine};
+use crate::warnings::Id;
 
 const EXTENSIONS: [&str; 8] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst", ".tar.xz", ".tar.bz2", ".oci"];
 /// The most names that an error lists.
@@ -27,8 +28,6 @@ pub(super) struct Lookup {
     /// Archives, and directories of archives.
     pub paths: Vec<PathBuf>,
     pub engines: Vec<String>,
-    /// Reports an archive that cannot be read, because the image may then come from another place than the user expects.
-    pub warn: fn(&ImageError),
     /// The images in `paths`, once they have been listed.
     pub listed: OnceCell<Vec<(PathBuf, Listed)>>,
 }
@@ -103,7 +102,8 @@ impl Lookup {
             for archive in archives {
                 match self.list(&archive) {
                     Ok(images) => found.extend(images.into_iter().map(|it| (archive.clone(), it))),
-                    Err(error) => (self.warn)(&unreadable(&archive)(error)),
+                    // The image may then come from another place than the user expects.
+                    Err(error) => super::warn(Id::UnreadableArchive, &unreadable(&archive)(error)),
                 }
             }
         }

@@ -32,6 +32,7 @@ use error::Reason;
 use lookup::Lookup;
 
 use crate::lock::lock;
+use crate::warnings::{Id, Warning};
 
 const CACHE_VARIABLE: &str = "ERAFT_TESTBED_CACHE";
 /// The default of `--images`, separated by colons.
@@ -55,7 +56,6 @@ pub(crate) struct Image {
 struct State {
     lookup: Option<Lookup>,
     paths: Vec<PathBuf>,
-    warn: fn(&ImageError),
     recorded: Digests,
     opened: BTreeMap<String, Arc<Image>>,
     mounts: BTreeMap<PathBuf, u64>,
@@ -64,26 +64,29 @@ struct State {
 static STATE: Mutex<State> = Mutex::new(State {
     lookup: None,
     paths: Vec::new(),
-    warn: |_| (),
     recorded: BTreeMap::new(),
     opened: BTreeMap::new(),
     mounts: BTreeMap::new(),
 });
 
-/// Sets the values of `--images`, and the function that shows warnings.
-pub(crate) fn configure(mut paths: Vec<PathBuf>, warn: fn(&ImageError)) {
+/// Sets the values of `--images`.
+pub(crate) fn configure(mut paths: Vec<PathBuf>) {
     if paths.is_empty() {
         let default = env::var_os(PATHS_VARIABLE).unwrap_or_default();
         paths.extend(env::split_paths(&default).filter(|it| !it.as_os_str().is_empty()));
     }
-    let mut state = lock(&STATE);
-    (state.paths, state.warn) = (paths, warn);
+    lock(&STATE).paths = paths;
 }
 
-/// Shows an error that does not end the command. A worker shows nothing.
-pub(crate) fn warn(error: &ImageError) {
-    let show = lock(&STATE).warn;
-    show(error);
+static WARNINGS: Mutex<Vec<Warning>> = Mutex::new(Vec::new());
+
+fn warn(id: Id, error: &ImageError) {
+    lock(&WARNINGS).push(id.with(error.to_string()));
+}
+
+/// Takes the warnings about the archives and bind mounts that were read so far.
+pub(crate) fn take_warnings() -> Vec<Warning> {
+    std::mem::take(&mut lock(&WARNINGS))
 }
 
 /// Makes references mean the images of a recorded run.
@@ -127,7 +130,7 @@ fn engines() -> Vec<String> {
 /// Opens an image by its name, or by the path of its archive or layout relative to `directory`. `build` is the command that
 /// would build it, if a Compose file says how.
 pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Result<Arc<Image>, ImageError> {
-    let State { lookup, paths, warn, recorded, opened, .. } = &mut *lock(&STATE);
+    let State { lookup, paths, recorded, opened, .. } = &mut *lock(&STATE);
     if let Some(image) = opened.get(reference) {
         return Ok(image.clone());
     }
@@ -139,7 +142,6 @@ pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Re
                 cache,
                 paths: paths.clone(),
                 engines: engines(),
-                warn: *warn,
                 listed: Default::default(),
             })
         }
@@ -163,10 +165,10 @@ pub(crate) fn tree_of(path: &Path) -> Result<(Arc<Tree>, u64), ImageError> {
     let hash = if passed().is_some() { 0 } else { bind::hash(&tree)? };
     let is_new = lock(&STATE).mounts.insert(path.to_owned(), hash).is_none();
     if is_new && !path.exists() && forbidden.is_empty() {
-        warn(&ImageError::from(Reason::EmptyMount(path.to_owned())));
+        warn(Id::IncompleteMount, &ImageError::from(Reason::EmptyMount(path.to_owned())));
     }
     if let Some(first) = forbidden.first().filter(|_| is_new) {
-        warn(&ImageError::from(Reason::Forbidden(first.clone(), forbidden.len() - 1)));
+        warn(Id::IncompleteMount, &ImageError::from(Reason::Forbidden(first.clone(), forbidden.len() - 1)));
     }
     Ok((Arc::new(tree), hash))
 }

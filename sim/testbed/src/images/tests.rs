@@ -160,13 +160,7 @@ impl Machine {
 
     fn lookup(&self) -> Lookup {
         let cache = Cache::new(&self.path("cache")).unwrap();
-        Lookup {
-            cache,
-            paths: vec![self.path("images")],
-            engines: Vec::new(),
-            warn: |_| (),
-            listed: Default::default(),
-        }
+        Lookup { cache, paths: vec![self.path("images")], engines: Vec::new(), listed: Default::default() }
     }
 
     fn open(&self, reference: &str) -> Result<Image, ImageError> {

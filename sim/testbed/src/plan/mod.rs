@@ -121,6 +121,10 @@ pub(crate) struct Plan {
     /// a restart loop fails the run. Plans from release 0.1.5 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_programs: bool,
+    /// Whether restarts back off during faults and await `depends_on`, a recycled worker is no restart loop, and programs may give up
+    /// during an outage. Plans from release 0.1.6 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refines_restarts: bool,
     /// The wall clock at the start of the run, in seconds since 1970, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u64>,

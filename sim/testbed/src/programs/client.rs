@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::models::Model;
+use super::outages::{Backoff, RESTART_DELAY};
 use super::run::Run;
 use crate::hosts::{Call, Client, Error, Rejected, Shared, spawn_thread};
 use crate::lock::lock;
@@ -70,40 +71,58 @@ struct Reply {
     error: Option<Value>,
 }
 
+/// Passes a client's `lines` to the operations that wait for them, until they end or one is invalid.
+fn pass_replies(lines: impl Iterator<Item = String>, waiting: &Waiting<Reply>) -> Result<(), String> {
+    for line in lines {
+        let error = match serde_json::from_str::<Reply>(&line).map(|reply| waiting.reply(reply.id, reply)) {
+            Ok(true) => continue,
+            Ok(false) => "no operation with this ID waits for a result".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let fix = r#"print one result such as {"id":7,"type":"ok","value":3} for each operation, and write logs to standard error"#;
+        return Err(format!("cannot use the line {}: {error}; {fix}", quote(&line)));
+    }
+    Ok(())
+}
+
 /// The main function of a client.
 pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<(), Error> {
     let table = kernel::current_host().and_then(|host| run.table(host));
     let launch =
         table.and_then(|table| table.main.clone()).ok_or("the test has no program for its clients")?;
     let (shared, waiting) = (client.shared.clone(), Waiting::<Reply>::new());
-    let (child, input, lines) = launch.start_piped(&run)?;
-    let (reader, replies) = (shared.clone(), waiting.clone());
+    let (mut child, input, mut lines) = launch.start_piped(&run)?;
+    let input = Arc::new(Mutex::new(input));
+    let (replies, current_input) = (waiting.clone(), input.clone());
     spawn_thread(Box::new(move || {
-        for line in lines {
-            let error = match serde_json::from_str::<Reply>(&line).map(|reply| replies.reply(reply.id, reply))
-            {
-                Ok(true) => continue,
-                Ok(false) => "no operation with this ID waits for a result".to_owned(),
-                Err(error) => error.to_string(),
-            };
-            let fix = r#"print one result such as {"id":7,"type":"ok","value":3} for each operation, and write logs to standard error"#;
-            return violate(
-                &reader,
-                "clients",
-                &format!("cannot use the line {}: {error}; {fix}", quote(&line)),
-            );
+        let (host, mut backoff) = (kernel::current_host().unwrap_or_default(), Backoff::default());
+        loop {
+            let started_at = kernel::now();
+            if let Err(text) = pass_replies(lines, &replies) {
+                return violate(&run.shared, "clients", &text);
+            }
+            let Ok(status) = child.wait() else { return };
+            if !run.may_have_given_up(kernel::now(), status) {
+                return violate(&run.shared, "exit", &launch.describe_exit(&run, status));
+            }
+            launch.warn_of_giving_up(&run, host, status);
+            backoff.note_exit(started_at, true);
+            std::thread::sleep(RESTART_DELAY);
+            while backoff.is_pending(&run) {
+                std::thread::sleep(RESTART_DELAY);
+            }
+            match launch.start_piped(&run) {
+                Ok(started) => (child, *lock(&current_input), lines) = started,
+                Err(error) => return violate(&run.shared, "exit", &error.to_string()),
+            }
         }
-        child
-            .wait()
-            .into_iter()
-            .for_each(|status| violate(&reader, "exit", &launch.describe_exit(&run, status)));
     }));
     // The program would exit at the end of its input, while other clients are still running.
     std::mem::forget(input.clone());
     let send = async move |call: Call<M>| {
         let (mut request, reply) = (M::request(&call.op), waiting.add(call.id));
         (request["id"], request["node"]) = (call.id.into(), shared.plan.name(call.node).into());
-        input.send(request.to_string())?;
+        lock(&input).send(request.to_string())?;
         let Reply { kind, value, error, .. } = reply.await?;
         let error = error.map(|error| error.as_str().map_or_else(|| error.to_string(), str::to_owned));
         if let Some(error) = &error {

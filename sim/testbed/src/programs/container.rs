@@ -60,7 +60,7 @@ fn open_image(hosts: &Hosts, reference: &str, directory: &Path) -> Result<Arc<Im
     images::open(reference, directory, hosts.service.as_ref().and_then(|it| it.build.as_deref()))
 }
 
-/// Opens all images of a test, so that one attempt names each that is missing. The first is the error, and the others are warnings.
+/// Opens all images of a test, so that one attempt names each that is missing. The error has the place of the first.
 pub(super) fn open_images(test: &ProgramTest, directory: &Path) -> Result<(), Invalid> {
     let (mut tried, mut first) = (BTreeSet::new(), None::<Invalid>);
     for (place, hosts) in test.tables() {
@@ -68,10 +68,9 @@ pub(super) fn open_images(test: &ProgramTest, directory: &Path) -> Result<(), In
             continue;
         };
         let Err(error) = open_image(hosts, reference, directory) else { continue };
-        if first.is_some() {
-            images::warn(&error);
-        } else {
-            first = Some(place.then("image").invalid(error.to_string()));
+        match &mut first {
+            Some(first) => first.message += &format!("; also {error}"),
+            None => first = Some(place.then("image").invalid(error.to_string())),
         }
     }
     first.map_or(Ok(()), Err)

@@ -15,7 +15,8 @@ use crate::lock::lock;
 use crate::plan::crash::Crash;
 use crate::plan::{Fault, FaultKind, MS};
 use crate::recording::observer::Observer;
-use crate::recording::outcome::{Entry, Remark};
+use crate::recording::outcome::Entry;
+use crate::warnings::Id;
 use eraft_testbed_os::kernel::{self, DiskChange, DiskEffect, DiskFault};
 
 /// The files from which the check learns what the command had printed, and its exit status if it had exited.
@@ -38,10 +39,6 @@ impl Driver<'_, Programs<'_>> {
 
     fn note(&self, kind: &str, text: &str) {
         self.shared.observe(|observer| observer.note(self.shared.node(HOST), kind, text));
-    }
-
-    fn warn(&self, text: String) {
-        self.shared.observe(|observer| observer.remark(Remark::Warning, text));
     }
 
     /// Takes the place of [`Driver::run_plan`].
@@ -106,14 +103,14 @@ impl Driver<'_, Programs<'_>> {
         lock(&self.supervisor.run.watch).take().iter().for_each(Watch::install_files);
         self.kernel.probe_directory(HOST, DIRECTORY.as_ref());
         let notes = self.kernel.disk_notes(HOST);
-        let (has_failed, has_failed_sync) = (notes.has_failed, notes.has_failed_sync);
+        let (has_returned_error, has_failed_sync) = (notes.has_returned_error, notes.has_failed_sync);
         surveyor.map_or(Ok(()), |it| self.shared.observe(|observer| it.finish(notes, observer)))?;
         self.report_changed(copies);
         let has_server = is_down.is_none() && !has_failed_sync && self.kernel.has_running(HOST);
         self.shared.observe(|Observer { outcome, .. }| {
             outcome.crash.read_output = Some(printed.lines(false));
             outcome.crash.has_server = has_server;
-            outcome.crash.has_ignored_error = has_failed && has_succeeded;
+            outcome.crash.has_ignored_error = has_returned_error && has_succeeded;
             if let Some(Rewrite { path, truncation }) = rewrite {
                 outcome.crash.rewritten = Some(path);
                 outcome.notes.insert(0, truncation);
@@ -188,9 +185,10 @@ impl Driver<'_, Programs<'_>> {
         } else {
             return;
         };
-        self.warn(format!(
+        let text = format!(
             "{what} {BACKGROUND_SECONDS} s after the command, and is not tested beyond that; make the command wait for it"
-        ));
+        );
+        self.shared.observe(|observer| observer.warn(Id::BackgroundProcess.with(text)));
     }
 
     /// In a survey, the copies of real files that exist before the command, with the times of their last changes.
@@ -231,7 +229,7 @@ impl Driver<'_, Programs<'_>> {
             let text = format!(
                 "the check looks for {path}, which never exists; the files are {OUTPUT_FILE} and {STATUS_FILE}"
             );
-            observer.remark(Remark::Warning, text);
+            observer.warn(Id::UnknownCrashFile.with(text));
         }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eraft_testbed_core::Case;
@@ -23,17 +22,13 @@ use crate::execution::test::seconds_max;
 use crate::execution::workers::SNAPSHOTS_VARIABLE;
 use crate::hosts::{Client, Driver, Main, Shared};
 use crate::lock::lock;
-use crate::plan::{DURATION_MAX, FaultKind, MS, Plan};
+use crate::plan::{DURATION_MAX, MS, Plan};
 use crate::recording::clients::Clients;
 use crate::recording::observer::{Observer, WORLD};
-use crate::recording::outcome::{Outcome, Remark};
-use crate::recording::property::Claim;
+use crate::recording::outcome::Outcome;
 use crate::recording::threads::SWITCHES_MAX;
 use crate::rng::Rng;
-
-const NOTHING_TO_CHECK: &str = "this test has nothing to check but exits and health checks, and stops all services soon after \
-                                the faults (`fault_phase`); give a host a `workload`, and a `check` such as your test suite (in a Compose \
-                                file, under the service's `x-eraft`), as docs/testbed/COMPOSE.md shows";
+use crate::warnings::rules;
 
 /// Runs a case, and returns the observer with its results. `client` makes the main function of the clients.
 pub(super) fn run<W: Workload>(
@@ -63,7 +58,7 @@ pub(super) fn run<W: Workload>(
         driver.run_first_commands()?;
     }
     let start_up_calls = driver.kernel.load().calls.values().sum();
-    driver.supervisor.begin_plan(driver.plan);
+    driver.supervisor.begin_plan(job.config, driver.plan);
     match &driver.plan.crash {
         Some(crash) => driver.run_crash(crash)?,
         None => driver.run_plan(&mut sessions)?,
@@ -96,9 +91,7 @@ fn boot<'a>(
     installation: &Arc<Installation>,
     observer: Observer,
 ) -> Result<Driver<'a, Programs<'a>>, String> {
-    let mut shared = Shared::new(job, observer);
-    shared.fails_on_warnings = installation.test.fail_on_warnings;
-    let run = Arc::new(Run::new(shared.register(), installation.clone()));
+    let run = Arc::new(Run::new(Shared::new(job, observer).register(), installation.clone()));
     let (supervisor, traced) = (Programs::new(job, run.clone()), run.clone());
     let trace = move |event: &kernel::Event<'_>, observer: &mut Observer| traced.trace(event, observer);
     let mut driver = Driver::boot(job, run.shared.clone(), supervisor, trace, Some(&launch::child_main))?;
@@ -213,6 +206,8 @@ impl<'a> Driver<'a, Programs<'a>> {
         }
         let (mut checks, plan) = (Vec::new(), self.plan);
         self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
+        // Only now have all workloads ended.
+        checks.splice(..0, self.supervisor.runner.iter_mut().flat_map(Runner::take_given_up));
         if !checks.is_empty() {
             self.await_servers()?;
         }
@@ -229,33 +224,6 @@ impl<'a> Driver<'a, Programs<'a>> {
             observer.outcome.crash.check_ms = (kernel::now() - began) / MS;
         });
         Ok(())
-    }
-
-    /// A scripted fault states a hypothesis, which a pass has not tested unless the fault took effect.
-    fn warn_of_idle_injections(&self, observer: &mut Observer) {
-        if observer.has_failed() {
-            return;
-        }
-        for (place, fault) in
-            self.plan.faults.iter().enumerate().filter(|(_, it)| self.config.scripted_faults.contains(it))
-        {
-            let is_idle = observer.outcome.hits.get(&place).is_some_and(|hit| hit.is_idle);
-            let problem = match fault.kind {
-                FaultKind::Partition if is_idle => {
-                    "has had no effect; clients reach both sides of a partition, so use `net.block_in`"
-                }
-                _ if is_idle => {
-                    "has had no effect; the hosts must be up, and docs/testbed/FAULTS.md says what they must do meanwhile"
-                }
-                _ if observer.outcome.lasted_ms(place) < Some(fault.duration_ms) => {
-                    "was skipped or cut short, because a command has run $ANTITHESIS_STOP_FAULTS; change `at`"
-                }
-                _ => continue,
-            };
-            let (kind, hosts) = (fault.kind.id(), self.plan.names(&fault.nodes));
-            let text = format!("the scripted {kind} on {hosts} at {} ms {problem}", fault.at_ms);
-            observer.remark(Remark::Unreached, text);
-        }
     }
 
     fn record_load(&mut self, outcome: &mut Outcome, start_up_calls: u64) {
@@ -276,27 +244,8 @@ impl<'a> Driver<'a, Programs<'a>> {
     /// Applies the oracles and warnings that need the whole run, and records what the run has used.
     fn judge(&mut self, observer: &mut Observer) {
         let (run, nodes) = (self.supervisor.run.clone(), self.shared.nodes.len());
-        observer.outcome.fails_on_warnings = self.shared.fails_on_warnings;
         require_an_answer(observer);
-        self.warn_of_idle_injections(observer);
-        // A fault may have blocked the only request of a run that it has ended early.
-        let is_explained = observer.has_failed() && !observer.outcome.hits.is_empty();
-        if !is_explained
-            && !self.plan.invocations.is_empty()
-            && nodes > 1
-            && !run.has_traffic.load(Ordering::Relaxed)
-        {
-            let text =
-                "no host has sent anything to another one; check the host names and ports in the commands";
-            observer.remark(Remark::Persistent, text.to_owned());
-        }
-        let mut commands = self.config.kind.programs().into_iter().flat_map(|it| &it.commands);
-        let has_checks = commands.any(|it| !matches!(it.stage, Stage::Setup | Stage::Ready))
-            || self.shared.hosts() > nodes
-            || observer.outcome.properties.values().any(|it| it.claim != Claim::Command);
-        if !has_checks && run.installation.has_images() {
-            observer.remark(Remark::Persistent, NOTHING_TO_CHECK.to_owned());
-        }
+        rules::of_run(&self.facts(&observer.outcome)).into_iter().for_each(|warning| observer.warn(warning));
         self.warn_of_restart_loops(observer);
         self.check_lookups(observer);
         for host in 0..nodes {

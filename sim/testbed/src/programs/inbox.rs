@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
 
 use super::lines::Tail;
+use super::outages::Periods;
 use eraft_testbed_os::kernel::Host;
 
 /// A command's label is also the number of its output stream. That of an invocation is this number plus its ID.
@@ -20,7 +21,7 @@ pub(super) struct Inbox {
     pub is_setup_complete: bool,
     /// The containers and the awaited hosts whose main programs have exited with status 0.
     pub completed: BTreeSet<Host>,
-    /// The services whose names have resolved at some time.
+    /// The services whose names have resolved since their hosts started. In older plans, at any time.
     pub registered: BTreeSet<Host>,
     /// The services that have listened on a port and then exited with status 0, as a job with a temporary server does.
     pub listening_jobs: BTreeSet<Host>,
@@ -30,6 +31,7 @@ pub(super) struct Inbox {
     pub unchecked_restart: Option<u64>,
     /// Set once the checks have passed, and the run only waits for programs that are being restarted.
     pub restarts_awaited_since: Option<u64>,
+    pub periods: Periods,
     /// The time until which a program has asked for no faults.
     pub quiet_until: Option<u64>,
 }

@@ -11,7 +11,7 @@ use eraft_testbed_os::kernel::Searches;
 use super::installation::Installation;
 use super::lookup::{self, PATH_PROBE};
 use crate::recording::observer::Observer;
-use crate::recording::outcome::Remark;
+use crate::warnings::{Id, Warning};
 
 /// The beginnings of the paths that describe the real machine, or that libc and interpreters try at each start.
 const OF_MACHINE: [&str; 21] = [
@@ -37,6 +37,18 @@ const OF_MACHINE: [&str; 21] = [
     "/var/cache/",
     "/var/run/",
 ];
+/// Runtimes and tools look for these names at each start, and work without them.
+const PROBED: [&str; 9] = [
+    ".git",
+    ".node_modules",
+    ".npmrc",
+    ".python-version",
+    "node_modules",
+    "package.json",
+    "pyproject.toml",
+    "pyvenv.cfg",
+    "tsconfig.json",
+];
 /// A run names this many missing things of each relevance.
 const LISTED_MAX: usize = 5;
 
@@ -45,6 +57,8 @@ const LISTED_MAX: usize = 5;
 enum Relevance {
     /// A program, or a file of the user's.
     Wanted,
+    /// A file of the user's that is usually [probed](PROBED) for, or that the hosts have under its real path.
+    Probed,
     /// Settings in `/etc`, `/var` or the home directory, without which most programs work.
     Optional,
     /// A file that a crash test has created, whereas it would have found the real one in the user's shell.
@@ -151,7 +165,7 @@ impl Installation {
             .filter(|path| self.test.crash_points.is_some() && path.starts_with("/data"))
         {
             let Some(it) = self.counterpart(path).filter(|_| !is_copied(path)) else { continue };
-            if it.relevance == Relevance::Wanted && it.real.is_file() {
+            if it.relevance <= Relevance::Probed && it.real.is_file() {
                 all.insert(Missing { relevance: Relevance::Created, ..it });
             } else if it.relevance == Relevance::Optional && it.real.is_dir() {
                 all.insert(Missing {
@@ -204,6 +218,9 @@ impl Installation {
             .map(|home| (home, Relevance::Optional));
         let mut origins = self.origins().into_iter().map(|origin| (origin, Relevance::Wanted)).chain(home);
         let (origin, relevance) = origins.find(|(origin, _)| origin.join(relative).exists())?;
+        let is_probed = relative.iter().any(|name| PROBED.iter().any(|probed| name == *probed))
+            || self.all_mounts(true).any(|mount| origin.join(relative).starts_with(mount));
+        let relevance = if is_probed { relevance.max(Relevance::Probed) } else { relevance };
         Some(match relative.components().next()? {
             Component::Normal(top) => {
                 Missing { relevance, remedy: Remedy::Copy(origin.join(top)), real: origin.join(relative) }
@@ -240,7 +257,36 @@ impl Installation {
     }
 }
 
-/// Adds a remark for each of the `missing` things, and a hint to a failure whose `output` names one.
+/// The warnings about the `missing` things.
+fn warnings(missing: &BTreeSet<Missing>, is_crash_test: bool) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for (relevance, id) in [
+        (Relevance::Wanted, Id::MissingFile),
+        (Relevance::Probed, Id::OptionalFile),
+        (Relevance::Optional, Id::OptionalFile),
+        (Relevance::Created, Id::CreatedFile),
+    ] {
+        let mut listed = Vec::from_iter(missing.iter().filter(|it| it.relevance == relevance));
+        listed.dedup_by(|next, last| matches!(last.remedy, Remedy::Copy(_)) && next.remedy == last.remedy);
+        warnings.extend(listed.into_iter().take(LISTED_MAX).map(|it| {
+            let (real, fix) = (it.real.display(), it.fix(is_crash_test));
+            match it.remedy {
+                Remedy::MountProgram => Id::OtherProgram.with(format!(
+                    "a search of the PATH has not led to {real}, as it does in your shell; {fix}"
+                )),
+                _ if id == Id::CreatedFile => id.with(format!(
+                    "the commands have begun without the real {real}; to begin with it, {fix}"
+                )),
+                _ => id.with(format!(
+                    "a program has looked for {real}, which exists only outside; if it is needed, {fix}"
+                )),
+            }
+        }));
+    }
+    warnings
+}
+
+/// Warns of the `missing` things, and adds a hint to a failure whose `output` names one.
 pub(super) fn report(
     missing: &BTreeSet<Missing>,
     output: &str,
@@ -248,29 +294,7 @@ pub(super) fn report(
     observer: &mut Observer,
 ) {
     let with = |relevance| missing.iter().filter(move |it| it.relevance == relevance);
-    for (relevance, remark) in [
-        (Relevance::Wanted, Remark::Warning),
-        (Relevance::Optional, Remark::Note),
-        (Relevance::Created, Remark::Note),
-    ] {
-        let mut listed: Vec<&Missing> = with(relevance).collect();
-        listed.dedup_by(|next, last| matches!(last.remedy, Remedy::Copy(_)) && next.remedy == last.remedy);
-        for it in listed.into_iter().take(LISTED_MAX) {
-            let (real, fix) = (it.real.display(), it.fix(is_crash_test));
-            let text = match it.remedy {
-                Remedy::MountProgram => {
-                    format!("a search of the PATH has not led to {real}, as it does in your shell; {fix}")
-                }
-                _ if relevance == Relevance::Created => {
-                    format!("the commands have begun without the real {real}; to begin with it, {fix}")
-                }
-                _ => format!(
-                    "a program has looked for {real}, which exists only outside; if it is needed, {fix}"
-                ),
-            };
-            observer.remark(remark, text);
-        }
-    }
+    warnings(missing, is_crash_test).into_iter().for_each(|warning| observer.warn(warning));
     if is_crash_test {
         // The testbed's own results are in `target`.
         let is_shown = |name: &&str| !name.starts_with('.') && *name != "target";
@@ -278,16 +302,10 @@ pub(super) fn report(
         let mut names = Vec::from_iter(names);
         names.sort_by_key(|name| !name.contains("test") && !name.contains("spec"));
         names.truncate(LISTED_MAX);
-        let names = names.join(", ");
-        if !names.is_empty() {
-            let text = format!(
-                "a program has listed a directory that lacks real files such as {names}; `--copy` adds them"
-            );
-            observer.remark(Remark::Note, text);
-        }
-        observer.outcome.crash.unlisted = names;
+        observer.outcome.crash.unlisted = names.join(", ");
         let named = with(Relevance::Listed).filter(|it| it.is_named_in(output));
-        let mut copies: BTreeSet<_> = with(Relevance::Wanted).chain(named).filter_map(Missing::top).collect();
+        let wanted = with(Relevance::Wanted).chain(with(Relevance::Probed));
+        let mut copies: BTreeSet<_> = wanted.chain(named).filter_map(Missing::top).collect();
         // Most created files are outputs, so they are the last explanation for a failure.
         if copies.is_empty() {
             copies = with(Relevance::Created).filter_map(Missing::top).collect();

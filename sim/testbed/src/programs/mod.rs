@@ -6,6 +6,7 @@ mod contents;
 mod crash_points;
 mod crash_watch;
 mod engine;
+mod facts;
 mod hangs;
 mod hints;
 mod inbox;
@@ -18,6 +19,7 @@ mod maelstrom_services;
 mod missing;
 mod models;
 mod objects;
+mod outages;
 mod processes;
 mod properties;
 mod restart_loops;
@@ -52,10 +54,11 @@ use crate::description::workload::Workload;
 use crate::description::workloads::{ListAppend, Lists, NoOperations, Registers, RwRegister, Transactions};
 use crate::execution::test::Test;
 use crate::hosts::{Client, Main, erased};
+use crate::warnings::Warning;
 
-/// Reads the test with a name: the path of a test file, or [those](compose::name) of Compose files. `warn` gets what the user
-/// should know about them.
-pub(crate) fn load(name: &str, warn: impl Fn(&str)) -> Result<Test, Failure> {
+/// Reads the test with a name: the path of a test file, or [those](compose::name) of Compose files. The warnings about these
+/// files are added to `warnings`, also if the test is invalid, because they may explain that.
+pub(crate) fn load(name: &str, warnings: &mut Vec<Warning>) -> Result<Test, Failure> {
     let files = compose::files(name);
     let composed = if files.is_empty() {
         let text =
@@ -68,7 +71,7 @@ pub(crate) fn load(name: &str, warn: impl Fn(&str)) -> Result<Test, Failure> {
         Composed::of_files(&files, compose::environment())
     };
     let composed = composed.map_err(|error| Failure::usage(error.to_string()))?;
-    composed.warnings.iter().for_each(|warning| warn(warning));
+    warnings.extend_from_slice(&composed.warnings);
     let mut test = build(files.first().unwrap_or(&name), &composed.test)
         .map_err(|invalid| Failure::usage(composed.locate(invalid).to_string()))?;
     // Unlike the files' text, the description includes the values of variables.

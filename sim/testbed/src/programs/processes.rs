@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use super::contents::SDK_ENVIRONMENT;
 use super::launch::{Execution, Launch};
+use super::outages::{Backoff, RESTART_DELAY};
 use super::restart_loops::{LOOP_FAILURES, PAUSE_MAX, START_TIME};
 use super::run::Run;
 use crate::description::programs::Signal;
 use crate::description::programs::containers::Restart;
 use crate::hosts::{Error, Excuse, Node, processes};
 use crate::lock::lock;
-use crate::recording::outcome::Remark;
 use crate::recording::output::is_sdk_banner;
+use crate::warnings::Id;
 use eraft_testbed_os::kernel::{self, Child, Host};
 
 impl Launch {
@@ -90,7 +91,7 @@ impl Launch {
         if node.identity.restarts > 0 && run.is_service(host) && run.lacks_health_check(host) {
             lock(&run.inbox).unchecked_restart = Some(kernel::now());
         }
-        let mut instant_successes = 0;
+        let (mut instant_successes, mut backoff) = (0, Backoff::default());
         loop {
             let earlier_listens = run.note_listens(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
@@ -119,7 +120,13 @@ impl Launch {
             if fails_at_restart && !has_missed_service && !is_terminating {
                 lock(&run.broken_starts).insert(host);
             }
-            let restarts = has_policy || run.passes_on_kill(host, status);
+            // `docker compose up` would be run again for a service whose dependency has stopped just as it started.
+            let was_early = fails_at_restart && has_missed_service && run.awaits_all_again(host);
+            let is_expected = has_policy || was_early;
+            let is_child_killed = run.passes_on_kill(host, status);
+            let has_given_up = !(is_expected || is_child_killed || run.shared.excuse_of(host).is_some())
+                && run.may_have_given_up(kernel::now(), status);
+            let restarts = is_expected || is_child_killed || has_given_up;
             if !is_terminating && !restarts && !status.success() {
                 run.has_died_after_lookup.fetch_or(has_missed_service, Ordering::Relaxed);
                 return Err(self.describe_exit(&run, status).into());
@@ -127,8 +134,12 @@ impl Launch {
             // A program that has succeeded may have left a daemon, or have been a step of the setup.
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
-            let excuse = if has_policy { Excuse::Restart } else { Excuse::ChildKilled };
-            self.excuse(&run, host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
+            if has_given_up {
+                self.warn_of_giving_up(&run, host, status);
+            } else {
+                let excuse = if is_expected { Excuse::Restart } else { Excuse::ChildKilled };
+                self.excuse(&run, host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
+            }
             if status.success() && !is_terminating && (!restarts || run.is_one_shot(host)) {
                 run.note_completion(host);
             }
@@ -143,18 +154,33 @@ impl Launch {
                 let text = format!(
                     "{name} keeps exiting with status 0 right after its start, although a server must stay in the foreground{quote}"
                 );
-                node.shared.observe(|observer| observer.remark(Remark::Warning, text));
+                node.shared.observe(|observer| observer.warn(Id::BackgroundServer.with(text)));
             }
             if status.success() && kernel::listen_count(host) > earlier_listens {
                 lock(&run.inbox).listening_jobs.insert(host);
             }
             let has_failed = !status.success() || run.has_refused_to_serve(host, started_at, earlier_listens);
             let failure = has_failed.then_some(status);
+            backoff.note_exit(started_at, has_failed);
             tokio::time::sleep(self.count_failure(&run, host, failure, started_at)).await;
+            while backoff.is_pending(&run) {
+                tokio::time::sleep(RESTART_DELAY).await;
+                lock(&run.failed_starts).entry(host).and_modify(|it| it.restart_at = kernel::now());
+            }
         }
     }
 
-    /// Returns the time until the next start.
+    /// Reports that the main program of `host` has exited during a long outage, and is started again.
+    pub fn warn_of_giving_up(&self, run: &Run, host: Host, status: ExitStatus) {
+        let (program, how) = (&self.arguments[0], processes::describe(status));
+        let text = format!(
+            "{program} {how} during a long outage, and stays down unless something restarts it{}",
+            run.quote_last_attempt(host)
+        );
+        run.shared.observe(|observer| run.shared.warn(observer, host, Id::GaveUp, &text));
+    }
+
+    /// Returns the shortest time until the next start.
     fn count_failure(&self, run: &Run, host: Host, failure: Option<ExitStatus>, started_at: u64) -> Duration {
         let now = kernel::now();
         // Each start costs real time, so the pauses grow as Docker's do while the run only waits for them.
@@ -168,6 +194,7 @@ impl Launch {
         let failed = all.entry(host).or_default();
         failed.times.push(now);
         failed.last_start = started_at;
+        failed.long_runs = if now - started_at >= START_TIME { failed.long_runs + 1 } else { 0 };
         failed.longest_lifetime = failed.longest_lifetime.max(now - started_at);
         failed.restart_at = now + delay.as_nanos() as u64;
         failed.exit = format!("{} {}", self.arguments[0], processes::describe(status));
@@ -224,5 +251,3 @@ const NO_BYTECODE: (&str, &str) = ("PYTHONDONTWRITEBYTECODE", "1");
 
 const WORKERS_VARIABLES: [&str; 4] =
     ["GOMAXPROCS", "OMP_NUM_THREADS", "RAYON_NUM_THREADS", "TOKIO_WORKER_THREADS"];
-
-const RESTART_DELAY: Duration = Duration::from_millis(200);

@@ -9,6 +9,7 @@ use crate::lock::lock;
 use crate::plan::events::Class;
 use crate::recording::observer::{Observer, WORLD};
 use crate::recording::property::{Claim, PROPERTIES_MAX, Property};
+use crate::warnings::Id;
 
 /// The oracle of a property that has failed, and that of a line that cannot be used.
 const PROPERTY: &str = "property";
@@ -91,12 +92,12 @@ impl Run {
             Statement::Ignored(key) => self.shared.warn(
                 observer,
                 host,
-                "statement",
+                Id::SdkMessage,
                 &format!("the key `{}` in {FILE} is ignored", text::message(&key)),
             ),
             Statement::Diagnostic(key, message) => {
                 let text = format!("the SDK reports `{key}`: {}", text::message(&message));
-                self.shared.warn(observer, host, "statement", &text)
+                self.shared.warn(observer, host, Id::SdkMessage, &text)
             }
             Statement::Version => observer.outcome.uses_sdk = true,
             Statement::SetupComplete => {

@@ -13,6 +13,7 @@ use crate::hosts::Driver;
 use crate::lock::lock;
 use crate::plan::MS;
 use crate::recording::observer::Observer;
+use crate::warnings::Id;
 
 /// A restart loop has at least this many failures in a row.
 pub(super) const LOOP_FAILURES: usize = 3;
@@ -25,6 +26,8 @@ pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
 /// The longest time for which the checks wait until a restarted server listens again.
 const LISTEN_WAIT: u64 = 30_000 * MS;
 const POLL: u64 = 200 * MS;
+const RECYCLING_HINT: &str =
+    "; if it is recycled on purpose, let it exit with status 0, or add a `check` of its work";
 
 /// How long a run waits for a service whose start fails slowly, given the test's `command_timeout`.
 ///
@@ -50,6 +53,11 @@ impl Run {
     pub(super) fn quote_last_attempt(&self, host: Host) -> String {
         let quote = |lines: &Lines| lines.errors.with_cause(lines.quote(true), &self.shared.plan);
         lock(&self.lines).get(&host).map(quote).unwrap_or_default()
+    }
+
+    fn has_readiness_check(&self, host: Host) -> bool {
+        self.hosts(host).is_some_and(|it| it.ready.is_some())
+            || self.container(host).is_some_and(|it| !it.healthcheck.is_empty())
     }
 
     /// Whether a service has been a server, but has not listened since its last start.
@@ -106,17 +114,40 @@ impl Driver<'_, Programs<'_>> {
         let patience = if has_services { patience(self.plan.settings_seed, deadline - began) } else { 0 };
         let restarted_by = lock(&run.inbox).unchecked_restart.map_or(began, |at| at + START_TIME);
         let watched_until = deadline.min(restarted_by).max(began + patience);
+        let has_checks = self.shared.observe(|observer| self.has_checks(&observer.outcome));
+        // The checks have passed, so a program that keeps failing only after long runs does its work.
+        let is_recycled = |host: Host, it: &FailedStarts| {
+            let is_checked = has_checks || run.has_readiness_check(host);
+            run.shared.plan.refines_restarts
+                && is_checked
+                && it.long_runs >= LOOP_FAILURES
+                && it.is_loop_since(began)
+        };
         loop {
             let now = kernel::now();
             let mut failing = lock(&run.failed_starts).clone();
             failing.retain(|host, it| !it.has_recovered(now) && !run.has_completed(*host));
+            for (host, FailedStarts { exit, .. }) in
+                failing.iter().filter(|(host, it)| is_recycled(**host, it))
+            {
+                let text = format!(
+                    "{exit} after each long run, although the checks pass; if it is recycled on purpose, let it exit with status 0"
+                );
+                self.shared.observe(|observer| self.shared.warn(observer, *host, Id::PeriodicExit, &text));
+            }
+            failing.retain(|host, it| !is_recycled(*host, it));
             let is_loop = |it: &FailedStarts| it.last_start >= deadline && it.is_loop_since(began);
             if let Some((host, it)) = failing.iter().find(|(_, it)| is_loop(it)) {
                 let text = format!(
-                    "is still in a restart loop {limit:?} after the faults (`command_timeout`): {}{}{}",
+                    "is still in a restart loop {limit:?} after the faults (`command_timeout`): {}{}{}{}",
                     it.exit,
                     it.quote,
-                    self.slow_dependency_hint(*host).unwrap_or_default()
+                    self.slow_dependency_hint(*host).unwrap_or_default(),
+                    if self.plan.refines_restarts && it.long_runs >= LOOP_FAILURES {
+                        RECYCLING_HINT
+                    } else {
+                        ""
+                    }
                 );
                 self.violate(*host, "exit", "restart loop", &text);
             }
@@ -160,7 +191,7 @@ impl Driver<'_, Programs<'_>> {
             let last = times[times.len() - 1];
             let longest = times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or(0);
             if last >= observer.fault_phase.end && observer.now - last <= 2 * longest {
-                self.shared.warn(observer, *host, "restart loop", &format!("restart loop: {exit}"));
+                self.shared.warn(observer, *host, Id::RestartLoop, &format!("restart loop: {exit}"));
             }
         }
     }

@@ -16,6 +16,7 @@ use super::lines::{Lines, Tail};
 use super::maelstrom_services::Services;
 use super::statements;
 use crate::description::programs::Hosts;
+use crate::description::programs::containers::{Condition, Restart};
 use crate::hosts::Shared;
 use crate::lock::lock;
 use crate::recording::observer::Observer;
@@ -30,6 +31,8 @@ pub(super) struct FailedStarts {
     pub times: Vec<u64>,
     pub last_start: u64,
     pub longest_lifetime: u64,
+    /// How many of the last attempts have each run for longer than a start takes.
+    pub long_runs: usize,
     pub restart_at: u64,
     /// How the last attempt has ended, and its last output.
     pub exit: String,
@@ -109,6 +112,30 @@ impl Run {
     /// Whether a host finds the others, and is found by them, as in Docker Compose.
     pub fn is_service(&self, host: Host) -> bool {
         self.shared.plan.refines_programs && self.hosts(host).is_some_and(|it| it.service.is_some())
+    }
+
+    /// Whether `host` awaits `condition` of the table `role` after a fault too. Without a restart policy, only `docker compose up`
+    /// brings a service back. That follows `depends_on`, but counts a container as started while the engine is restarting it.
+    pub fn awaits_again(&self, host: Host, role: &str, condition: Condition) -> bool {
+        let lacks_policy = |it: &Hosts| it.restart == Restart::Never;
+        let is_started_by_compose =
+            self.installation.test.hosts.iter().any(|it| it.name() == role && lacks_policy(it));
+        self.shared.plan.refines_restarts
+            && self.is_service(host)
+            && self.hosts(host).is_some_and(lacks_policy)
+            && (condition != Condition::Started || is_started_by_compose)
+    }
+
+    /// Whether `host` has dependencies, and awaits all of them at each start.
+    pub fn awaits_all_again(&self, host: Host) -> bool {
+        let Some(Hosts { depends_on, .. }) = self.hosts(host) else { return false };
+        !depends_on.is_empty()
+            && depends_on.iter().all(|(role, condition)| self.awaits_again(host, role, *condition))
+    }
+
+    /// The last lines that the programs and commands of all hosts have printed.
+    pub fn printed(&self) -> Vec<String> {
+        lock(&self.outputs).values().flat_map(|tail| tail.lines(false)).collect()
     }
 
     /// Whether a container counts as ready as soon as its main program has started.

@@ -1,6 +1,6 @@
 //! Starts the commands of a test when they are due, and checks how they end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::hosts::{Excuse, Shared, Start, processes};
 use crate::lock::lock;
 use crate::plan::{INVOCATIONS_MAX, MS, Plan};
 use crate::recording::observer::WORLD;
-use crate::recording::outcome::Remark;
 use crate::recording::property::{Claim, Property};
 use crate::rng::Rng;
+use crate::warnings::Id;
 use eraft_testbed_os::kernel::{self, Host, Kernel};
 
 /// The range of the pause between two attempts, which grows with the time since the first.
@@ -79,6 +79,8 @@ pub(super) struct Runner<'a> {
     timeout: (Duration, &'static str),
     /// Whether a fault has ended a workload command.
     is_interrupted: bool,
+    /// The workloads that have failed during a long outage, each as its host and command.
+    given_up: BTreeSet<(Host, usize)>,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
     is_eventual: bool,
 }
@@ -99,6 +101,7 @@ impl<'a> Runner<'a> {
             last_label: FIRST_LABEL + INVOCATIONS_MAX as u32,
             faults_end: 0,
             is_interrupted: false,
+            given_up: BTreeSet::new(),
             is_eventual: false,
         }
     }
@@ -153,8 +156,12 @@ impl<'a> Runner<'a> {
         } else if !after.is_empty() {
             after.append(&mut before);
         }
-        let depends_on = self.run.hosts(host).filter(|_| is_first).map(|it| &it.depends_on);
-        let awaited = |other| Some(Step::Await(other, *depends_on?.get(self.role(other)?)?));
+        let awaited = |other| {
+            let role = self.role(other)?;
+            let condition = *self.run.hosts(host)?.depends_on.get(role)?;
+            (is_first || self.run.awaits_again(host, role, condition))
+                .then_some(Step::Await(other, condition))
+        };
         let awaited = (0..self.is_up.len()).filter_map(awaited);
         // No command should run before the names of all services resolve.
         let registration =
@@ -249,6 +256,13 @@ impl<'a> Runner<'a> {
             self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver());
         }
         self.health_checks().into_iter().chain(self.steps(Stage::Check)).chain(chosen).collect()
+    }
+
+    /// Takes the workloads that have given up during an outage, and that must now show that the programs have recovered.
+    pub fn take_given_up(&mut self) -> Vec<(Host, usize)> {
+        let can_repeat =
+            |(_, command): &(Host, usize)| self.settings.commands[*command].stage != Stage::Singleton;
+        std::mem::take(&mut self.given_up).into_iter().filter(can_repeat).collect()
     }
 
     fn health_checks(&self) -> Vec<(Host, usize)> {
@@ -440,7 +454,7 @@ impl<'a> Runner<'a> {
                     }
                     let text = text
                         + "; set `await_setup_complete` to false if the templates need not wait for that";
-                    self.shared.observe(|observer| observer.remark(Remark::Warning, text));
+                    self.shared.observe(|observer| observer.warn(Id::SetupIncomplete.with(text)));
                     self.pop(queue);
                 }
                 Some(&Step::Run(host, command)) if self.is_needless(host, command) => _ = self.pop(queue),
@@ -527,6 +541,15 @@ impl<'a> Runner<'a> {
             self.shared
                 .observe(|observer| self.shared.excuse_exit(observer, running.host, &who, status, excuse));
         }
+        let has_given_up = excuse.is_none()
+            && running.queue != Some(self.is_up.len())
+            && status.is_some_and(|it| self.run.may_have_given_up(running.since, it));
+        if has_given_up {
+            let text = format!("`{}` {how} during a long outage{tail}", command.name);
+            self.shared.observe(|observer| self.shared.warn(observer, running.host, Id::GaveUp, &text));
+            self.given_up.extend(running.queue.is_none().then_some((running.host, running.command)));
+        }
+        let is_excused = excuse.is_some() || has_given_up;
         match running.queue {
             _ if is_success => {
                 self.record(command, |property| property.evaluate(true));
@@ -538,7 +561,7 @@ impl<'a> Runner<'a> {
                         .observe(|it| it.outcome.behavior.commands_us.push((now - running.since) / 1_000)),
                 }
             }
-            Some(queue) if excuse.is_some() => {
+            Some(queue) if is_excused => {
                 let delay = ((now - running.since) / 4).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
                 let retry_at = now + delay.max(self.queues[queue].interval);
                 self.queues[queue].retry_at = retry_at;
@@ -546,7 +569,10 @@ impl<'a> Runner<'a> {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
                 }
             }
-            None if excuse.is_some() => self.is_interrupted = true,
+            None if is_excused => self.is_interrupted = true,
+            Some(_) if command.stage.is_workload() => {
+                self.fail(&running, "", &format!("has failed during an outage, and {how} after it too{tail}"))
+            }
             _ => self.fail(&running, "", &format!("{how}{tail}")),
         }
     }
@@ -565,7 +591,7 @@ impl<'a> Runner<'a> {
             let text = format!(
                 "{name} has needed more than {limit:?} to start, so Docker would call it unhealthy; raise its `start_period`"
             );
-            self.shared.observe(|observer| observer.remark(Remark::Warning, text));
+            self.shared.observe(|observer| observer.warn(Id::SlowStart.with(text)));
         }
     }
 

@@ -10,14 +10,17 @@ use super::crash_watch::Watch;
 use super::inbox::FIRST_LABEL;
 use super::launch::Launch;
 use super::maelstrom;
+use super::outages::Periods;
+use super::restart_loops::START_TIME;
 use super::run::Run;
 use super::runner::Runner;
+use crate::description::config::Config;
 use crate::description::programs::Protocol;
 use crate::execution::request::{Attachment, Job};
 use crate::execution::test::seconds_max;
 use crate::hosts::{Driver, Error, Main, Node, Start, Supervisor, erased, inspection, processes};
 use crate::lock::lock;
-use crate::plan::{Action, INVOCATIONS_MAX, MS, NodeId, Plan};
+use crate::plan::{Action, Fault, INVOCATIONS_MAX, MS, NodeId, Plan};
 
 /// The simulated time that the command may take, in nanoseconds.
 const COMMAND_MAX: u64 = 600_000_000_000;
@@ -45,17 +48,21 @@ impl<'a> Programs<'a> {
         Self { run, runner, awaits_commands: false, renewals: Vec::new(), first_starts_hit: BTreeSet::new() }
     }
 
-    pub fn begin_plan(&mut self, plan: &Plan) {
+    pub fn begin_plan(&mut self, config: &Config, plan: &Plan) {
         let origin = kernel::now();
+        lock(&self.run.inbox).periods = Periods::new(config, plan, origin);
         self.runner.iter_mut().for_each(|runner| runner.begin_plan(plan, origin));
         // The limit is meant for the fault phase that the test has chosen, so an outage must not use it up.
-        if let Some(outage) = plan.outage() {
+        let is_long = |fault: &&Fault| {
+            fault.is_outage
+                || (plan.refines_restarts && !fault.is_lasting && fault.duration_ms * MS > START_TIME)
+        };
+        for fault in plan.faults.iter().filter(is_long) {
             // The wait for the programs' retries is as long again.
-            let parts = (0..=2 * OUTAGE_PARTS).rev();
-            self.renewals = parts
-                .map(|part| origin + (outage.at_ms + outage.duration_ms * part / OUTAGE_PARTS) * MS)
-                .collect();
+            let at = |part| origin + (fault.at_ms + fault.duration_ms * part / OUTAGE_PARTS) * MS;
+            self.renewals.extend((0..=2 * OUTAGE_PARTS).map(at));
         }
+        self.renewals.sort_unstable_by(|one, other| other.cmp(one));
     }
 }
 
@@ -94,6 +101,9 @@ impl Supervisor for Programs<'_> {
     }
 
     fn stop(&mut self, host: Host) {
+        if self.run.shared.plan.refines_restarts && !self.run.has_completed(host) {
+            lock(&self.run.inbox).registered.remove(&host);
+        }
         if self.run.lacks_health_check(host)
             && !self.run.has_completed(host)
             && kernel::listen_count(host) == 0
@@ -111,6 +121,7 @@ impl Supervisor for Programs<'_> {
     }
 
     fn postpone(&mut self, delay: u64) {
+        lock(&self.run.inbox).periods.postpone(delay);
         self.runner.iter_mut().for_each(|runner| runner.postpone(delay));
     }
 

@@ -11,8 +11,8 @@ use crate::plan::crash::{Crash, Survey, is_disk_error};
 use crate::plan::{FaultKind, MS};
 use crate::recording::crash::{Candidate, CrashReport, Listed, SeenStates};
 use crate::recording::observer::Observer;
-use crate::recording::outcome::Remark;
 use crate::rng::Rng;
+use crate::warnings::Id;
 
 /// All states of a point are tried if it has at most this many.
 const FEW: usize = 32;
@@ -150,24 +150,23 @@ impl Surveyor {
     /// Warns of the states that the crash points cannot show.
     fn add_warnings(&mut self, notes: DiskNotes, observer: &mut Observer) {
         let omission = match (self.survey.kind, notes.large_mapping) {
-            (FaultKind::Crash | FaultKind::Kill, Some(path)) => Some(format!(
+            (FaultKind::Crash | FaultKind::Kill, Some(path)) => Some(Id::LargeMapping.with(format!(
                 "the mapped file {path} is larger than 256 KiB, so no crash comes between two of its stores unless a file \
                  operation or output lies between them; test with a smaller file"
-            )),
+            ))),
             (FaultKind::Kill, None) if self.has_stores => Some(
-                "no kill comes between two stores to a mapped file, unless a system call lies between them"
-                    .to_owned(),
+                Id::MappedStores.with("no kill comes between two stores to a mapped file, unless a system call lies between them"),
             ),
             _ => None,
         };
         self.report.is_partial = omission.is_some();
         let crossing = notes.crossing.map(|[from, to]| {
-            format!(
+            Id::CrossDeviceRename.with(format!(
                 "a file is renamed or linked from {from} to {to}, which is atomic here; on many machines these are different \
                  file systems, so the call fails and `mv` copies instead; create the file in its final directory"
-            )
+            ))
         });
-        omission.into_iter().chain(crossing).for_each(|text| observer.remark(Remark::Warning, text));
+        omission.into_iter().chain(crossing).for_each(|warning| observer.warn(warning));
     }
 
     /// The list becomes the attachment.

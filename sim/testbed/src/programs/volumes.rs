@@ -41,6 +41,11 @@ fn owner<'a>(all: &'a [Use<'a>], of: &Use<'_>) -> Option<&'a Use<'a>> {
     (is_written || matches!(source, Source::Named(_))).then_some(owner)
 }
 
+/// Whether hosts can exchange data through a volume.
+pub(super) fn are_shared(all: &[Use<'_>]) -> bool {
+    all.iter().any(|it| owner(all, it).is_some_and(|owner| owner.host != it.host))
+}
+
 /// What a volume begins with. As in Docker, any image that has files at its path fills a named one.
 fn contents(all: &[Use<'_>], of: &Use<'_>) -> VolumeSource {
     let source = &of.mount.volume.source;

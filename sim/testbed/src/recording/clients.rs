@@ -10,7 +10,7 @@ use crate::description::config::Config;
 use crate::description::workload::{Event, Findings, History, Workload};
 use crate::plan::{MS, NodeId, Operation, Plan, RequestId};
 use crate::recording::observer::Observer;
-use crate::recording::outcome::Remark;
+use crate::warnings::Id;
 
 /// A client with retries tries each node this many times.
 const ROUNDS: usize = 2;
@@ -305,7 +305,7 @@ impl<W: Workload> Clients<W> {
                 None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => {
                     if !report.unproved.is_empty() {
                         let text = "no anomaly was found, but the isolation level is not proved";
-                        observer.remark(Remark::Unproved, text.to_owned());
+                        observer.warn(Id::Unproved.with(text));
                     }
                     return;
                 }

@@ -14,6 +14,7 @@ use super::crash::CrashReport;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
+use crate::warnings::{Levels, Warning};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -60,10 +61,9 @@ pub(crate) struct Outcome {
     pub files: Vec<String>,
     /// In a preparation, all real paths that it has looked up.
     pub visited_paths: Vec<String>,
-    /// What the user should know about the run, whatever its verdict.
-    pub remarks: BTreeSet<(Remark, String)>,
-    /// Whether the test turns the warnings of its campaign into failures.
-    pub fails_on_warnings: bool,
+    pub warnings: BTreeSet<Warning>,
+    /// The test's levels of warnings. They reach `merge` through the results of a campaign.
+    pub levels: Levels,
     /// Whether the run has continued from a snapshot, which its worker then holds.
     pub is_from_snapshot: bool,
     /// The program that has prevented a snapshot.
@@ -72,37 +72,6 @@ pub(crate) struct Outcome {
     pub core_seconds: f64,
     /// The whole trace or the HTML timeline, if one was requested.
     pub attachment: Vec<u8>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Remark {
-    /// A system call has asked for a feature that real kernels may lack too.
-    Absent,
-    /// A system call that is not simulated has returned an error.
-    Unknown,
-    Warning,
-    /// The checker has neither found an anomaly in the transactions nor proved their model.
-    Unproved,
-    /// A warning that counts only if all runs of a campaign have it, because faults can cause it in some.
-    Persistent,
-    /// A warning that a program has crashed, or that its failure has been excused.
-    Tolerated,
-    /// Like `Persistent`, for something that the test has asked for and that has not happened.
-    Unreached,
-    /// A fact that may explain a result, but is no sign of trouble.
-    Note,
-}
-
-impl Remark {
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Absent => "absent",
-            Self::Unknown => "unknown",
-            Self::Warning | Self::Persistent | Self::Tolerated | Self::Unreached => "warning",
-            Self::Unproved => "unproved",
-            Self::Note => "note",
-        }
-    }
 }
 
 /// A line of a run's story.

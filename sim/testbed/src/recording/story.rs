@@ -57,7 +57,7 @@ fn effect(plan: &Plan, fault: &Fault, who: &str) -> String {
 pub(crate) fn outage(outcome: &Outcome) -> Option<String> {
     let seconds = outcome.outage_ms? as f64 / 1e3;
     Some(format!(
-        "the run fails after an outage of {seconds} s; if that is only an expected timeout, set `max_outage` to a third of that timeout"
+        "the run fails after an outage of {seconds} s; if the programs need not recover from that, set `max_outage` to a third of their timeout"
     ))
 }
 

@@ -93,6 +93,8 @@ pub struct States {
 pub struct DiskNotes {
     /// Whether a fault has failed an operation.
     pub has_failed: bool,
+    /// Whether a call has returned such an error. A short write has not.
+    pub has_returned_error: bool,
     /// Whether a fault has failed a sync.
     pub has_failed_sync: bool,
     /// The changes to directories that the last sync has made durable.
@@ -109,7 +111,7 @@ pub struct DiskNotes {
     pub attention: Attention,
     /// Whether they have listed a directory that may lack real files since then.
     pub has_listed: bool,
-    /// The host's own files that they have looked up since then, each with its length at the first lookup.
+    /// The host's own files that they have looked up since then, but not created, each with its length at the first lookup.
     pub lengths: BTreeMap<String, usize>,
 }
 

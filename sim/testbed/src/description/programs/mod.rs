@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::Stage;
 use super::values::{Date, Lines, Size, Time, Words};
+use crate::warnings::{Id, Level, Levels};
 
 pub(crate) const PLACEHOLDERS: [&str; 4] = ["{{host}}", "{{number}}", "{{address}}", "{{directory}}"];
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,6 +69,8 @@ pub(crate) struct ProgramTest {
     pub disk_size: Option<Size>,
     pub memory_limit: Option<Size>,
     pub fail_on_warnings: bool,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub warnings: BTreeMap<Id, Level>,
     /// The real paths that all hosts see.
     pub mounts: Vec<PathBuf>,
 }
@@ -125,6 +128,10 @@ impl ProgramTest {
     pub fn tables(&self) -> impl Iterator<Item = (Place, &Hosts)> {
         let hosts = self.hosts.iter().enumerate().map(|(number, it)| (Place::key("hosts").then(number), it));
         hosts.chain(self.clients.iter().map(|it| (Place::key("clients"), it)))
+    }
+
+    pub fn levels(&self) -> Levels {
+        Levels { chosen: self.warnings.clone(), fails_on_warnings: self.fail_on_warnings }
     }
 
     pub fn warm_up(&self) -> Duration {

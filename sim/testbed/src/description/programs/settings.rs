@@ -38,6 +38,7 @@ impl ProgramTest {
             commands,
             invocations_max: INVOCATIONS,
             outage_max: self.max_outage.map_or(DEFAULT_OUTAGE_MAX, |it| it.0),
+            must_outlast_outages: self.max_outage.is_some(),
             bounds_recovery: self.recovers_within.is_some(),
             crash_points: self.crash_points,
             date: self.date.map(|it| it.0),
@@ -62,6 +63,7 @@ impl ProgramTest {
         ] {
             *setting = time.map_or(*setting, |time| time.0);
         }
+        config.warnings = self.levels();
         config.scripted_faults = self.scripted_faults()?;
         (config.calm, config.checks.recovery) =
             (self.calm_phase.map(|it| it.0), self.recovers_within.map(|it| it.0));

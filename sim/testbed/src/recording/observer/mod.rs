@@ -17,16 +17,17 @@ use oracles::Oracles;
 
 use super::coverage::{self, Coverage};
 use super::drawing::Drawing;
-use super::outcome::{Entry, Events, Hit, Outcome, Remark, violation};
+use super::outcome::{Entry, Events, Hit, Outcome, violation};
 use super::triggers::Triggers;
 use crate::description::config::Config;
 use crate::plan::events::Class;
 use crate::plan::{Fault, FaultKind, MS, NodeId, Plan};
+use crate::warnings::{Id, Level, Scope, Warning};
 
 /// The lane of events that belong to no node.
 pub(crate) const WORLD: NodeId = 0;
-/// The maximum number of different remarks of each kind in a run.
-const REMARKS_MAX: usize = 100;
+/// The maximum number of different warnings with one ID in a run.
+const WARNINGS_MAX: usize = 100;
 
 #[derive(Default)]
 struct Node {
@@ -62,8 +63,8 @@ pub(crate) struct Observer {
     nodes: BTreeMap<NodeId, Node>,
     oracles: Oracles,
     choices: Choices,
-    /// The number of different remarks of each kind.
-    remark_counts: BTreeMap<Remark, usize>,
+    /// The number of different warnings with each ID.
+    warning_counts: BTreeMap<Id, usize>,
     leader_label: String,
     action_label: String,
     /// The text of the current event. The buffer is reused.
@@ -77,7 +78,7 @@ impl Observer {
         let has_triggers = plan.faults.iter().any(|fault| fault.trigger.is_some() || fault.until.is_some());
         Self {
             now: 0,
-            outcome: Outcome::default(),
+            outcome: Outcome { levels: config.warnings.clone(), ..Outcome::default() },
             drawing,
             triggers: Triggers::default(),
             unavailable: Vec::new(),
@@ -89,7 +90,7 @@ impl Observer {
             nodes: plan.nodes().into_iter().map(node).collect(),
             oracles: Oracles::new(&config.checks, plan),
             choices: Choices::new(case),
-            remark_counts: BTreeMap::new(),
+            warning_counts: BTreeMap::new(),
             leader_label: config.leader_label.clone(),
             action_label: config.action_label.as_ref().unwrap_or(&config.leader_label).clone(),
             text: String::new(),
@@ -182,13 +183,24 @@ impl Observer {
         (notes.len() + commands.len() + hits.len() + switches.len()) as u64
     }
 
-    pub fn remark(&mut self, remark: Remark, text: String) {
-        let count = self.remark_counts.entry(remark).or_default();
+    pub fn warn(&mut self, warning: Warning) {
+        self.warn_of(WORLD, warning);
+    }
+
+    /// Records a warning about `node`, or fails the run if the test denies it and one run can decide that.
+    pub fn warn_of(&mut self, node: NodeId, Warning { id, text }: Warning) {
+        if self.outcome.levels.of(id) == Level::Deny && id.entry().scope == Scope::Run && !self.has_failed() {
+            self.violate(node, "warning", id.class(), text);
+            // The digests of stored plans do not cover the ID.
+            self.outcome.violation.iter_mut().for_each(|it| it.message += &id.tag());
+            return;
+        }
+        let count = self.warning_counts.entry(id).or_default();
         let text = match *count {
-            ..REMARKS_MAX => text,
-            _ => format!("more than {REMARKS_MAX} in one run; the others are not listed"),
+            ..WARNINGS_MAX => text,
+            _ => format!("more than {WARNINGS_MAX} in one run; the others are not listed"),
         };
-        *count += usize::from(self.outcome.remarks.insert((remark, text)));
+        *count += usize::from(self.outcome.warnings.insert(id.with(text)));
     }
 
     /// Adds an event to the digest and the timeline.

@@ -53,10 +53,15 @@ impl Files {
         }
     }
 
-    fn fail(&mut self, host: Host, code: i32) -> Result<()> {
+    fn note_failure(&mut self, host: Host, code: i32) {
         self.disks[host].notes.has_failed = true;
         let kind = if code == libc::ENOSPC { ErrorKind::StorageFull } else { ErrorKind::Other };
         self.trace(Event::DiskError(host, kind));
+    }
+
+    fn fail(&mut self, host: Host, code: i32) -> Result<()> {
+        self.note_failure(host, code);
+        self.disks[host].notes.has_returned_error = true;
         errno(code)
     }
 
@@ -137,8 +142,12 @@ impl Files {
             count += 1 + self.machine_mut(host).random.below(needed as u64 - 1) as usize;
         }
         self.check_disk(found, false)?;
-        let result = if count < range.len() { self.fail(host, libc::ENOSPC) } else { Ok(()) };
-        if count == 0 { result.and(Ok(0)) } else { Ok(count) }
+        match count {
+            _ if count == range.len() => {}
+            0 => self.fail(host, libc::ENOSPC)?,
+            _ => self.note_failure(host, libc::ENOSPC),
+        }
+        Ok(count)
     }
 
     /// Returns the number of bytes after which a [`DiskEffect::Tear`] ends a write to `range`.

@@ -27,6 +27,8 @@ pub(super) struct Lookups {
     /// What has changed while crash points were watched.
     changed_names: BTreeSet<Name>,
     changed_files: BTreeSet<Inode>,
+    /// The names that programs have created or replaced since the probe began. Their files are not part of the state that is checked.
+    probed_changes: BTreeSet<Name>,
 }
 
 impl Disk {
@@ -38,7 +40,9 @@ impl Disk {
 
     /// Notes that the resolution of `path` from the directory `start` has come to `name`.
     pub fn note_lookup(&mut self, name: &Name, found: Option<Inode>, start: Inode, path: &[u8]) {
-        if let Some(inode) = found.filter(|_| self.probe.is_some()) {
+        if let Some(inode) =
+            found.filter(|_| self.probe.is_some() && !self.lookups.probed_changes.contains(name))
+        {
             self.note_length(inode);
         }
         if self.probe.is_some()
@@ -98,6 +102,9 @@ impl Disk {
         if self.may_lack_files(name.0) {
             self.lookups.misses.remove(name);
             self.lookups.own_names.insert(name.clone());
+        }
+        if self.probe.is_some() {
+            self.lookups.probed_changes.insert(name.clone());
         }
         if self.has_crash_points && self.files[name.0].storage == Storage::Disk {
             self.lookups.changed_names.insert(name.clone());

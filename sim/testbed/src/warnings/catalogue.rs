@@ -1,0 +1,215 @@
+//! The list of all warnings. `docs/testbed/WARNINGS.md` is generated from it.
+
+use super::Level::{self, Note, Warn};
+use Scope::{EveryRun, Run};
+use Strictness::{FailOnWarnings, Lenient, Strict};
+
+/// The runs that must have a warning before a campaign reports it.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Scope {
+    Run,
+    /// Faults can cause the warning in some runs of a good test.
+    EveryRun,
+}
+
+/// The options that deny a warning whose level the test has not set.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Strictness {
+    Lenient,
+    FailOnWarnings,
+    /// Both `fail_on_warnings` and `--fail-unreached`.
+    Strict,
+}
+
+pub(crate) struct Entry {
+    pub name: &'static str,
+    /// The default level. It is [`Level::Warn`] only if the warning asks for an action.
+    pub severity: Level,
+    pub scope: Scope,
+    pub strictness: Strictness,
+    pub help: &'static str,
+}
+
+macro_rules! catalogue {
+    (
+        $($id:ident = $name:literal, $severity:ident, $scope:ident, $strictness:ident, $help:literal;)*
+        @released $($old:ident = $old_name:literal, $old_severity:ident, $old_scope:ident, $old_strictness:ident;)*
+    ) => {
+        /// The ID of a warning. A test names it to allow or deny the warning, so a released name never changes.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Id { $($id,)* $($old,)* }
+
+        impl Id {
+            pub const ALL: &[Self] = &[$(Self::$id),*];
+            /// The kinds of warning in the results of release 0.1.6 and earlier, which had no IDs.
+            pub(super) const RELEASED: &[Self] = &[$(Self::$old),*];
+
+            pub fn entry(self) -> Entry {
+                let (name, severity, scope, strictness, help) = match self {
+                    $(Self::$id => ($name, $severity, $scope, $strictness, $help),)*
+                    $(Self::$old => ($old_name, $old_severity, $old_scope, $old_strictness, ""),)*
+                };
+                Entry { name, severity, scope, strictness, help }
+            }
+        }
+    };
+}
+
+catalogue! {
+    NothingToCheck = "nothing-to-check", Warn, EveryRun, Lenient,
+        "A test of images has no workload, check, client or property. Add one, so that it can find lost data.";
+    NoTraffic = "no-traffic", Warn, EveryRun, Lenient,
+        "The workloads have run, but the hosts have never talked to each other. Check the host names and ports.";
+    NoSuccess = "no-success", Warn, Run, Strict,
+        "No operation of one kind has succeeded in the whole campaign. `replay` shows the errors of the clients.";
+    IdleInjection = "idle-injection", Warn, EveryRun, Strict,
+        "A scripted fault has never taken full effect. Change its hosts or its time.";
+    Unproved = "unproved", Warn, Run, Lenient,
+        "The checker has neither found an anomaly in the transactions nor proved their model. `list-append` is easier to prove.";
+    TooManyProperties = "too-many-properties", Warn, Run, Lenient,
+        "The campaign lists only some of the properties. Move values from their names to their details.";
+    SetupIncomplete = "setup-incomplete", Warn, Run, Lenient,
+        "The templates have waited in vain for an SDK's `setup_complete`. Call it, or set `await_setup_complete`.";
+    SdkMessage = "sdk-message", Warn, Run, FailOnWarnings,
+        "An SDK has reported a problem, or a statement has an unknown key. Correct the statement.";
+
+    GaveUp = "gave-up", Warn, Run, Lenient,
+        "A program or a command has failed during a long outage, and has been started again. If it must outlast such outages, set `max_outage`.";
+    ChildCrash = "child-crash", Warn, Run, Strict,
+        "A child process has crashed, for example with `SIGSEGV`, and its parent has continued. Find the cause with `run`.";
+    DaemonExit = "daemon-exit", Warn, Run, Strict,
+        "A background process has crashed or exited with an error. Make it the `command` of a host, so that its exit fails the run.";
+    ShutdownCrash = "shutdown-crash", Warn, Run, Strict,
+        "A program has crashed after `SIGTERM`. Find the cause with `run`.";
+    ExcusedCrash = "excused-crash", Warn, Run, Strict,
+        "A program has crashed where an exit with an error would have been excused. Find the cause with `run`.";
+    ExcusedExit = "excused-exit", Note, Run, Strict,
+        "A program or a command has exited with an error after an injected disk error or `SIGTERM`. Most programs should.";
+    LateWorkload = "late-workload", Warn, Run, Strict,
+        "A workload had not finished when the `eventually_` command was due. Look for a hang, or raise `command_timeout`.";
+    Restarted = "restarted", Note, Run, Lenient,
+        "A program has exited with an error, and has been started again as its restart policy or its `depends_on` asks.";
+    PeriodicExit = "periodic-exit", Warn, Run, Lenient,
+        "A program keeps exiting with an error after long runs, although the checks pass. If it is recycled on purpose, let it exit with status 0.";
+    RestartLoop = "restart-loop", Warn, Run, FailOnWarnings,
+        "A program was still exiting after each start when its run ended. Its output in `run` has the cause.";
+    BackgroundServer = "background-server", Warn, Run, Lenient,
+        "A service has exited with status 0 like a server that daemonizes. Keep the server in the foreground.";
+    NoHealthCheck = "no-health-check", Warn, EveryRun, Strict,
+        "A host waits until one without a health check is healthy. Add `healthcheck` to that one.";
+    SlowStart = "slow-start", Warn, Run, Lenient,
+        "A service has started more slowly than its health check allows in Docker. Raise its `start_period`.";
+
+    DiskFull = "disk-full", Warn, Run, FailOnWarnings,
+        "A disk has reached its size without a fault. Raise `disk_size`.";
+    AddressSpace = "address-space", Warn, Run, Lenient,
+        "A run has failed under a limit on the address space. Remove the limit with `ulimit -v unlimited`.";
+    UnknownCall = "unknown-call", Warn, Run, Lenient,
+        "Under `--continue-on-unknown`, a system call that is not simulated has returned an error. Check that the program tolerates it.";
+    AbsentFeature = "absent-feature", Note, Run, Lenient,
+        "A program has asked for a feature that real kernels may lack too, and has got the usual error.";
+    MissingFile = "missing-file", Warn, Run, Lenient,
+        "A program has missed a file of yours. Copy or mount it if the test needs it.";
+    OptionalFile = "optional-file", Note, Run, Lenient,
+        "A program has missed a real file that most programs only probe for, such as settings in `/etc` or your home directory.";
+    OtherProgram = "other-program", Warn, Run, Lenient,
+        "The commands do not get the program that your shell runs under the same name. Mount it, or put its directory into `PATH`.";
+
+    IgnoredKey = "ignored-key", Note, Run, Lenient,
+        "A Compose file has keys that do not affect the simulation, such as `ports`.";
+    InactiveService = "inactive-service", Note, Run, Lenient,
+        "A service has no replicas, or only profiles that `COMPOSE_PROFILES` does not select.";
+    ShellVariable = "shell-variable", Note, Run, Lenient,
+        "A Compose file uses variables of your environment, so a replay needs the same values.";
+    UnsetVariable = "unset-variable", Warn, Run, Lenient,
+        "A Compose file uses a variable that has no value. Set it, or write `$$` for a dollar sign.";
+    TruncatedCommand = "truncated-command", Warn, Run, Lenient,
+        "A command in a Compose file has shell syntax, but no shell runs it. Use `sh -c`.";
+    UnreadComposeFile = "unread-compose-file", Warn, Run, Lenient,
+        "Docker Compose would merge a further file. Name it with `-f`.";
+    UnreadableArchive = "unreadable-archive", Warn, Run, Lenient,
+        "An archive of images was skipped, so an image may come from another place. Save the archive again, or remove it.";
+    IncompleteMount = "incomplete-mount", Warn, Run, Lenient,
+        "The source of a bind mount is missing or partly unreadable. Check its path and its permissions.";
+
+    BlindCheck = "blind-check", Warn, Run, Lenient,
+        "The check of a crash test has not looked at anything that the command changes, so it cannot fail. Compare their paths.";
+    IndirectCheck = "indirect-check", Note, Run, Lenient,
+        "The check has only listed a directory or asked a server, and has looked at none of the changed files.";
+    EmptyFileAccepted = "empty-file-accepted", Warn, Run, Lenient,
+        "The check has accepted an empty file that has contents before and after the command. Require them, as `test -s` does.";
+    CheckPrintsError = "check-prints-error", Warn, Run, Lenient,
+        "A check has printed an error or another verdict than usual, but has exited with status 0. Make it fail, for example with `| grep -x ok`.";
+    CheckOutput = "check-output", Note, Run, Lenient,
+        "A passing check has printed other or fewer lines than without a fault.";
+    CommandOutput = "command-output", Note, Run, Lenient,
+        "This is the output that the check reads. A pattern that never matches it turns the check off.";
+    StrictCheck = "strict-check", Note, Run, Lenient,
+        "The check rejects the state from before the command, which an early crash leaves.";
+    IgnoredDiskError = "ignored-disk-error", Warn, Run, Lenient,
+        "The command has exited with status 0 after a failed call. Let the check require the new data if `/run/crash/status` is 0.";
+    UnknownCrashFile = "unknown-crash-file", Warn, Run, Lenient,
+        "The check has looked for a file that `/run/crash` never has. Correct the name.";
+    ShellSyntax = "shell-syntax", Warn, Run, Lenient,
+        "`sh -e` has ignored an error, or reads a command differently than you may expect. Change the command.";
+    DroppedInput = "dropped-input", Warn, Run, Lenient,
+        "The commands do not get your standard input. Redirect it inside the command.";
+    DroppedVariable = "dropped-variable", Warn, Run, Lenient,
+        "The commands name a variable that only your shell has. Pass it with `--env`.";
+    OptionalVariable = "optional-variable", Note, Run, Lenient,
+        "A copied file mentions a variable that only your shell has, or an interpreter would read it.";
+    ChangedCopy = "changed-copy", Warn, Run, Lenient,
+        "The command changes a real file that was copied without being asked for. Delete a leftover, or confirm an input with `--copy`.";
+    CreatedFile = "created-file", Note, Run, Lenient,
+        "The commands have created a file that they would have found in your directory.";
+    UnusualPath = "unusual-path", Warn, Run, Lenient,
+        "A path means something else on the simulated disk than in your shell. Use relative paths of single entries.";
+    PipedOutput = "piped-output", Note, Run, Lenient,
+        "The command's output is a pipe, so a buffer may hide an acknowledgement that comes too early.";
+    BackgroundProcess = "background-process", Warn, Run, Lenient,
+        "A process was still working long after the command had ended. Make the command wait for it.";
+    LargeMapping = "large-mapping", Warn, Run, Lenient,
+        "A mapped file is too large for crashes between its stores. Test with a smaller one.";
+    MappedStores = "mapped-stores", Note, Run, Lenient,
+        "A kill comes between two stores to a mapped file only if a system call does.";
+    CrossDeviceRename = "cross-device-rename", Warn, Run, Lenient,
+        "A rename between `/tmp` and the data is atomic only on the simulated disk. Create the file in its final directory.";
+
+    @released
+    ReleasedAbsent = "Absent", Note, Run, Lenient;
+    ReleasedUnknown = "Unknown", Warn, Run, Lenient;
+    ReleasedWarning = "Warning", Warn, Run, Lenient;
+    ReleasedUnproved = "Unproved", Warn, Run, Lenient;
+    ReleasedPersistent = "Persistent", Warn, EveryRun, Lenient;
+    ReleasedTolerated = "Tolerated", Warn, Run, Strict;
+    ReleasedUnreached = "Unreached", Warn, EveryRun, Strict;
+    ReleasedNote = "Note", Note, Run, Lenient;
+}
+
+impl Id {
+    /// The class of the failure if the warning is denied. Stored artifacts and results have the older ones.
+    pub fn class(self) -> &'static str {
+        match self {
+            Self::ChildCrash => "child",
+            Self::DaemonExit => "daemon",
+            Self::ShutdownCrash => "shutdown",
+            Self::ExcusedCrash => "crash",
+            Self::ExcusedExit | Self::LateWorkload => "excused",
+            Self::RestartLoop => "restart loop",
+            Self::SdkMessage => "statement",
+            Self::DiskFull => "disk",
+            _ => self.entry().name,
+        }
+    }
+
+    /// The word that begins its line.
+    pub fn word(self, level: Level) -> &'static str {
+        match self {
+            Self::AbsentFeature | Self::ReleasedAbsent => "absent",
+            Self::UnknownCall | Self::ReleasedUnknown => "unknown",
+            Self::Unproved | Self::ReleasedUnproved => "unproved",
+            _ if level == Note => "note",
+            _ => "warning",
+        }
+    }
+}

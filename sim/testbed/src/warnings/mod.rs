@@ -1,0 +1,145 @@
+//! Warnings: what the user should know about a test or a run, whatever its verdict.
+//!
+//! The [catalogue] gives each one an ID, a severity and help. A rule is either an event, such as a crash, or a pure function of
+//! recorded facts, like those in [`rules`]. The [`Levels`] of a test decide whether a warning is hidden, shown or a failure.
+
+mod catalogue;
+#[cfg(feature = "programs")]
+pub(crate) mod rules;
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+pub(crate) use catalogue::{Id, Scope, Strictness};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Warning {
+    pub id: Id,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    /// It is never shown.
+    Allow,
+    /// It is shown with the details.
+    Note,
+    Warn,
+    /// It fails the run or the campaign.
+    Deny,
+}
+
+impl Level {
+    pub fn is_shown(self, has_details: bool) -> bool {
+        self >= if has_details { Self::Note } else { Self::Warn }
+    }
+}
+
+/// What a test has said about warnings.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Levels {
+    pub chosen: BTreeMap<Id, Level>,
+    pub fails_on_warnings: bool,
+}
+
+impl Levels {
+    pub fn of(&self, id: Id) -> Level {
+        self.in_campaign(id, false)
+    }
+
+    /// The level in a campaign that may have `--fail-unreached`. The level of a single ID takes precedence over both options.
+    pub fn in_campaign(&self, id: Id, fails_unreached: bool) -> Level {
+        let entry = id.entry();
+        let is_denied = match entry.strictness {
+            Strictness::Lenient => false,
+            Strictness::FailOnWarnings => self.fails_on_warnings,
+            Strictness::Strict => self.fails_on_warnings || fails_unreached,
+        };
+        self.chosen.get(&id).copied().unwrap_or(if is_denied { Level::Deny } else { entry.severity })
+    }
+
+    /// The line that shows `warning` by itself, unless its level hides it.
+    pub fn line(&self, Warning { id, text }: &Warning, has_details: bool) -> Option<String> {
+        let (level, text) = (self.of(*id), eraft_checker::text::message(text));
+        level.is_shown(has_details).then(|| format!("{}: {text}{}", id.word(level), id.tag()))
+    }
+}
+
+impl Id {
+    pub fn with(self, text: impl Into<String>) -> Warning {
+        Warning { id: self, text: text.into() }
+    }
+
+    /// Ends a line with the ID.
+    pub fn tag(self) -> String {
+        if Self::RELEASED.contains(&self) { String::new() } else { format!(" [{}]", self.entry().name) }
+    }
+}
+
+/// A name that is not in the catalogue.
+#[derive(Debug)]
+pub(crate) struct UnknownId(String);
+
+impl std::fmt::Display for UnknownId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let names = Id::ALL.iter().map(|id| id.entry().name);
+        write!(f, "`{}` is not the ID of a warning; ", self.0.escape_debug())?;
+        match names.map(|name| (strsim::levenshtein(name, &self.0), name)).min() {
+            Some((..=3, similar)) => write!(f, "did you mean `{similar}`?"),
+            _ => f.write_str("use the name in brackets at the end of the warning's line"),
+        }
+    }
+}
+
+impl std::error::Error for UnknownId {}
+
+impl FromStr for Id {
+    type Err = UnknownId;
+
+    fn from_str(text: &str) -> Result<Self, UnknownId> {
+        let name = text.replace('_', "-");
+        Self::ALL.iter().copied().find(|id| id.entry().name == name).ok_or_else(|| UnknownId(text.to_owned()))
+    }
+}
+
+impl Serialize for Id {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.entry().name)
+    }
+}
+
+impl<'de> Deserialize<'de> for Id {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        let released = Self::RELEASED.iter().copied().find(|id| id.entry().name == name);
+        released.map_or_else(|| name.parse().map_err(de::Error::custom), Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn level_of_an_id_takes_precedence_over_the_options() {
+        let chosen = [(Id::ChildCrash, Level::Allow), (Id::Restarted, Level::Deny)].into();
+        let levels = Levels { chosen, fails_on_warnings: true };
+        let ids = [Id::ChildCrash, Id::Restarted, Id::DiskFull, Id::GaveUp, Id::IgnoredKey];
+        let expected = [Level::Allow, Level::Deny, Level::Deny, Level::Warn, Level::Note];
+        assert_eq!(ids.map(|id| levels.in_campaign(id, true)), expected);
+        let unreached = [Id::DiskFull, Id::ExcusedExit].map(|id| Levels::default().in_campaign(id, true));
+        assert_eq!(unreached, [Level::Warn, Level::Deny]);
+    }
+
+    #[test]
+    fn every_id_is_read_back_from_its_name() {
+        for id in Id::ALL.iter().chain(Id::RELEASED) {
+            assert_eq!(serde_json::from_str::<Id>(&serde_json::to_string(id).unwrap()).unwrap(), *id);
+        }
+        assert_eq!("gave_up".parse::<Id>().unwrap(), Id::GaveUp);
+        assert!("gaveup".parse::<Id>().unwrap_err().to_string().ends_with("did you mean `gave-up`?"));
+    }
+}
