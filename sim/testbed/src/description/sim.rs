@@ -128,3 +128,16 @@ impl<Kind> Sim<Kind> {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn builder_sets_the_levels_of_warnings_and_rejects_an_unknown_id() {
+        let sim = Sim { config: Config::example(), kind: () }.allow("no-success").deny("disk-full");
+        let levels = [Id::NoSuccess, Id::DiskFull].map(|id| sim.config.warnings.of(id));
+        assert_eq!((levels, sim.config.validate()), ([Level::Allow, Level::Deny], Ok(())));
+        assert!(sim.deny("disk-ful").config.validate().unwrap_err().contains("did you mean `disk-full`?"));
+    }
+}

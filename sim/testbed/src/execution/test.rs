@@ -16,6 +16,7 @@ use eraft_testbed_os::process::{self, Ended, Overrun, Worker};
 use serde::Deserialize;
 
 use super::request::{Attachment, Job, Request};
+use super::unknown_outcomes;
 use crate::description::commands::Stage;
 use crate::description::config::Config;
 use crate::description::workload::{Generate, Workload};
@@ -165,6 +166,14 @@ impl Test {
 
     /// Runs a case in a new process.
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
+        let mut outcome = self.execute_once(case, attachment)?;
+        if !matches!(attachment, Attachment::Inspection(_)) {
+            unknown_outcomes::review(case, &mut outcome, |case| self.execute_once(case, &Attachment::None))?;
+        }
+        Ok(outcome)
+    }
+
+    fn execute_once(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
         match self.prepare(case.plan.continues_on_unknown)? {
             Ok(None) => self.execute_with(case, attachment, None),
             Ok(Some(prepared)) => {

@@ -14,6 +14,11 @@ use crate::warnings::Id;
 
 const SIGTERM: i32 = 15;
 
+/// Whether `SIGTERM` has ended a program, or the child whose status a shell passes on.
+pub(crate) fn is_terminated(status: ExitStatus) -> bool {
+    status.signal() == Some(SIGTERM) || status.code() == Some(128 + SIGTERM)
+}
+
 #[derive(Clone, Copy, PartialEq)]
 #[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "most rules apply only to programs"))]
 pub(crate) enum Excuse {
@@ -62,7 +67,7 @@ impl Shared {
         excuse: Excuse,
     ) {
         let text = format!("{who} {}", processes::describe(status));
-        let obeys_sigterm = status.signal() == Some(SIGTERM) || status.code() == Some(128 + SIGTERM);
+        let obeys_sigterm = is_terminated(status);
         match excuse {
             // `check_exit` has warned of a crash during a shutdown.
             _ if status.success() || (self.is_terminating(host) && (obeys_sigterm || is_crash(status))) => {}

@@ -26,6 +26,8 @@ pub use client::{Call, Client, Rejected};
 pub(crate) use driver::Start;
 pub(crate) use driver::{Driver, Supervisor, describe_exit};
 pub(crate) use excuses::Excuse;
+#[cfg(feature = "programs")]
+pub(crate) use excuses::is_terminated;
 pub use node::Node;
 #[cfg(feature = "programs")]
 pub(crate) use runtime::spawn_thread;

@@ -14,7 +14,7 @@ use super::restart_loops::{LOOP_FAILURES, PAUSE_MAX, START_TIME};
 use super::run::Run;
 use crate::description::programs::Signal;
 use crate::description::programs::containers::Restart;
-use crate::hosts::{Error, Excuse, Node, processes};
+use crate::hosts::{Error, Excuse, Node, is_terminated, processes};
 use crate::lock::lock;
 use crate::recording::output::is_sdk_banner;
 use crate::warnings::Id;
@@ -177,7 +177,7 @@ impl Launch {
             "{program} {how} during a long outage, and stays down unless something restarts it{}",
             run.quote_last_attempt(host)
         );
-        run.shared.observe(|observer| run.shared.warn(observer, host, Id::GaveUp, &text));
+        run.shared.observe(|observer| run.shared.warn(observer, host, Id::StaysDown, &text));
     }
 
     /// Returns the shortest time until the next start.
@@ -194,6 +194,7 @@ impl Launch {
         let failed = all.entry(host).or_default();
         failed.times.push(now);
         failed.last_start = started_at;
+        failed.was_terminated = status.code() == Some(TIMEOUT_STATUS) || is_terminated(status);
         failed.long_runs = if now - started_at >= START_TIME { failed.long_runs + 1 } else { 0 };
         failed.longest_lifetime = failed.longest_lifetime.max(now - started_at);
         failed.restart_at = now + delay.as_nanos() as u64;
@@ -239,6 +240,9 @@ impl Launch {
 }
 
 const ENVIRONMENT: [(&str, &str); 2] = [("HOME", "/data"), ("LANG", "C.UTF-8")];
+
+/// The exit status of `timeout` when its time is over.
+const TIMEOUT_STATUS: i32 = 124;
 
 const UNBUFFERED: (&str, &str) = ("PYTHONUNBUFFERED", "1");
 

@@ -127,9 +127,9 @@ impl Driver<'_, Programs<'_>> {
             let now = kernel::now();
             let mut failing = lock(&run.failed_starts).clone();
             failing.retain(|host, it| !it.has_recovered(now) && !run.has_completed(*host));
-            for (host, FailedStarts { exit, .. }) in
-                failing.iter().filter(|(host, it)| is_recycled(**host, it))
-            {
+            let unexplained =
+                failing.iter().filter(|(host, it)| is_recycled(**host, it) && !it.was_terminated);
+            for (host, FailedStarts { exit, .. }) in unexplained {
                 let text = format!(
                     "{exit} after each long run, although the checks pass; if it is recycled on purpose, let it exit with status 0"
                 );

@@ -33,6 +33,8 @@ pub(super) struct FailedStarts {
     pub longest_lifetime: u64,
     /// How many of the last attempts have each run for longer than a start takes.
     pub long_runs: usize,
+    /// Whether `timeout` or `SIGTERM` has ended the last one, which is how workers are recycled.
+    pub was_terminated: bool,
     pub restart_at: u64,
     /// How the last attempt has ended, and its last output.
     pub exit: String,

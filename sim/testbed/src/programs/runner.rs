@@ -545,8 +545,13 @@ impl<'a> Runner<'a> {
             && running.queue != Some(self.is_up.len())
             && status.is_some_and(|it| self.run.may_have_given_up(running.since, it));
         if has_given_up {
-            let text = format!("`{}` {how} during a long outage{tail}", command.name);
-            self.shared.observe(|observer| self.shared.warn(observer, running.host, Id::GaveUp, &text));
+            let id = lock(&self.run.inbox).periods.warning_about(running.since, now);
+            let when = if id == Id::GaveUp { "during" } else { "during or soon after" };
+            let text = format!("`{}` {how} {when} a long outage{tail}", command.name);
+            self.shared.observe(|observer| {
+                observer.outcome.given_up.extend(running.invocation);
+                self.shared.warn(observer, running.host, id, &text)
+            });
             self.given_up.extend(running.queue.is_none().then_some((running.host, running.command)));
         }
         let is_excused = excuse.is_some() || has_given_up;

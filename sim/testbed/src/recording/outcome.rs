@@ -35,6 +35,8 @@ pub(crate) struct Outcome {
     pub outage_ms: Option<u64>,
     /// The invocation whose command has failed the run, if one has.
     pub failed_invocation: Option<u32>,
+    /// The invocations that have given up during a long outage.
+    pub given_up: Vec<u32>,
     /// The settings that nodes asked for.
     pub settings: BTreeMap<String, Setting>,
     /// The numbers of operations that started and that succeeded.

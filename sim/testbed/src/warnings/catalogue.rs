@@ -73,8 +73,14 @@ catalogue! {
     SdkMessage = "sdk-message", Warn, Run, FailOnWarnings,
         "An SDK has reported a problem, or a statement has an unknown key. Correct the statement.";
 
-    GaveUp = "gave-up", Warn, Run, Lenient,
-        "A program or a command has failed during a long outage, and has been started again. If it must outlast such outages, set `max_outage`.";
+    GaveUp = "gave-up", Note, Run, Lenient,
+        "A command has waited in vain during a long outage, and has failed. If it must outlast such outages, set `max_outage`.";
+    OutageError = "outage-error", Warn, Run, Lenient,
+        "A command has failed at once during a long outage, or soon after it. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
+    UnknownOutcome = "unknown-outcome", Warn, Run, Lenient,
+        "A check has failed after a workload gave up, and passes without that workload. Let it accept writes that were not acknowledged.";
+    StaysDown = "stays-down", Warn, Run, Lenient,
+        "A program without a restart policy has exited during a long outage. Let it keep trying, or give it `restart`.";
     ChildCrash = "child-crash", Warn, Run, Strict,
         "A child process has crashed, for example with `SIGSEGV`, and its parent has continued. Find the cause with `run`.";
     DaemonExit = "daemon-exit", Warn, Run, Strict,

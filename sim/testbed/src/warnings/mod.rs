@@ -127,7 +127,7 @@ mod tests {
     fn level_of_an_id_takes_precedence_over_the_options() {
         let chosen = [(Id::ChildCrash, Level::Allow), (Id::Restarted, Level::Deny)].into();
         let levels = Levels { chosen, fails_on_warnings: true };
-        let ids = [Id::ChildCrash, Id::Restarted, Id::DiskFull, Id::GaveUp, Id::IgnoredKey];
+        let ids = [Id::ChildCrash, Id::Restarted, Id::DiskFull, Id::StaysDown, Id::IgnoredKey];
         let expected = [Level::Allow, Level::Deny, Level::Deny, Level::Warn, Level::Note];
         assert_eq!(ids.map(|id| levels.in_campaign(id, true)), expected);
         let unreached = [Id::DiskFull, Id::ExcusedExit].map(|id| Levels::default().in_campaign(id, true));
