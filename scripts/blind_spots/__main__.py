@@ -32,7 +32,7 @@ def parser() -> argparse.ArgumentParser:
     for command in (lines, rare):
         command.add_argument("step", nargs="?", choices=["build", "run", "report"], help="perform only this step")
     rare.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
-    rare.add_argument("--seeds", type=count, default=600, help="the number of seeds (default: 600, about one core-minute)")
+    rare.add_argument("--seeds", type=count, default=600, help="the number of seeds (default: 600, a little over one core-minute)")
     mutate.add_argument("step", nargs="?", choices=["build", "record", "run", "report"], help="perform only this step")
     lines.add_argument(
         "--scale", type=positive, default=1.0, help="multiply the time of the random runs and models (default: 1)"
