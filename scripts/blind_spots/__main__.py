@@ -54,7 +54,7 @@ def parser() -> argparse.ArgumentParser:
     )
     mutate.add_argument("--seed", type=int, default=1, help="build: the seed of the sample and of its halves (default: 1)")
     mutate.add_argument(
-        "--size", type=count, default=300, help="build: the number of mutations in both halves (default: 300)"
+        "--size", type=count, default=200, help="build: the number of mutations in both halves (default: 200)"
     )
     return main
 

@@ -55,7 +55,7 @@ impl Reserves {
         let has = |kinds: &[K]| plan.faults.iter().any(|fault| kinds.contains(&fault.kind()));
         let reorders = [K::NetReorder, K::NetReorderOne, K::NetDuplicate, K::NetDuplicateOne, K::NetStale];
         let shards = if cluster.groups > 0 { cluster.shards } else { 0 };
-        // Each operation may have an abandoned attempt on its way, and each shard two chunks.
+        // Each operation may have an abandoned attempt in flight, and each shard two chunks.
         let in_flight_max = 2 * (workload.clients * workload.pipeline + shards);
         let is_reordered = has(&reorders) || network.reorder > 0.0 || network.duplicate > 0.0;
         let reserves =
