@@ -115,12 +115,12 @@ impl Driver<'_, Programs<'_>> {
         let restarted_by = lock(&run.inbox).unchecked_restart.map_or(began, |at| at + START_TIME);
         let watched_until = deadline.min(restarted_by).max(began + patience);
         let has_checks = self.shared.observe(|observer| self.has_checks(&observer.outcome));
-        // The checks have passed, so a program that keeps failing only after long runs does its work.
+        // The checks have passed, so a program that keeps failing only after long runs, or that is ended on purpose, does its work.
         let is_recycled = |host: Host, it: &FailedStarts| {
             let is_checked = has_checks || run.has_readiness_check(host);
             run.shared.plan.refines_restarts
                 && is_checked
-                && it.long_runs >= LOOP_FAILURES
+                && (it.was_terminated || it.long_runs >= LOOP_FAILURES)
                 && it.is_loop_since(began)
         };
         loop {

@@ -76,7 +76,7 @@ catalogue! {
     GaveUp = "gave-up", Note, Run, Lenient,
         "A command has waited in vain during a long outage, and has failed. If it must outlast such outages, set `max_outage`.";
     OutageError = "outage-error", Warn, Run, Lenient,
-        "A command has failed at once during a long outage, or soon after it. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
+        "A command has failed without waiting during a long outage, or soon after it. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
     UnknownOutcome = "unknown-outcome", Warn, Run, Lenient,
         "A check has failed after a workload gave up, and passes without that workload. Let it accept writes that were not acknowledged.";
     StaysDown = "stays-down", Warn, Run, Lenient,

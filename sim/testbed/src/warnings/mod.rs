@@ -61,7 +61,7 @@ impl Levels {
         self.chosen.get(&id).copied().unwrap_or(if is_denied { Level::Deny } else { entry.severity })
     }
 
-    /// The line that shows `warning` by itself, unless its level hides it.
+    /// The line that shows `warning` outside a summary, unless its level hides it.
     pub fn line(&self, Warning { id, text }: &Warning, has_details: bool) -> Option<String> {
         let (level, text) = (self.of(*id), eraft_checker::text::message(text));
         level.is_shown(has_details).then(|| format!("{}: {text}{}", id.word(level), id.tag()))
