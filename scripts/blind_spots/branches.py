@@ -21,7 +21,14 @@ from .coverage_report import Reason, percent, read_reasons
 from .process import in_parallel, simulate
 from .syntax import Kind, SourceFile, child, parts_of, read_crate, text_of, walk
 from .verdict import detection_of
-from .workspace import ROOT, Failure, build_simulator, compile_failure, mirror, read_files
+from .workspace import (
+    ROOT,
+    Failure,
+    build_simulator,
+    compile_failure,
+    mirror,
+    read_files,
+)
 
 STATE = ROOT / "target/branches"
 SIMULATOR = STATE / "eraft-sim"

@@ -161,7 +161,7 @@ const CHECKER_LAYERS: Layers = &[
 /// share, the engines, search and shrinking, and the commands.
 const TESTBED_LAYERS: Layers = &[
     &["lock", "rng"],
-    &["plan", "description", "compose", "generation"],
+    &["plan", "warnings", "description", "compose", "generation"],
     &["images"],
     &["recording"],
     &["execution", "hosts"],

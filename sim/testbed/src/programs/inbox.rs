@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
 
 use super::lines::Tail;
-use super::outages::Periods;
+use super::periods::Periods;
 use eraft_testbed_os::kernel::Host;
 
 /// A command's label is also the number of its output stream. That of an invocation is this number plus its ID.

@@ -20,6 +20,7 @@ mod missing;
 mod models;
 mod objects;
 mod outages;
+mod periods;
 mod processes;
 mod properties;
 mod restart_loops;

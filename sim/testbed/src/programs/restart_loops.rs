@@ -6,6 +6,7 @@ use eraft_testbed_os::kernel::{self, Host};
 use eraft_testbed_os::process::renew_time_limit;
 
 use super::lines::Lines;
+use super::periods::{PAUSE_MAX, START_TIME};
 use super::run::{FailedStarts, Run};
 use super::supervisor::Programs;
 use crate::execution::test::seconds_max;
@@ -17,12 +18,8 @@ use crate::warnings::Id;
 
 /// A restart loop has at least this many failures in a row.
 pub(super) const LOOP_FAILURES: usize = 3;
-/// A program has recovered once it has run for twice as long as its longest failed attempt, within these bounds. The lower one is the
-/// time after which Docker considers a start successful.
+/// A program has recovered once it has run for twice as long as its longest failed attempt, within these bounds.
 const RECOVERY: (u64, u64) = (START_TIME, 150_000 * MS);
-pub(super) const START_TIME: u64 = 10_000 * MS;
-/// The longest pause between two attempts, as in Docker.
-pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
 /// The longest time for which the checks wait until a restarted server listens again.
 const LISTEN_WAIT: u64 = 30_000 * MS;
 const POLL: u64 = 200 * MS;

@@ -1,0 +1,93 @@
+//! The periods of a run in which programs may give up, and in which their restarts back off.
+
+use crate::description::config::Config;
+use crate::plan::{MS, Plan};
+use crate::warnings::Id;
+
+/// The time after which Docker considers a start successful.
+pub(super) const START_TIME: u64 = 10_000 * MS;
+/// The longest pause between two attempts, as in Docker.
+pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
+/// A command that has run for this long has waited for something.
+const WAIT_MIN: u64 = 1_000 * MS;
+
+/// The times are in nanoseconds. All are zero until the plan begins, and in older plans.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Periods {
+    /// From this time on, the run has had faults for longer than the test has asked for.
+    outage_from: Option<u64>,
+    outage_end: u64,
+    calm_from: u64,
+    calm_length: u64,
+}
+
+impl Periods {
+    pub fn new(config: &Config, plan: &Plan, origin: u64) -> Self {
+        let Some(settings) = config.kind.programs().filter(|_| plan.refines_restarts) else {
+            return Self::default();
+        };
+        let is_unasked = plan.outage().is_some() && !settings.must_outlast_outages;
+        Self {
+            outage_from: is_unasked.then(|| origin + config.longest_phase_ms() * MS),
+            outage_end: plan.outage().map_or(0, |it| origin + (it.at_ms + it.duration_ms) * MS),
+            calm_from: origin + plan.fault_phase_ms * MS,
+            calm_length: config.calm_phase().as_nanos() as u64,
+        }
+    }
+
+    /// Delays the calm phase, because TCP or the programs have backed off.
+    pub fn postpone(&mut self, delay: u64) {
+        self.calm_from += if self.calm_from > 0 { delay } else { 0 };
+    }
+
+    /// Whether work that has begun at `began` and has failed at `now` may have given up on an outage.
+    pub fn excuse(&self, began: u64, now: u64) -> bool {
+        self.outage_from.is_some_and(|from| now > from) && began < self.calm_from + self.calm_length
+    }
+
+    /// The warning about a command that is excused. Only one that has waited for the outage's end has clearly given up. Any other
+    /// may have seen a wrong result.
+    pub fn warning_about(&self, began: u64, now: u64) -> Id {
+        if now <= self.outage_end && now - began >= WAIT_MIN { Id::GaveUp } else { Id::OutageError }
+    }
+
+    /// The time until which a program waits that has exited at `exited_at`, and has been failing since `since`.
+    ///
+    /// The pauses grow by half each time, up to Docker's limit. They end with the faults, so no check meets a pending one.
+    pub fn pause_end(&self, since: u64, exited_at: u64) -> u64 {
+        self.calm_from.min(exited_at + PAUSE_MAX.min(exited_at.saturating_sub(since) / 2))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000 * MS;
+    const PERIODS: Periods = Periods {
+        outage_from: Some(5 * SECOND),
+        outage_end: 350 * SECOND,
+        calm_from: 700 * SECOND,
+        calm_length: SECOND,
+    };
+
+    #[test]
+    fn giving_up_is_excused_between_the_usual_fault_phase_and_the_checks() {
+        let excuses = |(began, now)| PERIODS.excuse(began * SECOND, now * SECOND);
+        assert_eq!([(1, 4), (1, 6), (699, 730), (702, 703)].map(excuses), [false, true, true, false]);
+        assert!(!Periods { outage_from: None, ..PERIODS }.excuse(SECOND, 6 * SECOND));
+    }
+
+    #[test]
+    fn only_a_command_that_has_waited_in_the_outage_is_a_note() {
+        let ids = [(10, 40), (10, 10), (340, 351)]
+            .map(|(began, now)| PERIODS.warning_about(began * SECOND, now * SECOND));
+        assert_eq!(ids, [Id::GaveUp, Id::OutageError, Id::OutageError]);
+    }
+
+    #[test]
+    fn pauses_grow_to_a_minute_and_end_before_the_calm_phase() {
+        let ends = [0, 10, 300, 690, 710].map(|exited_at| PERIODS.pause_end(0, exited_at * SECOND) / SECOND);
+        assert_eq!(ends, [0, 15, 360, 700, 700]);
+    }
+}
