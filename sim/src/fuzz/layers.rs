@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn variations_are_valid_and_both_focus_and_cross() {
-        let (cycle, mut keys) = (cycle(), BTreeSet::new());
+        let (cycle, mut keys, mut focused) = (cycle(), BTreeSet::new(), 0);
         for (seed, index) in (0..).zip(cycle) {
             let Subject::Cluster(source) = &LAYERS[index].subject else { continue };
             let source = varied(source, index, seed).unwrap();
@@ -180,10 +180,14 @@ mod tests {
             if own.iter().any(|key| key == "buggify.points") {
                 let forced = source.request(seed, None).plan.configuration.buggify;
                 let points = forced.iter().filter(|(id, _)| !id.starts_with("limits."));
-                assert!(points.filter(|(_, chance)| **chance >= 0.3).count() >= 2, "{forced:?}");
+                // A calm run has no points at all.
+                let count = points.filter(|(_, chance)| **chance >= 0.3).count();
+                assert!(count >= 2 || forced.is_empty(), "{forced:?}");
+                focused += usize::from(count >= 2);
             }
             keys.extend(own);
         }
+        assert!(focused >= CYCLE_SEEDS / 10, "{focused}");
         for key in ["buggify.points", "random_faults.kinds", "cluster.log_bytes_max", "checks.also"] {
             assert!(keys.contains(key), "{key}: {keys:?}");
         }
