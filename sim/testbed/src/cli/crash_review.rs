@@ -38,7 +38,7 @@ pub(super) fn of_check(line: &str, report: &CrashReport) -> Vec<Warning> {
 pub(super) struct Review {
     /// The lines that the check prints before and after the command, without a fault.
     usual_lines: BTreeSet<String>,
-    /// The lines that it prints in all of those runs, if it prints nothing else in any.
+    /// The one line that it prints in all of those runs, if it prints nothing else in any.
     verdict: Option<Vec<String>>,
     /// The fewest lines that it prints in one of those runs.
     fewest_lines: Option<usize>,
@@ -55,7 +55,7 @@ pub(super) struct Review {
 impl Review {
     pub fn add_baseline(&mut self, report: &CrashReport) {
         let verdict = self.verdict.get_or_insert_with(|| report.check_output.clone());
-        if *verdict != report.check_output {
+        if *verdict != report.check_output || verdict.len() > 1 {
             verdict.clear();
         }
         self.usual_lines.extend(report.check_output.iter().cloned());
