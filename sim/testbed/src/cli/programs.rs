@@ -16,7 +16,7 @@ use crate::execution::test::{Test, WORKER_VARIABLE};
 use crate::images;
 use crate::programs;
 use crate::recording::artifact::Artifact;
-use crate::warnings::{Level, Warning};
+use crate::warnings::{Level, Levels, Warning};
 
 const FILE_HELP: &str = "The test file (TOML) or Compose file (YAML) that describes the test";
 
@@ -50,10 +50,14 @@ fn load(name: &str, has_details: bool) -> Result<Test, Failure> {
     if let Some(Warning { id, text }) = warnings.iter().find(|it| levels.of(it.id) == Level::Deny) {
         return Err(Failure::usage(format!("{text}; the test denies this warning{}", id.tag())));
     }
+    print_warnings(&warnings, &levels, has_details);
+    test
+}
+
+fn print_warnings(warnings: &[Warning], levels: &Levels, has_details: bool) {
     for line in warnings.iter().filter_map(|warning| levels.line(warning, has_details)) {
         let _ = writeln!(std::io::stderr(), "{line}");
     }
-    test
 }
 
 fn check_outputs<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), Failure> {
@@ -217,9 +221,10 @@ fn run() -> Result<ExitCode, Failure> {
         Some(("run", matches)) => return parsed::<Run>(matches).execute(),
         Some(("completion", matches)) => return parsed::<Completion>(matches).execute(),
         Some(("crash", matches)) => {
-            return parsed::<crash::Arguments>(matches)
-                .execute(&mut Stream(std::io::stdout()))
-                .map(ExitCode::from);
+            let code = parsed::<crash::Arguments>(matches).execute(&mut Stream(std::io::stdout()));
+            // These are left only if an error has come before the summary, and they may explain that error.
+            print_warnings(&images::take_warnings(), &Levels::default(), false);
+            return code.map(ExitCode::from);
         }
         _ => {}
     }
