@@ -171,8 +171,9 @@ mod tests {
 
     #[test]
     fn variations_are_valid_and_both_focus_and_cross() {
-        let (cycle, mut keys, mut focused) = (cycle(), BTreeSet::new(), 0);
-        for (seed, index) in (0..).zip(cycle) {
+        let mut keys = BTreeSet::new();
+        let mut focused = 0;
+        for (seed, index) in (0..).zip(cycle()) {
             let Subject::Cluster(source) = &LAYERS[index].subject else { continue };
             let source = varied(source, index, seed).unwrap();
             let overrides = crate::scenario::Override::recorded_in(&source.text);

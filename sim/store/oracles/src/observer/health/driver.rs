@@ -68,7 +68,8 @@ pub(super) struct Drivers {
 
 impl Drivers {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (cluster, buggify) = (&plan.configuration.cluster, &plan.configuration.buggify);
+        let cluster = &plan.configuration.cluster;
+        let buggify = &plan.configuration.buggify;
         let bytes = |setting: u64| usize::try_from(setting).unwrap_or(usize::MAX);
         let has_true_clocks = !has_clock_faults(plan);
         let is_tuned = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsSettings);
@@ -89,7 +90,8 @@ impl Drivers {
 
     pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
         self.judged += 1;
-        let (process, rules) = (self.processes.entry(node).or_default(), &self.rules);
+        let process = self.processes.entry(node).or_default();
+        let rules = &self.rules;
         let ruling = match event {
             Event::Opened { applied, .. } => {
                 // A rebuild opens a new core, but does not end a failover.
@@ -151,7 +153,8 @@ impl Process {
                 ));
             }
             Input::SnapshotSent { to, installed } => {
-                let (has_outgrown, base) = (self.snapshots.remove(&to), raft.log().base().index);
+                let has_outgrown = self.snapshots.remove(&to);
+                let base = raft.log().base().index;
                 if let Some(index) = installed.filter(|index| *index < base && has_outgrown == Some(false)) {
                     return Err(statement!(
                         "has sent {to} a snapshot up to entry {index}, and has meanwhile compacted its log up to entry \
