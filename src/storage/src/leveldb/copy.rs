@@ -14,7 +14,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::error::from_io;
-use super::files::{lock_opened, names_in};
+use super::files::{FileLock, lock_opened, names_in};
 use super::manifest;
 use super::split_keys::SAVED_MANIFEST;
 use super::values::SUFFIX;
@@ -25,7 +25,7 @@ use crate::names::{STORES_DIRECTORY, check_store_name};
 /// A copy of a data directory. Dropping it deletes the copy and unlocks the original.
 pub struct Copy {
     directory: TempDir,
-    _lock: Option<File>,
+    _lock: Option<FileLock>,
 }
 
 impl Copy {
@@ -97,7 +97,7 @@ fn copy_files(from: &Path, to: &Path, is_wanted: impl Fn(&str) -> bool) -> Resul
 }
 
 /// Takes the lock of a data directory, so that no node can open it. Returns `None` if the lock file does not exist.
-fn lock(path: &Path) -> Result<Option<File>, StorageError> {
+fn lock(path: &Path) -> Result<Option<FileLock>, StorageError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -188,19 +188,31 @@ pub(super) fn bytes_below(path: &Path) -> Result<u64, StorageError> {
     Ok(bytes)
 }
 
-/// Locks `path` exclusively, even within this process, until the returned file is dropped. The lock is released when
-/// the process exits or is killed.
-pub(super) fn lock(path: &Path) -> Result<File, StorageError> {
+/// An exclusive lock on a file, even within this process. It ends when it is dropped, or when the process exits or is killed.
+#[derive(Debug)]
+pub(super) struct FileLock(File);
+
+impl Drop for FileLock {
+    /// Closing the file is not enough. A child that another thread is starting has a copy of the descriptor until it calls
+    /// `exec`, and that copy would keep the lock.
+    fn drop(&mut self) {
+        // SAFETY: the descriptor is open; flock has no other preconditions.
+        unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_UN) };
+    }
+}
+
+/// Locks the file at `path`, and creates it if it is missing.
+pub(super) fn lock(path: &Path) -> Result<FileLock, StorageError> {
     let opened = OpenOptions::new().create(true).truncate(false).write(true).open(path);
     let file = opened.map_err(|error| from_io("opening", path, &error))?;
     lock_opened(file, path)
 }
 
 /// Locks the open `file`, whose path is `path`. Returns an error if another process has locked it.
-pub(super) fn lock_opened(file: File, path: &Path) -> Result<File, StorageError> {
+pub(super) fn lock_opened(file: File, path: &Path) -> Result<FileLock, StorageError> {
     // SAFETY: the descriptor is open; flock has no other preconditions.
     if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } == 0 {
-        return Ok(file);
+        return Ok(FileLock(file));
     }
     Err(match io::Error::last_os_error() {
         error if error.kind() == io::ErrorKind::WouldBlock => {
@@ -208,4 +220,20 @@ pub(super) fn lock_opened(file: File, path: &Path) -> Result<File, StorageError>
         }
         error => from_io("locking", path, &error),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_lock_ends_although_a_child_has_inherited_its_descriptor() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("LOCK");
+        let held = lock(&path).unwrap();
+        let _inherited = held.0.try_clone().unwrap();
+        assert!(matches!(lock(&path), Err(StorageError::InUse { .. })));
+        drop(held);
+        lock(&path).unwrap();
+    }
 }

@@ -12,7 +12,7 @@
 
 use std::any::Any;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,8 +22,8 @@ use tokio::sync::oneshot;
 
 use super::error::{from_io, from_leveldb};
 use super::files::{
-    bytes_below, create_directories, lock, names_in, read_if_there, rename, replace_file, sync_directory,
-    sync_parent,
+    FileLock, bytes_below, create_directories, lock, names_in, read_if_there, rename, replace_file,
+    sync_directory, sync_parent,
 };
 use super::handle::{Database, Sizes};
 use super::split_keys::SplitKeys;
@@ -166,7 +166,7 @@ struct Directory {
     sizes: Sizes,
     compression: Box<dyn Fn(&str) -> Compression + Send + Sync>,
     mutants: Mutants,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Directory {
