@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 
 use super::*;
-use crate::replica::{FORMAT_VERSION, Options, Replica, Service, Setup};
+use crate::replica::{AnyQuery, FORMAT_VERSION, Options, Replica, Service, Setup};
 use crate::service::machines::services::NodePipeline;
 use crate::service::pipeline::answered::REPLY_BYTES_PER_STREAM_MAX;
 use crate::service::pipeline::erased::erase;
+use crate::service::pipeline::in_flight::First;
 use eraft_base::mutants::Mutants;
 use eraft_env::buggify::Buggify;
 use eraft_env::frames::{Joiner, Splitter};

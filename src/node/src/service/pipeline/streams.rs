@@ -16,8 +16,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answered::{Answered, REQUESTS_PER_STREAM_MAX};
+use super::flow::Work;
 use super::replies::refusal;
-use super::requests::{Pipeline, Services, Work};
+use super::requests::{Pipeline, Services};
 use crate::replica::FORMAT_VERSION;
 use crate::service::admission::unsent::NO_ROOM;
 use eraft_base::types::NodeId;

@@ -1,0 +1,122 @@
+//! The path of a client request through a node. [`Services::serve`] lists its stages in order.
+//!
+//! - A request whose deadline has passed is refused before it is proposed.
+//! - A request is answered with `Refused` only if it was definitely not executed.
+
+use std::sync::Arc;
+
+use super::services::{MachineServices, NodePipeline};
+use super::{txn, writes};
+use crate::replica::{LogVersion, Service};
+use crate::service::Refusal;
+use crate::service::pipeline::answered::{Answered, Begun};
+use crate::service::pipeline::flow::Work;
+use crate::service::pipeline::replies::refusal_of;
+use crate::service::pipeline::requests::Services;
+use eraft_base::types::{GroupId, NodeId};
+use eraft_client::{Controllers, Routed};
+use eraft_env::caller::Caller;
+use eraft_proto::ctrler::Claim;
+use eraft_proto::kv as pb;
+use eraft_proto::kv::{RefusedReason, reply, request};
+
+impl Services for MachineServices {
+    fn serve(
+        node: &Arc<NodePipeline>,
+        routed: Routed,
+        caller: &Caller,
+        answered: &Arc<Answered>,
+    ) -> Option<Work> {
+        let Routed { mut traced, route, .. } = routed;
+        // Admission depends on the caller and on the state of this node, and never waits.
+        let admitted = node
+            .authorize(&traced.request, caller)
+            .and_then(|()| node.check_sender_and_readiness(&mut traced.request, caller))
+            .and_then(|()| node.limit_rate(&traced.request, caller));
+        let responder = node.responder_for(&traced, caller, admitted.is_ok(), answered);
+        if let Err(refused) = admitted {
+            responder.respond(refusal_of(traced.request.id, refused));
+            return None;
+        }
+        // Each further stage answers the request, or passes it on immediately or after a wait.
+        node.validate(traced.request, route, responder)
+            // routing.rs: the requests of migrations, transactions, locks and watches.
+            .then(node, NodePipeline::check_other_group)
+            .then(node, NodePipeline::wait_for_locked_keys)
+            .then(node, NodePipeline::offer_to_services)
+            // queries.rs: the state machine turns the request into a query, which ends here, or into a command.
+            .then(node, NodePipeline::run_unless_command)
+            // commands.rs: a command becomes a log entry, and is answered once it has been applied.
+            .then(node, NodePipeline::join_earlier_attempt)
+            .end_with(node, NodePipeline::propose)
+    }
+
+    fn finish(pipeline: &NodePipeline, begun: &Begun, reply: &mut pb::Reply) {
+        if let Some(log_version) = begun.caller_version {
+            txn::withhold_state(reply, log_version);
+        }
+        if let Some(reply::Outcome::Done(pb::Done { result: Some(pb::done::Result::Query(answer)), .. })) =
+            &mut reply.outcome
+            && answer.config.is_some()
+        {
+            answer.epochs = pipeline.epochs.encoded();
+            answer.controllers = match pipeline.identity.service {
+                Service::Ctrler => Controllers::hash_of(&pipeline.handle.addresses()),
+                Service::Kv | Service::Shard(_) => pipeline.epochs.controllers.named(),
+            };
+        }
+        pipeline.services.live_migration.replied(begun.shard, reply);
+    }
+}
+
+impl NodePipeline {
+    /// Refuses a request that speaks for another node than its sender, or for which this node is not ready. Scopes the
+    /// idempotency key of any other request to its caller.
+    fn check_sender_and_readiness(&self, request: &mut pb::Request, caller: &Caller) -> Result<(), Refusal> {
+        let Some(asked) = &mut request.operation else { return Ok(()) };
+        let check_member = |group, node| {
+            let member = Service::Shard(GroupId(group)).node_name(NodeId(node));
+            caller.check_node(&member).map_err(Refusal::forbidden)
+        };
+        match &*asked {
+            request::Operation::Report(report) if report.claim() != Claim::None => {
+                check_member(report.group, report.node)?
+            }
+            request::Operation::Advertise(_) if !self.handle.all_apply(LogVersion::ADDRESSES) => {
+                let detail = "the controllers have not finished their rolling upgrade";
+                return Err(Refusal::new(RefusedReason::RefusedNotUpgraded, detail));
+            }
+            request::Operation::Advertise(advertise) => {
+                check_member(advertise.group.as_ref().map_or(0, |it| it.group), advertise.node)?
+            }
+            _ => {}
+        }
+        if let Some(detail) = reason_not_to_serve(self)
+            && request.shard.is_some()
+            && !matches!(asked, request::Operation::Pull(_) | request::Operation::Arrived(_))
+        {
+            // The leader may have caught up already, so a follower sends its clients on.
+            let is_leader = self.handle.leadership().term().is_some();
+            let reason =
+                if is_leader { RefusedReason::RefusedOverloaded } else { RefusedReason::RefusedNotLeader };
+            return Err(Refusal::new(reason, detail));
+        }
+        writes::scope_idempotency(asked, caller, &self.handle);
+        Ok(())
+    }
+}
+
+/// An outdated config would make the node serve shards that its group has handed over.
+fn reason_not_to_serve(pipeline: &NodePipeline) -> Option<&'static str> {
+    if pipeline.handle.is_replaying() {
+        Some(
+            "this node was started with --data-lost, and serves keys only as the leader of a group that has reached the latest shard config",
+        )
+    } else if pipeline.handle.may_lack_configs() {
+        Some(
+            "this node has restarted, and is checking its shard configs against the controllers; retry in a few seconds, and run `eraft inspect` if this persists",
+        )
+    } else {
+        None
+    }
+}
