@@ -90,7 +90,8 @@ impl Failure {
         }
         if asks_for_prefix(error) {
             return Self::usage(
-                "unexpected argument '--prefix': this command takes one key; list the keys with `eraft scan --prefix TEXT`",
+                "unexpected argument '--prefix': this command takes one key; list keys with `eraft scan --prefix TEXT`, \
+                 and delete them with `eraft delete-prefix TEXT`",
             );
         }
         let told = match told.split_once("; ") {

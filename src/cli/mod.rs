@@ -13,6 +13,7 @@ mod compare;
 mod config;
 mod dashboard;
 mod data;
+mod delete_prefix;
 mod drain;
 #[cfg(feature = "mutants")]
 mod embedded;
@@ -230,8 +231,18 @@ A put without --ttl or --lease makes the key permanent. Exit code 1 if the key d
     /// Delete a key; exit code 1 if it does not exist.
     #[command(after_help = "Examples:
   eraft delete greeting
-  eraft delete greeting --if-version $V  only if the key has not been written since `eraft get --show-version`")]
+  eraft delete greeting --if-version $V  only if the key has not been written since `eraft get --show-version`
+
+To delete many keys, use `eraft delete-prefix`.")]
     Delete(data::Delete),
+    /// Delete all keys with a prefix, in batches.
+    #[command(after_help = "Examples:
+  eraft delete-prefix tmp/ --dry-run     count the keys
+  eraft delete-prefix tmp/
+
+The deletion is not atomic, and a key that is written meanwhile may or may not be deleted. After an error or an
+interruption, run the command again. The exit code is 0 also if no key has the prefix.")]
+    DeletePrefix(delete_prefix::DeletePrefix),
     /// Compare and swap: set a key only if it has the expected value; exit code 1 otherwise.
     #[command(
         override_usage = "eraft cas [OPTIONS] <KEY> <OLD> <NEW>\n       \
@@ -438,6 +449,7 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
         Command::Put(put) => put.run(output).await,
         Command::Append(append) => append.append(output).await,
         Command::Delete(delete) => delete.run(output).await,
+        Command::DeletePrefix(delete) => delete.run(output).await,
         Command::Cas(cas) => cas.run(output).await,
         Command::Txn(txn) => txn.run(output).await,
         Command::Lease(lease) => lease.run(output).await,

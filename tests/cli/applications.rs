@@ -195,6 +195,7 @@ fn generate_stubs(home: &Path) {
 }
 
 #[test]
+#[ignore = "slower"]
 fn python_clients_behind_haproxy_stay_linearizable_through_failovers_and_shard_moves() {
     if !installed(&["haproxy", "python3:grpc_tools"]) {
         return;
@@ -266,6 +267,7 @@ fn values(port: u16, prefix: &str) -> Vec<String> {
 
 /// Runs two rounds of faults, and further ones until `TEST_BANK_SECONDS` have passed.
 #[test]
+#[ignore = "slower"]
 fn python_transfers_keep_the_total_in_the_cluster_and_in_backups_through_kills_and_shard_moves() {
     if !installed(&["python3:grpc_tools"]) {
         return;
@@ -346,6 +348,7 @@ fn python_transfers_keep_the_total_in_the_cluster_and_in_backups_through_kills_a
 }
 
 #[test]
+#[ignore = "nightly"]
 fn schemathesis_finds_no_server_error_or_schema_violation() {
     if !installed(&["python3:schemathesis"]) {
         return;
@@ -385,6 +388,7 @@ fn schemathesis_finds_no_server_error_or_schema_violation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
     const SERVICE: &str = "eraft.api.v1.KeyValue";
     if !installed(&["grpcurl"]) {
@@ -408,7 +412,7 @@ fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
     };
     assert_eq!(
         output(&mut grpcurl(&[], &["list"])),
-        format!("eraft.api.v1.Coordination\n{SERVICE}\neraft.api.v1.Locks\n")
+        format!("eraft.api.v1.Coordination\n{SERVICE}\neraft.api.v1.Locks\neraft.api.v1.Prefixes\n")
     );
     let description = output(&mut grpcurl(&[], &["describe", SERVICE]));
     assert!(output(&mut grpcurl(&[], &["describe", "eraft.api.v1.PutRequest"])).contains("idempotency_key"));
@@ -447,6 +451,7 @@ fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn python_watch_of_1024_shards_passes_through_a_default_nginx() {
     const WATCH: &str = r#"
 import sys

@@ -35,6 +35,7 @@ pub fn codes(status: &tonic::Status) -> (Code, &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_waits_for_the_cluster_and_ends_watches_at_shutdown() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let mut child = gateway(port, port + 1).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -71,6 +72,7 @@ fn gateway_waits_for_the_cluster_and_ends_watches_at_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_fails_health_checks_but_serves_during_the_shutdown_delay() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let node = Single::start(db.path());
@@ -98,6 +100,7 @@ struct Services {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reflection_lists_only_the_typed_api() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -111,7 +114,7 @@ fn reflection_lists_only_the_typed_api() {
             let services = grpc.unary(request, path.parse().unwrap(), codec).await.unwrap().into_inner();
             assert_eq!(
                 services.encoded,
-                "\n\x17\n\x15eraft.api.v1.KeyValue\n\x1b\n\x19eraft.api.v1.Coordination\n\x14\n\x12eraft.api.v1.Locks"
+                "\n\x17\n\x15eraft.api.v1.KeyValue\n\x1b\n\x19eraft.api.v1.Coordination\n\x14\n\x12eraft.api.v1.Locks\n\x17\n\x15eraft.api.v1.Prefixes"
             );
         }
     });

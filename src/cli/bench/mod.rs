@@ -141,7 +141,7 @@ impl Bench {
         let mut signals = signals()?;
         let fresh = || format!("bench-{:08x}-", around.draws.draw("prefix", 0, 0).bits() >> 32);
         let prefix = self.prefix.clone().unwrap_or_else(fresh);
-        let list_keys = command_line(["eraft", "scan", "--keys-only", "--prefix", &prefix]);
+        let delete_keys = command_line(["eraft", "delete-prefix", &prefix]);
         let begun = around.clock.now();
         let run = Arc::new(Run {
             mix: self.mix.clone(),
@@ -184,7 +184,7 @@ impl Bench {
         self.print(&run.counts(), took, interrupted, output)?;
         // A prefix that the user has chosen may also match other keys.
         if self.prefix.is_none() && !bar.is_hidden() {
-            note(&format!("to delete the benchmark's keys, run: {list_keys} | xargs -rn1 eraft delete"));
+            note(&format!("to delete the benchmark's keys, run: {delete_keys}"));
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ impl Client {
             let detail = format!(
                 "group {group} has adopted config {}, but the controllers have lost the configs after {}, and this change is not the \
                  first of the lost ones. Start the controllers on their latest disks, or repeat the lost changes in their order; see \
-                 \"Recovered controllers\" in docs/operate/TROUBLESHOOTING.md",
+                 \"Recovered controllers\" in docs/operate/RECOVERY.md",
                 adopted.num, latest.num
             );
             return Outcome::Refused(Refused { unavailable: false, detail });

@@ -45,12 +45,12 @@ impl Page {
 
 /// The parameters of a scan.
 #[derive(Clone)]
-struct Query {
-    prefix: Bytes,
-    after: Option<Bytes>,
-    pairs_max: usize,
-    parent: Option<TraceParent>,
-    form: Form,
+pub(crate) struct Query {
+    pub prefix: Bytes,
+    pub after: Option<Bytes>,
+    pub pairs_max: usize,
+    pub parent: Option<TraceParent>,
+    pub form: Form,
 }
 
 impl Client {
@@ -235,7 +235,7 @@ fn merge(pages: Vec<Page>, pairs_max: usize) -> Page {
 }
 
 /// Reads a page from one group or shard. It has at least `pairs_max` pairs, or all, or as many as fit into one answer.
-async fn page(
+pub(crate) async fn page(
     router: &impl Router,
     shard: Option<ShardId>,
     query: &Query,

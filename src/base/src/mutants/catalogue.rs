@@ -675,6 +675,9 @@ catalogue! {
     AutoscaleReserveIgnored = "autoscale"."reserve_ignored", caught by "admin.autoscale" at [Simulation],
         "The autoscaler gives shards to a group whose disks have reached their reserve.",
         seen in "this project: 8 of 10 writes were rejected after a scale-in";
+    ClientDeletionSkipsFailedBatch = "client"."deletion_skips_failed_batch", caught by "kv.linearizable" at [Unit],
+        "A deletion by prefix continues after a batch that has failed, and succeeds although keys remain.",
+        seen in "no public report known";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

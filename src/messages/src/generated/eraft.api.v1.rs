@@ -397,6 +397,29 @@ pub struct LockResponse {
     pub token: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePrefixRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The cursor of the previous response. Empty in the first call.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// Only counts the keys.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// Accepts an empty prefix, which deletes every key.
+    #[prost(bool, tag = "4")]
+    pub allow_empty_prefix: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePrefixResponse {
+    /// The number of keys that this call has deleted or, in a dry run, found. It may be 0 although more keys follow.
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    /// Empty if the deletion is complete.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cursor: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchPrefixRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub prefix: ::prost::bytes::Bytes,

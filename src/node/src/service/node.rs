@@ -45,7 +45,10 @@ use super::listen::api::add_apis;
 #[cfg(not(madsim))]
 use crate::service::Authenticator;
 #[cfg(madsim)]
-use eraft_proto::api::{coordination_server::CoordinationServer, key_value_server::KeyValueServer};
+use eraft_proto::api::{
+    coordination_server::CoordinationServer, key_value_server::KeyValueServer,
+    prefixes_server::PrefixesServer,
+};
 
 #[cfg(not(madsim))]
 #[doc(hidden)]
@@ -333,6 +336,8 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
         CoordinationServer::new(KeyValueService::new(gateway.clone()))
             .max_decoding_message_size(gateway.transaction_bytes_max()),
     ));
+    #[cfg(madsim)]
+    let router = router.add_service(for_clients(PrefixesServer::new(KeyValueService::new(gateway.clone()))));
     let stopped = async move {
         let _ = stopped.await;
     };

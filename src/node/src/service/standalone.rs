@@ -18,8 +18,14 @@ use eraft_env::BoxFuture;
 use eraft_env::timers::Clock;
 
 /// The gRPC health service names that report readiness. The empty name refers to the whole process.
-const READY: &[&str] =
-    &["", "readyz", "eraft.api.v1.KeyValue", "eraft.api.v1.Coordination", "eraft.api.v1.Locks"];
+const READY: &[&str] = &[
+    "",
+    "readyz",
+    "eraft.api.v1.KeyValue",
+    "eraft.api.v1.Coordination",
+    "eraft.api.v1.Locks",
+    "eraft.api.v1.Prefixes",
+];
 
 /// The port of a standalone gateway.
 pub struct GatewayServer(Listener);

@@ -41,6 +41,7 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.api.v1.Coordination/WatchPrefix", &[Client, Operator]),
     ("/eraft.api.v1.Locks/GrantForLock", &[Client, Operator]),
     ("/eraft.api.v1.Locks/Lock", &[Client, Operator]),
+    ("/eraft.api.v1.Prefixes/DeletePrefix", &[Client, Operator]),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
     // What each request on a session needs is said below.

@@ -17,6 +17,7 @@ use eraft_env::trace::TraceParent;
 use eraft_proto::api::coordination_server::Coordination;
 use eraft_proto::api::key_value_server::KeyValue;
 use eraft_proto::api::locks_server::Locks;
+use eraft_proto::api::prefixes_server::Prefixes;
 use eraft_proto::api::scan_entries_request::Fields;
 use eraft_proto::api::{self as pb, condition};
 use eraft_proto::txn::Form;
@@ -24,7 +25,7 @@ use eraft_proto::txn::Form;
 /// The metadata key for the error code. Its presence shows that eraft itself returned the error.
 pub const CODE_KEY: &str = "eraft-code";
 
-/// Serves `KeyValue`, `Coordination` and `Locks` of `eraft.api.v1`.
+/// Serves all services of `eraft.api.v1`.
 #[derive(Clone)]
 pub struct KeyValueService {
     gateway: Gateway,
@@ -282,5 +283,16 @@ impl Locks for KeyValueService {
         let wait = wait_ms.map_or(WAIT_DEFAULT, Duration::from_millis);
         let token = admitted.acquire(key, value, lease.parse().map_err(Problem::from)?, wait).await?;
         Ok(Response::new(pb::LockResponse { token: token.unwrap_or_default() }))
+    }
+}
+
+#[tonic::async_trait]
+impl Prefixes for KeyValueService {
+    async fn delete_prefix(
+        &self,
+        request: Request<pb::DeletePrefixRequest>,
+    ) -> Result<Response<pb::DeletePrefixResponse>, Status> {
+        let (admitted, request) = self.admit("delete_prefix", request)?;
+        Ok(Response::new(admitted.delete_prefix(request).await?))
     }
 }

@@ -9,6 +9,7 @@ mod host;
 #[cfg(not(madsim))]
 pub mod http;
 mod meter;
+mod prefixes;
 mod problem;
 mod write;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::RateLimiter;
 use eraft_base::errors::ErrorCode;
@@ -336,19 +337,26 @@ impl Admitted {
                 "the limit is {limit}; it must be between 1 and {SCAN_LIMIT_MAX}"
             )));
         }
+        let (_turn, timeout) = self.scan_turn().await?;
+        let options = CallOptions { timeout: Some(timeout), ..self.options };
+        let page = Box::pin(self.store().page_as(form, prefix, after, limit, options)).await?;
+        let next = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
+        Ok(ScanPage { items: page.pairs, next })
+    }
+
+    /// Waits until this request may scan. Returns its permit and the rest of its timeout.
+    async fn scan_turn(&self) -> Result<(SemaphorePermit<'_>, Duration), Problem> {
         let (clock, deadline) = (self.store().clock(), self.store().deadline(self.options));
         let turn = std::pin::pin!(self.gateway.0.scans.acquire());
-        let _turn = clock.within(deadline.since(clock.now()), turn).await.ok_or_else(|| {
+        let turn = clock.within(deadline.since(clock.now()), turn).await.and_then(Result::ok);
+        let timed_out = || {
             Problem::new(
                 Class::Unavailable,
                 ErrorCode::Unavailable,
                 "timed out behind other scans; retry later",
             )
-        })?;
-        let options = CallOptions { timeout: Some(deadline.since(clock.now())), ..self.options };
-        let page = Box::pin(self.store().page_as(form, prefix, after, limit, options)).await?;
-        let next = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
-        Ok(ScanPage { items: page.pairs, next })
+        };
+        Ok((turn.ok_or_else(timed_out)?, deadline.since(clock.now())))
     }
 
     /// Waits up to `wait` until the value of `key` is not in `known`. With `known` set to `None`, waits until the key exists.

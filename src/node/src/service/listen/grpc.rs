@@ -23,7 +23,9 @@ pub(super) type Calling = BoxFuture<Result<Response<Body>, Infallible>>;
 /// Returns the method, if `request` is a call of the typed API. Its services have no method name in common.
 pub(super) fn typed_method(request: &Request<Incoming>) -> Option<&str> {
     let path = request.uri().path().strip_prefix("/eraft.api.v1.")?;
-    ["KeyValue/", "Coordination/", "Locks/"].into_iter().find_map(|service| path.strip_prefix(service))
+    ["KeyValue/", "Coordination/", "Locks/", "Prefixes/"]
+        .into_iter()
+        .find_map(|service| path.strip_prefix(service))
 }
 
 /// Whether `request` is a call of the typed API that uses little CPU time for each response. One write wakes all watches of its

@@ -29,6 +29,7 @@ use eraft_env::BoxFuture;
 use eraft_proto::api::coordination_server::{Coordination as _, CoordinationServer};
 use eraft_proto::api::key_value_server::{KeyValue as _, KeyValueServer};
 use eraft_proto::api::locks_server::{Locks as _, LocksServer};
+use eraft_proto::api::prefixes_server::PrefixesServer;
 
 /// A message is preceded by a compression flag and its length.
 pub const PREFIX_BYTES: usize = 5;
@@ -70,6 +71,16 @@ impl TypedServer<LocksServer<KeyValueService>> {
         let message_bytes_max = gateway.message_bytes_max();
         let service = KeyValueService::new(gateway);
         let generated = LocksServer::new(service.clone()).max_decoding_message_size(message_bytes_max);
+        Self { service, generated, message_bytes_max }
+    }
+}
+
+impl TypedServer<PrefixesServer<KeyValueService>> {
+    pub fn prefixes(gateway: Gateway) -> Self {
+        // A cursor contains a key.
+        let message_bytes_max = gateway.message_bytes_max() + gateway.options().key_bytes_max;
+        let service = KeyValueService::new(gateway);
+        let generated = PrefixesServer::new(service.clone()).max_decoding_message_size(message_bytes_max);
         Self { service, generated, message_bytes_max }
     }
 }

@@ -29,6 +29,7 @@ const READY: &[&str] = &[
     "eraft.api.v1.KeyValue",
     "eraft.api.v1.Coordination",
     "eraft.api.v1.Locks",
+    "eraft.api.v1.Prefixes",
     "eraft.kv.v1.Kv",
     "eraft.admin.v1.Admin",
 ];

@@ -3,7 +3,7 @@
 //! | file | responsibility |
 //! |---|---|
 //! | `browser.rs` | rejects requests that web pages make |
-//! | `keys.rs`, `scan.rs` | the handlers for one key and for pages of keys |
+//! | `keys.rs`, `scan.rs`, `prefixes.rs` | the handlers for one key, for pages of keys, and for the deletion by prefix |
 //! | `versions.rs` | turns a write with a version, a time to live or a lease into a transaction |
 //! | `coordination.rs` | the handlers for transactions, leases and prefix watches |
 //! | `url.rs`, `headers.rs`, `body.rs`, `json.rs` | parse the parts of a request |
@@ -15,6 +15,7 @@ mod coordination;
 mod headers;
 mod json;
 mod keys;
+mod prefixes;
 mod rejection;
 mod scan;
 mod url;
@@ -79,7 +80,7 @@ impl HttpApi {
         let key = get(keys::get).put(keys::put).delete(keys::delete);
         // A wildcard does not match the empty key.
         let router = Router::new()
-            .route("/v1/kv", get(scan::scan))
+            .route("/v1/kv", get(scan::scan).delete(prefixes::delete))
             .route("/v1/kv/", key.clone())
             .route("/v1/kv/{*key}", key)
             .route("/v1/append/", post(keys::append))
