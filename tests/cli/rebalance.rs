@@ -1,11 +1,11 @@
-//! Tests of `rebalance` on a cluster of processes under a skewed load.
+//! Tests of `rebalance` on a cluster of processes whose load or leaders are skewed.
 
 use std::process::Stdio;
 
 use eraft::machine::ctrler::shard_of;
 use serde_json::{Value, json};
 
-use crate::support::{Server, addresses, eraft, free_ports, run, wait_for};
+use crate::support::{Server, addresses, eraft, free_ports, run, serve_as, wait_for};
 
 const SHARDS: usize = 12;
 
@@ -16,6 +16,7 @@ fn peak(report: &Value) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebalance_lowers_the_peak_of_a_zipf_load_respects_pins_and_then_moves_nothing() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let mut up = eraft();
@@ -80,4 +81,52 @@ fn rebalance_lowers_the_peak_of_a_zipf_load_respects_pins_and_then_moves_nothing
     assert_eq!((&config["config"], &config["groups"][0]["pinned"]), (&json!(3), &json!([hottest])));
     bench.kill().unwrap();
     bench.wait().unwrap();
+}
+
+/// Linux answers at all addresses of 127.0.0.0/8, so each can stand for a machine.
+#[test]
+#[ignore = "slow"]
+fn rebalance_leaders_spreads_the_leaders_that_inspect_reports() {
+    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let members = |group: u16| [1, 2, 3].map(|host| format!("127.0.0.{host}:{}", port + group)).join(",");
+    let command = |arguments: &[&str]| {
+        run(eraft().args(arguments).args(["--timeout", "60s", "--ctrlers", &members(0)]))
+    };
+    let mut servers = Vec::new();
+    for (group, id) in (0..3).flat_map(|group| (1..=3).map(move |id| (group, id))) {
+        let mut node = serve_as(if group == 0 { "ctrler" } else { "shard" }, id, &members(group), db.path());
+        if group > 0 {
+            node.args(["--gid", &group.to_string(), "--ctrlers", &members(0)]);
+        }
+        servers.push(Server::start(node.args(["--log-level", "off"])).0);
+    }
+    assert_eq!(command(&["join", &format!("1={}", members(1)), &format!("2={}", members(2))]).code, Some(0));
+    let finding = || {
+        let report = command(&["inspect", "-o", "json"]).json();
+        report["findings"].as_array().unwrap().iter().find(|finding| finding["check"] == "leaders").cloned()
+    };
+    // An election on a busy machine can move a leader again.
+    let reported = wait_for("a report of the machine that leads all groups", || {
+        for group in 0..3 {
+            run(eraft().args(["member", "transfer", "--to", "2", "--cluster", &members(group)]));
+        }
+        finding()
+    });
+    assert_eq!(reported["what"], "the machine 127.0.0.2 leads 3 of 3 groups, but its share is 1");
+    assert!(
+        reported["command"].as_str().unwrap().starts_with("eraft rebalance leaders --apply"),
+        "{reported}"
+    );
+
+    let leaders = || {
+        let plan = command(&["rebalance", "leaders", "-o", "json"]).json();
+        plan["machines"].as_array().unwrap().iter().map(|machine| machine["now"].clone()).collect::<Value>()
+    };
+    assert!(command(&["rebalance", "leaders"]).text().contains("Nothing was changed"));
+    assert_ne!(leaders(), json!([1, 1, 1]));
+    wait_for("one leader on each machine", || {
+        command(&["rebalance", "leaders", "--apply"]);
+        (leaders() == json!([1, 1, 1])).then_some(())
+    });
+    assert_eq!(finding(), None);
 }

@@ -7,6 +7,7 @@
 mod advice;
 mod follow;
 mod groups;
+mod leaders;
 mod plan;
 mod query;
 mod rebalance;
@@ -82,13 +83,14 @@ Groups that are currently joined keep their current addresses.")]
 
 The default is 10 shards. Exit code 1 if the cluster's config has already been changed.")]
     Create(CreateCluster),
-    /// Balance shards between groups by measured requests and bytes.
+    /// Balance shards between groups by measured requests and bytes, or leaders between machines.
     #[command(after_help = "Examples:
   eraft rebalance                        measure for 10s and print a plan
   eraft rebalance --apply
   eraft rebalance --continuous --window 1m
   eraft rebalance --continuous --standby 101=db4:5001,db5:5001,db6:5001 --group-requests 20000
   eraft rebalance plan --leave 100       preview the removal of a group
+  eraft rebalance leaders --apply        spread the leaders over the machines
 
 Busy shards are swapped with quiet ones, so the numbers of shards stay even. Pinned shards never move.
 With --standby, groups also join and leave as the load changes: see docs/operate/AUTOSCALING.md.

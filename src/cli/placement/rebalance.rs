@@ -10,8 +10,8 @@ use super::super::output::{Output, note};
 use super::super::target::{Fallback, Target};
 use super::super::values::positive_ms;
 use super::follow::Followed;
-use super::plan;
 use super::scale::{ScaleArgs, say_waiting, wait, waiting_printer};
+use super::{leaders, plan};
 use crate::ops::rebalance::{Balancer, Metric, Plan, RebalanceOptions, apply, measure};
 use crate::ops::rpc::{ANSWER_MAX, ask_each};
 use crate::ops::status::gather;
@@ -23,7 +23,7 @@ use crate::types::ConfigNum;
 #[command(args_conflicts_with_subcommands = true)]
 pub(in crate::cli) struct Rebalance {
     #[command(subcommand)]
-    preview: Option<Preview>,
+    subcommand: Option<Subcommand>,
     /// Make the planned moves. Without this flag or --continuous, nothing changes.
     #[arg(long)]
     apply: bool,
@@ -49,7 +49,7 @@ pub(in crate::cli) struct Rebalance {
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Preview {
+enum Subcommand {
     /// Show which shards a change would move (dry run), or the current distribution if no change is given.
     #[command(after_help = "Examples:
   eraft rebalance plan
@@ -59,6 +59,14 @@ enum Preview {
 The numbers of shards are always as even as pins allow, so nothing moves without a change. Changes are applied in
 this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
     Plan(plan::Plan),
+    /// Spread the groups' leaders evenly over the machines, for example after a rolling restart.
+    #[command(after_help = "Examples:
+  eraft rebalance leaders                print a plan
+  eraft rebalance leaders --apply
+
+Nodes whose addresses have the same host count as one machine. Members that are drained, offline, lagging or low on
+disk space get no leadership. No data moves, and each transfer pauses its group's writes for a few round trips.")]
+    Leaders(leaders::Leaders),
 }
 
 fn metric(text: &str) -> Result<Metric, &'static str> {
@@ -81,8 +89,10 @@ struct Report<'a> {
 
 impl Rebalance {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        if let Some(Preview::Plan(plan)) = self.preview {
-            return plan.run(output).await;
+        match self.subcommand {
+            Some(Subcommand::Plan(plan)) => return plan.run(output).await,
+            Some(Subcommand::Leaders(leaders)) => return leaders.run(output).await,
+            None => {}
         }
         let mut options = RebalanceOptions::default();
         (options.metric, options.threshold_percent, options.moves_max) =

@@ -44,7 +44,7 @@ pub(super) async fn visit(
     if let Some((group, address, _)) = answering.clone().find(|(.., status)| status.is_rolled_back()) {
         let message = format!(
             "{command} {group}: refused: {} is fenced, because a restored group serves one of its shards again. With --force, its data \
-             replaces the writes to that shard since the restore; see \"Restoring a sharded cluster\" in docs/operate/TROUBLESHOOTING.md",
+             replaces the writes to that shard since the restore; see \"Restoring a sharded cluster\" in docs/operate/RECOVERY.md",
             written(address)
         );
         return Err(Failure::new(Code::Refused, message));

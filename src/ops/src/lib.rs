@@ -7,7 +7,7 @@
 //! | [`loader`] | Write many keys concurrently | yes |
 //! | [`status`], [`inspect`] | Query all nodes and diagnose problems | yes |
 //! | [`members`] | Add, remove, replace and drain members; transfer leadership | yes |
-//! | [`rebalance`] | Balance shards by requests and bytes; add and remove groups | yes |
+//! | [`rebalance`] | Balance shards by requests and bytes, and leaders over machines; add and remove groups | yes |
 //! | [`recovery`] | Force a new group from one surviving replica | no |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
@@ -27,6 +27,7 @@ pub mod foreign;
 #[cfg(not(madsim))]
 pub mod import;
 pub mod inspect;
+mod leaders;
 pub mod loader;
 pub mod members;
 pub mod rebalance;

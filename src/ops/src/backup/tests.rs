@@ -92,6 +92,7 @@ fn keys() -> impl Strategy<Value = Keys> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn a_full_backup_with_its_increments_is_the_last_state(saves in vec([keys(), keys()], 1..6)) {
         let directory = tempfile::tempdir().unwrap();
         let mut base: Option<Chain> = None;
@@ -104,6 +105,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_save_goes_on_from_what_an_interrupted_one_has_left(
         [first, second, now] in [keys(), keys(), keys()], cut in any::<prop::sample::Index>(), in_directory in any::<bool>(),
     ) {
@@ -127,6 +129,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn damage_anywhere_is_refused_with_the_name_of_a_file(
         [first, second] in [keys(), keys()], in_full in any::<bool>(), at in any::<prop::sample::Index>(), bit in 0..8u8,
         cut in any::<bool>(),

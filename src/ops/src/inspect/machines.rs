@@ -48,8 +48,7 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
 fn disks(nodes: &[Node]) -> Vec<Finding> {
     let mut disks: BTreeMap<(&str, u64), Vec<(&Node, &Process)>> = BTreeMap::new();
     for (node, process) in processes(nodes).filter(|(_, process)| process.disk_size_bytes > 0) {
-        let host = node.address.rsplit_once(':').map_or(&node.address[..], |(host, _)| host);
-        disks.entry((host, process.disk_size_bytes)).or_default().push((node, process));
+        disks.entry((node.host(), process.disk_size_bytes)).or_default().push((node, process));
     }
     let mut found = Vec::new();
     for ((host, size), on_it) in disks {

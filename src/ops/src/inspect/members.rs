@@ -366,9 +366,9 @@ fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
         Cause::DiskSpace => "enlarge the disk, free up space outside the data directories, or delete keys",
         Cause::Quota => "delete keys, raise --quota, or add a group",
         Cause::Replica => "check the node's disk; see docs/operate/TROUBLESHOOTING.md#disk-corruption",
-        Cause::Contradiction => "follow the notice; see docs/operate/TROUBLESHOOTING.md#restoring-disk-snapshots",
+        Cause::Contradiction => "follow the notice; see docs/operate/RECOVERY.md#restoring-disk-snapshots",
         Cause::Migration => "remove the cause that the notice names, and the group continues automatically; if the controllers were restored, see \
-            docs/operate/TROUBLESHOOTING.md#recovered-controllers",
+            docs/operate/RECOVERY.md#recovered-controllers",
         Cause::Unknown => "search docs/operate/TROUBLESHOOTING.md for the notice",
     }
     .to_owned()

@@ -7,6 +7,7 @@ mod epochs;
 mod finding;
 mod groups;
 mod heat;
+mod leaders;
 mod machines;
 mod members;
 mod settings;
@@ -100,6 +101,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     all.extend(groups.iter().flat_map(transactions::check));
     all.extend(settings::check(found, &groups));
     all.extend(heat::check(found, &groups));
+    all.extend(leaders::check(found, &groups));
     all.extend(machines::check(&found.nodes));
     all
 }

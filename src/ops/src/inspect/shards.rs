@@ -32,7 +32,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
             return vec![Finding::new(Warning, "joined", "all groups have left", why, remedy)];
         }
         let remedy = "in a new cluster, add groups with `eraft join GID=HOST:PORT,HOST:PORT,HOST:PORT`; if the cluster had \
-                      groups before, the controllers have lost their data: see docs/operate/TROUBLESHOOTING.md";
+                      groups before, the controllers have lost their data: see docs/operate/RECOVERY.md";
         return vec![Finding::new(Warning, "joined", what, why, remedy)];
     }
     let cluster = Shards::new(config, groups);
@@ -73,7 +73,7 @@ fn handed_over_by_lost_config(config: &Config, id: GroupId, leader: &Status) -> 
             "it has handed them over by config {}, and the controllers have lost the configs after {}",
             leader.config, config.num
         );
-        let remedy = "repeat the lost changes; see docs/operate/TROUBLESHOOTING.md#recovered-controllers";
+        let remedy = "repeat the lost changes; see docs/operate/RECOVERY.md#recovered-controllers";
         Finding::new(Critical, "config", what, why, remedy)
             .if_lasting(format!("{id} {} {}", leader.config, config.num))
     })
@@ -263,7 +263,7 @@ impl<'a> Shards<'a> {
                     let why = format!("{unavailable}, and no group that responds has the data");
                     let remedy = format!(
                         "`eraft status` names the source group; start it if it is down. If it has deleted its copy, group \
-                         {id} is running on old disks: see docs/operate/TROUBLESHOOTING.md"
+                         {id} is running on old disks: see docs/operate/RECOVERY.md"
                     );
                     stuck(Critical, "Pulling", why, remedy)
                 }
@@ -286,7 +286,7 @@ impl<'a> Shards<'a> {
         (leader.config == self.config.num.0 && !missing.is_empty()).then(|| {
             let what = format!("group {id} does not hold shards that config {} assigns to it: {}", self.config.num, ranges(missing));
             let why = "the controllers have lost a config and reused its number, so clients do not find these shards";
-            let remedy = "make no further change; see docs/operate/TROUBLESHOOTING.md#recovered-controllers";
+            let remedy = "make no further change; see docs/operate/RECOVERY.md#recovered-controllers";
             Finding::new(Critical, "config", what, why, remedy).if_lasting(format!("{id} missing"))
         })
     }

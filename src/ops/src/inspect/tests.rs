@@ -14,7 +14,7 @@ const ENTRIES: u64 = 100;
 
 /// The nodes of a healthy group of `count`, whose first one leads. `change` alters their answers; without one a node is
 /// offline.
-fn nodes(service: Service, count: u64, change: impl Fn(u64, &mut Option<Status>)) -> Vec<Node> {
+pub(super) fn nodes(service: Service, count: u64, change: impl Fn(u64, &mut Option<Status>)) -> Vec<Node> {
     let first_port = match service {
         Service::Shard(group) => group.0 * 10,
         Service::Kv | Service::Ctrler => 5000,

@@ -1,7 +1,8 @@
 //! Balances shards between groups by their requests and bytes.
 //!
 //! [`measure`] the load, make a [`Plan`] from it, and [`apply`] the plan. To balance continuously, pass each measurement to a
-//! [`Balancer`], which ignores short bursts. A [`Scaler`] also adds and removes groups.
+//! [`Balancer`], which ignores short bursts. A [`Scaler`] also adds and removes groups. A [`LeaderPlan`] spreads the groups'
+//! leaders over the machines.
 
 mod obstacles;
 mod plan;
@@ -21,6 +22,7 @@ pub use self::policy::ScaleOptions;
 pub use self::scaler::{Action, Decision, GroupCommand, Scaler};
 use crate::Connection;
 use crate::error::{Error, ErrorKind, outcome};
+pub use crate::leaders::{LeaderPlan, LeaderTransfer, MachineLeaders};
 use crate::status::{ClusterStatus, gather};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Client;

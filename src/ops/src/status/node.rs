@@ -168,6 +168,11 @@ impl Node {
         self.status.as_ref()
     }
 
+    /// The host in the node's address.
+    pub(crate) fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+
     /// The number of committed entries that the node has not applied yet.
     pub fn lag(&self) -> u64 {
         self.answer.as_ref().map_or(0, |answer| answer.lag)

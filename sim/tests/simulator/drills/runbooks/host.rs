@@ -25,6 +25,7 @@ pub(super) struct Core {
     pub term: u64,
     pub leader: Option<u64>,
     pub members: Membership,
+    pub last_index: u64,
 }
 
 /// Changes the status of a node, to simulate a condition of its machine or another version of the product.
@@ -44,6 +45,7 @@ impl Observer for Host {
         if let Event::Opened { raft, .. } | Event::Stepped { raft, .. } = event {
             let mut core = lock(&self.core);
             (core.term, core.leader) = (raft.hard().term.0, raft.leader().map(|leader| leader.0));
+            core.last_index = raft.log().last().index.0;
             if core.members != *raft.membership() {
                 core.members = raft.membership().clone();
             }

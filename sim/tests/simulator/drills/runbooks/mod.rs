@@ -8,12 +8,15 @@ mod backup_files;
 mod backup_origin;
 mod backup_streams;
 mod contention;
+mod deletion;
 mod diagnosis;
+mod disturbances;
 mod endpoints;
 mod expect;
 mod forged;
 mod group;
 mod host;
+mod leaders;
 mod leadership;
 mod leases;
 mod load;
@@ -85,6 +88,9 @@ drills! {
     new_group_reuses_the_id_of_one_that_left: lost_group::reused_id,
     cluster_is_discovered_from_any_endpoint: endpoints::run,
     bulk_load_resumes_and_shards_are_rebalanced: load_and_rebalance,
+    deletion_by_prefix_removes_exactly_its_keys_under_faults: deletion::under_faults,
+    deletion_by_prefix_resumes_at_the_batch_that_failed: deletion::after_failure,
+    leaders_are_spread_under_faults_without_losing_a_write: leaders::under_faults,
     lock_needs_only_its_own_group_and_its_waiter_outlasts_an_outage: leases::locks,
     expiry_does_not_wait_for_a_group_that_is_down: leases::expiry,
     revocation_does_not_pause_while_it_makes_progress: leases::large_lease,
