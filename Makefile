@@ -11,11 +11,13 @@ SIM ?= cargo sim-release
 # The command that simulates the production build, and the seeds of each of its scenarios in `make fuzz`.
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
+# The commit of the release from which `make test-all` upgrades a cluster.
+PREVIOUS_RELEASE := 6e7aadca
 # With huge pages in its allocator, rustc takes about an eighth less CPU time and a fifth more memory.
 demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 .PHONY: help help-more setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench release deb deploy-check mutants torture soak
-.PHONY: adapters compatibility fuzz-production fuzz-scenarios programs
+.PHONY: advisories cross-check manual adapters compatibility fuzz-production fuzz-scenarios programs
 .PHONY: crash-states branches coverage mutations dist dist-check etcd-suites etcd-differential
 
 # Lists the targets of a file whose descriptions start with a given mark.
@@ -49,7 +51,7 @@ drills: setup ## run the directed simulation tests, or those of one module: make
 WITH_TEST_BUILDS := --no-print-directory SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 
 test-ci: test ## the first tier: `make test`, real processes, the simulator's tests, the regression corpus and a short campaign
-	@AHEAD=$(if $(WITH_SIMULATOR),sim) scripts/timed "tests, long" scripts/cargo-tests long
+	@AHEAD=$(WITH_SIMULATOR) scripts/timed "tests, long" scripts/cargo-tests long
 ifneq ($(WITH_SIMULATOR),)
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
 	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
@@ -61,7 +63,8 @@ $(error `make test-all` needs the builds of all parts; omit PART, or use `make t
 endif
 test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mutants, and the installation and deployment checks
 	@scripts/timed "documentation" scripts/cargo-tests docs
-	@scripts/timed "tests, nightly" scripts/cargo-tests nightly
+	@scripts/timed "previous release" scripts/build-release $(PREVIOUS_RELEASE)
+	@ERAFT_RELEASED_PREVIOUS=$$PWD/target/released/$(PREVIOUS_RELEASE)/eraft scripts/timed "tests, nightly" scripts/cargo-tests nightly
 	@scripts/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
 	@scripts/timed "API listing generator" scripts/released-api-test
 	@scripts/timed "no mutants" scripts/no-mutants
@@ -163,6 +166,15 @@ docs:
 deny:
 	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; install it with: cargo install --locked cargo-deny" >&2; exit 3; }
 	cargo deny --locked check bans licenses sources
+
+advisories: ### check the dependencies against the RustSec database, which cargo-deny downloads
+	cargo deny --locked check advisories
+
+cross-check: ### run the simulator, the checker and a node on emulated aarch64, and type-check for macOS
+	@scripts/cross-check
+
+manual: ## build the searchable manual with rustdoc in target/manual, and check its links; needs mdbook and lychee
+	@scripts/manual
 
 include benches/benchmarks.mk
 

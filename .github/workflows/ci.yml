@@ -1,4 +1,5 @@
-# The first tier runs on every push, with a job for each part. The second tier, new seeds and the oldest supported Rust run every night.
+# The first tier runs on every push, with a job for each part. The second tier, new seeds, advisories, other platforms and the
+# oldest supported Rust are checked every night.
 name: CI
 
 on:
@@ -30,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # scripts/lint-scripts compares with a release
+          fetch-depth: 0 # scripts/lint-scripts and scripts/build-release need earlier releases
       - uses: mamba-org/setup-micromamba@v2
       # A fixed version, because each new Clippy adds warnings.
       - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
@@ -58,3 +59,22 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.88 --profile minimal && rustup default 1.88
       - run: make demo test
+
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny && PATH=$RUNNER_TEMP/deny/bin:$PATH make advisories
+
+  other-platforms:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin && rustup default 1.95
+      - run: sudo apt-get update && sudo apt-get install -y qemu-user g++-aarch64-linux-gnu
+      - run: make cross-check

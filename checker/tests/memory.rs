@@ -71,6 +71,7 @@ fn bytes_online(shape: &Shape) -> usize {
 
 /// This is a single test, because the allocator counts all threads.
 #[test]
+#[ignore = "nightly, optimized"]
 fn memory_above_the_input() {
     let unique = Shape { operations: 200_000, keys: 0, clients: 20, ..Shape::default() };
     assert!(bytes_per_operation(&unique) <= 64);

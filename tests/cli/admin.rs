@@ -29,6 +29,7 @@ fn metric(port: u16, name: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metrics_tell_what_a_node_did() {
     let directory = tempfile::tempdir().unwrap();
     let (port, admin) = (free_ports(1), free_ports(1));
@@ -75,6 +76,7 @@ fn metrics_tell_what_a_node_did() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_group_counts_its_elections_and_the_bytes_between_its_nodes() {
     let group = Watched::start(&[]);
     let (elections, sent) = ("eraft_raft_elections_total", "eraft_raft_entry_bytes_sent_total");
@@ -99,6 +101,7 @@ fn a_group_counts_its_elections_and_the_bytes_between_its_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_its_group_lives_and_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let admin = free_ports(1);
@@ -119,6 +122,7 @@ fn start(id: u64, cluster: &str, db: &Path) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_are_restarted_one_after_the_other_and_no_operation_fails() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = addresses(free_ports(3), 3);

@@ -12,6 +12,7 @@ use crate::watched::Watched;
 const SLOW: Duration = Duration::from_millis(500);
 
 #[test]
+#[ignore = "slow"]
 fn a_group_in_trouble_shows_it() {
     let group = Watched::start(&["--quota", "64KiB"]);
     let leader = group.leader();
@@ -63,6 +64,7 @@ fn a_group_in_trouble_shows_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_that_does_not_arrive_shows_it() {
     let (db, admin) = (tempfile::tempdir().unwrap(), free_ports(1));
     let [ctrlers, source, target] = [(); 3].map(|()| addresses(free_ports(1), 1));

@@ -26,6 +26,7 @@ fn run_rust(code: &str, address: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn application_page_code_blocks_print_the_output_shown() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
     let mut up = eraft();

@@ -51,6 +51,7 @@ fn replicas(directory: &Path, group: u16) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scale_group_script_discards_outdated_commands() {
     let directory = tempfile::tempdir().unwrap();
     let path = install_kubectl(directory.path(), &[101]);
@@ -93,6 +94,7 @@ async fn work(store: Store, process: u64, pause_ms: Arc<AtomicU64>, history: Arc
 }
 
 #[test]
+#[ignore = "slower"]
 fn transactions_take_a_tls_cluster_with_a_dead_follower_to_three_groups_and_back() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(6));
     let (home, ctrlers) = (directory.path(), addresses(port, 1));
@@ -233,6 +235,7 @@ fn transactions_take_a_tls_cluster_with_a_dead_follower_to_three_groups_and_back
 }
 
 #[test]
+#[ignore = "slow"]
 fn scaler_kills_slow_commands_guards_manual_joins_and_notices_outside_changes() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(4));
     let (home, address) = (directory.path(), |number: u16| addresses(port + number, 1));

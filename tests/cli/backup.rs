@@ -81,6 +81,7 @@ fn saved(said: &Said) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_has_whole_transactions_and_no_leased_keys() {
     let directory = tempfile::tempdir().unwrap();
     let backups = directory.path().join("backups");
@@ -123,6 +124,7 @@ fn backup_has_whole_transactions_and_no_leased_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_and_export_keep_the_time_to_live_and_count_leased_keys() {
     const DAY_MS: u64 = 86_400_000;
     let directory = tempfile::tempdir().unwrap();
@@ -172,6 +174,7 @@ fn backup_and_export_keep_the_time_to_live_and_count_leased_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_compression_changes_the_size_of_the_file_and_not_its_contents() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::single(&directory.path().join("data"), 1);
@@ -190,6 +193,7 @@ fn backup_compression_changes_the_size_of_the_file_and_not_its_contents() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluster_of_another_shape() {
     let directory = tempfile::tempdir().unwrap();
     let (data, backups) = (directory.path().join("data"), directory.path().join("backups"));
@@ -252,6 +256,7 @@ fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluste
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_drill_of_the_documentation_works_as_it_stands_there() {
     let home = tempfile::tempdir().unwrap();
     let drill = blocks("docs/operate/BACKUP.md").remove(0);
@@ -267,6 +272,7 @@ fn the_drill_of_the_documentation_works_as_it_stands_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_restore_says_how_to_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("all.eraft");
@@ -308,6 +314,7 @@ fn an_interrupted_restore_says_how_to_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn increments_hold_what_changed_and_a_damaged_backup_is_refused_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let backups = directory.path().join("backups");
@@ -377,6 +384,7 @@ fn increments_hold_what_changed_and_a_damaged_backup_is_refused_by_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_in_files_already_does_not_come_from_the_nodes_again() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::single(&directory.path().join("data"), 1);
@@ -408,6 +416,7 @@ fn what_is_in_files_already_does_not_come_from_the_nodes_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bytes_are_exported_and_imported_and_mistakes_are_told_with_their_line() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -445,6 +454,7 @@ fn any_bytes_are_exported_and_imported_and_mistakes_are_told_with_their_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fencing_tokens_rise_if_a_group_loses_its_disks_just_after_a_restore() {
     let directory = tempfile::tempdir().unwrap();
     let ctrler = addresses(free_ports(1), 1);

@@ -18,6 +18,7 @@ fn fill(node: &Single, values: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_save_refuses_a_directory_of_another_cluster_until_told_otherwise() {
     let directory = tempfile::tempdir().unwrap();
     let backups = directory.path().join("backups");
@@ -50,6 +51,7 @@ fn backup_save_refuses_a_directory_of_another_cluster_until_told_otherwise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_restore_counts_only_the_keys_that_it_wrote() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("all.eraft");

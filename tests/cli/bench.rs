@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::support::Single;
 
 #[test]
+#[ignore = "slow"]
 fn eraft_b24_a_benchmark_reports_and_writes_a_history_that_a_checker_takes() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -64,6 +65,7 @@ fn eraft_b24_a_benchmark_reports_and_writes_a_history_that_a_checker_takes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_benchmark_for_people_is_a_line_and_columns() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -78,6 +80,7 @@ fn a_benchmark_for_people_is_a_line_and_columns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_runs_transactions_and_refuses_to_record_them() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());

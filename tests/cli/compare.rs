@@ -102,6 +102,7 @@ fn data(command: &str, directory: &Path) -> Said {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
     let mut group = Group::start(&["--log-bytes-max", "4KiB", "--apply-flush", "10ms"]);
     let same = group.run(&["compare", "-o", "json"]).json();
@@ -133,6 +134,7 @@ fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_value_of_the_leader_is_found_and_mended_from_its_log() {
     let mut group = Group::start(&[]);
     group.change_a_value(1);
@@ -148,6 +150,7 @@ fn a_changed_value_of_the_leader_is_found_and_mended_from_its_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn upgraded_member_with_a_returned_key_is_repaired_without_a_command() {
     let mut group = Group::start(&["--log-bytes-max", "4KiB", "--apply-flush", "10ms"]);
     group.await_ready(3);
@@ -170,6 +173,7 @@ fn upgraded_member_with_a_returned_key_is_repaired_without_a_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_replicas_are_compared_in_the_background() {
     let mut group = Group::start(&["--compare-every", "500ms"]);
     group.change_a_value(2);

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use crate::support::{Server, addresses, eraft, free_ports, run, serve, wait_for};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_takes_its_settings_from_a_file_unless_they_are_given() {
     let directory = tempfile::tempdir().unwrap();
     let (file, port) = (directory.path().join("eraft.toml"), free_ports(1));
@@ -28,6 +29,7 @@ fn a_node_takes_its_settings_from_a_file_unless_they_are_given() {
 
 /// Operators often have the variable set to one address. With that list, a node that lost its disk would found a group of its own.
 #[test]
+#[ignore = "slow"]
 fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
     let directory = tempfile::tempdir().unwrap();
     let (file, port) = (directory.path().join("eraft.toml"), free_ports(2));
@@ -48,6 +50,7 @@ fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
 
 /// Settings from a vault come through a pipe, which can be read only once.
 #[test]
+#[ignore = "slow"]
 fn the_file_may_be_a_pipe() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = addresses(free_ports(1), 1);
@@ -64,6 +67,7 @@ fn the_file_may_be_a_pipe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistake_in_the_file_is_told_with_its_line() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("eraft.toml");
@@ -78,6 +82,7 @@ fn a_mistake_in_the_file_is_told_with_its_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_node_would_refuse_is_found_without_starting_it() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("eraft.toml");
@@ -107,6 +112,7 @@ fn what_a_node_would_refuse_is_found_without_starting_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn settings_change_while_a_node_runs_or_say_why_not() {
     let directory = tempfile::tempdir().unwrap();
     let (file, port) = (directory.path().join("eraft.toml"), free_ports(1));
@@ -147,6 +153,7 @@ fn settings_change_while_a_node_runs_or_say_why_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_comment_sign_before_the_last_setting_brings_the_default_back() {
     let directory = tempfile::tempdir().unwrap();
     let (file, cluster) = (directory.path().join("eraft.toml"), addresses(free_ports(1), 1));

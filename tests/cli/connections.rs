@@ -27,6 +27,7 @@ fn limited(limit: &str, command: &Command) -> Command {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn a_node_takes_all_open_files_that_it_may_have() {
     let directory = tempfile::tempdir().unwrap();
     let node = serve(1, &addresses(free_ports(1), 1), directory.path());
@@ -38,6 +39,7 @@ fn a_node_takes_all_open_files_that_it_may_have() {
 
 /// A leader that has no file left ends, and the other nodes must be able to connect to each other to elect another one.
 #[test]
+#[ignore = "slow"]
 fn more_clients_than_open_files_are_told_so_and_the_cluster_goes_on() {
     const FILES: u16 = 300;
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
@@ -97,6 +99,7 @@ fn more_clients_than_open_files_are_told_so_and_the_cluster_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_asks_too_often_waits_and_loses_nothing() {
     let (directory, admin) = (tempfile::tempdir().unwrap(), free_ports(1));
     let cluster = addresses(free_ports(1), 1);
@@ -117,6 +120,7 @@ fn serve_elsewhere(directory: &Path, known: u16, listen: &str) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_may_listen_elsewhere_than_others_reach_it() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let at = format!("127.0.0.1:{}", port + 1);

@@ -33,6 +33,7 @@ fn signal_init(unshare: &Server, signal: i32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn command_as_pid_1_exits_on_termination_signals() {
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT] {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -51,6 +52,7 @@ fn command_as_pid_1_exits_on_termination_signals() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_as_pid_1_still_shuts_down_gracefully() {
     let directory = tempfile::tempdir().unwrap();
     let Some(mut node) = as_init(&serve(1, &addresses(free_ports(1), 1), directory.path())) else { return };
@@ -60,6 +62,7 @@ fn node_as_pid_1_still_shuts_down_gracefully() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_dump_removes_its_scratch_copy_when_interrupted() {
     let (directory, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut node = Single::start(directory.path());

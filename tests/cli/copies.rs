@@ -61,6 +61,7 @@ impl Site {
 
 /// Regression: the clients of a copied cluster deleted keys in the original.
 #[test]
+#[ignore = "slow"]
 fn copied_cluster_starts_only_after_data_clone_and_never_changes_the_original() {
     let home = tempfile::tempdir().unwrap();
     let original = Site::new(home.path().join("original"), "eraft");
@@ -96,6 +97,7 @@ fn copied_cluster_starts_only_after_data_clone_and_never_changes_the_original() 
 
 /// Regression: the HTTP API of a copied controller changed the original's keys.
 #[test]
+#[ignore = "slow"]
 fn copied_controller_that_started_first_forwards_no_write_to_the_original() {
     let home = tempfile::tempdir().unwrap();
     let original = Site::new(home.path().join("original"), "eraft");
@@ -119,6 +121,7 @@ fn copied_controller_that_started_first_forwards_no_write_to_the_original() {
 
 /// Regression: `inspect` said that the serving node was no member, and that no node responded.
 #[test]
+#[ignore = "slow"]
 fn inspect_finds_the_groups_through_a_shard_node_while_the_controllers_are_down() {
     let home = tempfile::tempdir().unwrap();
     let site = Site::new(home.path().to_owned(), "eraft");
@@ -131,6 +134,7 @@ fn inspect_finds_the_groups_through_a_shard_node_while_the_controllers_are_down(
 
 /// Regression: the config kept the addresses that a group had given up, for as long as the nodes also answered there.
 #[test]
+#[ignore = "slow"]
 fn config_follows_a_group_whose_former_addresses_still_answer() {
     let home = tempfile::tempdir().unwrap();
     let (port, ctrler) = (free_ports(2), addresses(free_ports(1), 1));
@@ -210,6 +214,7 @@ impl Group {
 /// The first election after the restore usually has the same term as the one in the log of n3, and then the member is repaired.
 /// Otherwise it has to report the contradiction, or to replace entries that it has not applied.
 #[test]
+#[ignore = "slow"]
 fn member_from_a_later_disk_snapshot_is_repaired_or_not_ready() {
     let group = Group::new();
     group.restore_with_a_later_n3(&["old1", "old2"]);
@@ -231,6 +236,7 @@ fn member_from_a_later_disk_snapshot_is_repaired_or_not_ready() {
 
 /// Regression: `compare` waited forever for a member that answered, but got no entries.
 #[test]
+#[ignore = "slow"]
 fn compare_ends_and_names_a_member_on_a_retired_directory() {
     let group = Group::new();
     group.write("live", &[1, 2, 3], &["k"]);

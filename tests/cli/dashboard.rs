@@ -58,6 +58,7 @@ fn shows(page: &mut Page, text: &str) -> Option<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_shows_a_cluster_and_what_is_wrong_with_it() {
     let shown = Shown::start(&[]);
     shown.wait("all shards are served", |state| {
@@ -92,6 +93,7 @@ fn the_page_shows_a_cluster_and_what_is_wrong_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_fits_a_phone_and_is_used_by_keyboard_and_in_the_dark() {
     let shown = Shown::start(&["--allow-changes"]);
     shown.wait("all shards are served", |state| {
@@ -141,6 +143,7 @@ fn the_page_fits_a_phone_and_is_used_by_keyboard_and_in_the_dark() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn where_it_cannot_listen_is_told() {
     let listen = |at: &str| run(eraft().args(["dashboard", "--cluster", "127.0.0.1:1", "--listen", at]));
     listen("8080").failed(2, &["--listen 8080", "127.0.0.1:8080"]);
@@ -150,6 +153,7 @@ fn where_it_cannot_listen_is_told() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_page_itself_changes_the_cluster_and_only_if_it_may() {
     let shown = Shown::start(&["--allow-changes"]);
     shown.wait("shard 0 has a group", |state| state["shards"][0]["state"] == "Serving");

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::support::{Single, addresses, eraft, free_ports, run, run_with_input};
 
 #[test]
+#[ignore = "slow"]
 fn every_data_command_does_what_it_says() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -29,6 +30,7 @@ fn every_data_command_does_what_it_says() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn json_is_stable() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -52,6 +54,7 @@ fn json_is_stable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eraft_b26_values_are_any_bytes_up_to_the_limit() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -77,6 +80,7 @@ fn eraft_b26_values_are_any_bytes_up_to_the_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_operation_is_recorded() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -92,6 +96,7 @@ fn one_operation_is_recorded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_to_ask_is_exit_code_3() {
     let cluster = addresses(free_ports(1), 1);
     for arguments in [&["get", "a"][..], &["put", "a", "1"], &["delete", "a"]] {
@@ -105,6 +110,7 @@ fn nobody_to_ask_is_exit_code_3() {
 /// Regression: a client with the wrong `--cluster-id` retried until its timeout and could report the outcome
 /// as *unknown*.
 #[test]
+#[ignore = "slow"]
 fn another_cluster_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -118,6 +124,7 @@ fn another_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_shot_commands_leave_no_session() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -129,6 +136,7 @@ fn one_shot_commands_leave_no_session() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_shows_the_node_and_its_fields_are_stable() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());

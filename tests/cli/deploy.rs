@@ -46,6 +46,7 @@ fn metrics() -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_dashboard_and_manual_know_the_metrics() {
     let known = metrics();
     for file in [
@@ -103,6 +104,7 @@ fn table_of_alerts() -> String {
 
 /// With `WRITE_DOCS=1` the test rewrites the tables instead.
 #[test]
+#[ignore = "slow"]
 fn the_page_of_metrics_has_all_of_them_and_all_alerts() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/METRICS.md");
     for (header, table) in [("| metric |", table_of_metrics()), ("| alert |", table_of_alerts())] {
@@ -112,12 +114,17 @@ fn the_page_of_metrics_has_all_of_them_and_all_alerts() {
         if std::env::var_os("WRITE_DOCS").is_some() {
             std::fs::write(&path, format!("{}{table}{}", &page[..begin], &page[end..])).unwrap();
         } else {
-            assert_eq!(&page[begin..end], table, "WRITE_DOCS=1 cargo test --test cli the_page_of_metrics");
+            assert_eq!(
+                &page[begin..end],
+                table,
+                "WRITE_DOCS=1 cargo test --test cli the_page_of_metrics -- --ignored"
+            );
         }
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_alert_names_a_section_of_the_manual() {
     let rules = read("deploy/monitoring/alerts.yml");
     let sections: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("manual: ")).collect();

@@ -32,6 +32,7 @@ fn listed(said: &Said, list: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_without_an_address_use_the_cluster_of_up_only_where_that_is_safe() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let (_up, printed) = up(directory.path(), port, &["--single", "--replicas", "1"]);
@@ -69,6 +70,7 @@ fn commands_without_an_address_use_the_cluster_of_up_only_where_that_is_safe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unused_default_port_is_a_usage_error_and_an_unused_endpoint_is_unavailable() {
     let port = free_ports(1);
     // A command that retried would outlast the test.
@@ -78,6 +80,7 @@ fn an_unused_default_port_is_a_usage_error_and_an_unused_endpoint_is_unavailable
 }
 
 #[test]
+#[ignore = "slow"]
 fn endpoints_find_a_sharded_cluster_through_any_node() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(5));
     let _up = up(directory.path(), port, &["--controllers", "1", "--groups", "2", "--replicas", "2"]);
@@ -106,6 +109,7 @@ fn endpoints_find_a_sharded_cluster_through_any_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endpoints_find_all_members_of_a_single_group_once() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let _up = up(directory.path(), port, &["--single"]);
@@ -119,6 +123,7 @@ fn endpoints_find_all_members_of_a_single_group_once() {
 
 /// As with a published container port, the advertised address leads to another process on the client's machine.
 #[test]
+#[ignore = "slow"]
 fn an_endpoint_replaces_an_advertised_address_that_leads_elsewhere() {
     let directory = tempfile::tempdir().unwrap();
     let (other, published) = (Single::start(&directory.path().join("other")), addresses(free_ports(1), 1));
@@ -132,6 +137,7 @@ fn an_endpoint_replaces_an_advertised_address_that_leads_elsewhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flag_beats_the_variables_and_eraft_cluster_beats_eraft_endpoints() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -145,6 +151,7 @@ fn a_flag_beats_the_variables_and_eraft_cluster_beats_eraft_endpoints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn continuous_rebalancer_waits_for_its_endpoints() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(2);
@@ -156,6 +163,7 @@ fn continuous_rebalancer_waits_for_its_endpoints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn command_does_not_follow_a_member_address_to_another_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -174,6 +182,7 @@ fn command_does_not_follow_a_member_address_to_another_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn inspect_warns_of_an_endpoint_outside_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(2);
@@ -192,6 +201,7 @@ fn inspect_warns_of_an_endpoint_outside_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_client_reads_through_a_shard_node_while_the_controllers_are_down() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = addresses(free_ports(1), 1);

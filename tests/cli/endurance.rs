@@ -30,18 +30,21 @@ fn outlives_its_log(stderr: Option<Stdio>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_outlives_the_reader_of_its_log() {
     outlives_its_log(None);
 }
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn a_node_outlives_the_disk_of_its_log() {
     outlives_its_log(Some(OpenOptions::new().write(true).open("/dev/full").unwrap().into()));
 }
 
 /// The reader of the log hangs, so the pipe to it is full after a few hundred lines.
 #[test]
+#[ignore = "slow"]
 fn a_node_does_not_wait_for_the_reader_of_its_log() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let mut command = serve(1, &addresses(port, 1), directory.path());
@@ -59,6 +62,7 @@ fn a_node_does_not_wait_for_the_reader_of_its_log() {
 /// Opening the stores may take long. Here it takes for ever, because one of the node's files is a pipe without a
 /// writer.
 #[test]
+#[ignore = "slow"]
 fn sigterm_is_obeyed_while_a_node_opens_its_stores() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let own = directory.path().join("n1");
@@ -75,6 +79,7 @@ fn sigterm_is_obeyed_while_a_node_opens_its_stores() {
 
 /// Once its reader has gone, a scan makes no more requests. The node is gone too, and still the scan does not fail.
 #[test]
+#[ignore = "slow"]
 fn a_scan_ends_with_its_reader() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = Single::start(directory.path());
@@ -97,6 +102,7 @@ fn a_scan_ends_with_its_reader() {
 
 /// Values may begin with a dash, as in redis-cli. A misspelt flag is an error and not a value.
 #[test]
+#[ignore = "slow"]
 fn keys_and_values_may_begin_with_a_dash() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());

@@ -2,17 +2,18 @@
 //! are given the address of another cluster, and the adoption of identities after an upgrade.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use eraft_checker::{Options, Verdict, check_jsonl};
 use serde_json::Value;
 
-use crate::common::status_at;
+use crate::common::{status_at, without_settings};
 use crate::support::{Said, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_until};
 
 /// A group of real nodes on consecutive ports.
-struct Group {
+pub struct Group {
     service: &'static str,
     port: u16,
     size: u16,
@@ -22,7 +23,7 @@ struct Group {
 }
 
 impl Group {
-    fn new(service: &'static str, (port, size): (u16, u16), db: &Path, flags: &[&str]) -> Self {
+    pub fn new(service: &'static str, (port, size): (u16, u16), db: &Path, flags: &[&str]) -> Self {
         let flags = flags.iter().map(ToString::to_string).collect();
         Self { service, port, size, db: db.to_owned(), flags, running: BTreeMap::new() }
     }
@@ -33,7 +34,7 @@ impl Group {
         group
     }
 
-    fn cluster(&self) -> String {
+    pub fn cluster(&self) -> String {
         addresses(self.port, self.size)
     }
 
@@ -49,6 +50,23 @@ impl Group {
 
     fn start(&mut self, id: u16) {
         self.start_with(id, |group| serve_as(group.service, id.into(), &group.cluster(), &group.db));
+    }
+
+    /// Starts the node `id` with another release's `program`.
+    pub fn start_program(&mut self, id: u16, program: &OsStr) {
+        self.start_with(id, |group| {
+            let current = serve_as(group.service, id.into(), &group.cluster(), &group.db);
+            let mut command = without_settings(Command::new(program));
+            command.args(current.get_args());
+            command
+        });
+    }
+
+    /// Shuts the node `id` down gracefully, and starts it with the current release.
+    pub fn upgrade(&mut self, id: u16) {
+        self.running[&id].signal(libc::SIGTERM);
+        self.running.get_mut(&id).unwrap().wait();
+        self.start(id);
     }
 
     /// Recovers the stopped node `id`, whose data is in `directory` below the group's, and starts it alone.
@@ -74,7 +92,7 @@ impl Group {
     }
 }
 
-fn ask(arguments: &[&str], flag: &str, addresses: &str) -> Said {
+pub fn ask(arguments: &[&str], flag: &str, addresses: &str) -> Said {
     let patience = if arguments.contains(&"--timeout") { &[][..] } else { &["--timeout", "60s"] };
     run(eraft().args(arguments).args([flag, addresses]).args(patience))
 }
@@ -96,6 +114,7 @@ fn await_caught_up(cluster: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_members_are_fenced_durably_and_unfence_undoes_a_drill() {
     let db = tempfile::tempdir().unwrap();
     let mut group = Group::started("kv", 3, db.path(), &[]);
@@ -139,6 +158,7 @@ fn old_members_are_fenced_durably_and_unfence_undoes_a_drill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_commands_refuse_the_address_of_another_cluster_with_the_same_name() {
     let (db, other_db) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (own, other) =
@@ -164,10 +184,10 @@ fn member_commands_refuse_the_address_of_another_cluster_with_the_same_name() {
 }
 
 /// Clients that record their history while a test changes the cluster.
-struct Load(Child, PathBuf);
+pub struct Load(Child, PathBuf);
 
 impl Load {
-    fn start(ctrlers: &str, directory: &Path) -> Self {
+    pub fn start(ctrlers: &str, directory: &Path) -> Self {
         let (mut bench, history) = (eraft(), directory.join("history.jsonl"));
         bench.args(["bench", "--clients", "3", "--seconds", "600", "--keys", "20", "--value-bytes", "8"]);
         bench.args(["--mix", "get=50,put=30,cas=20", "--timeout", "60s", "--ctrlers", ctrlers, "--history"]);
@@ -178,7 +198,7 @@ impl Load {
     }
 
     /// Waits until the clients have recorded more operations.
-    fn await_progress(&self) {
+    pub fn await_progress(&self) {
         let bytes = || std::fs::metadata(&self.1).map_or(0, |file| file.len());
         let before = bytes();
         wait_until(
@@ -186,7 +206,7 @@ impl Load {
         );
     }
 
-    fn assert_linearizable(mut self) {
+    pub fn assert_linearizable(mut self) {
         self.await_progress();
         kill(self.0.id(), libc::SIGINT);
         self.0.wait().expect("it ends");
@@ -205,7 +225,7 @@ impl Drop for Load {
 }
 
 /// Waits until the status of the sharded cluster at `ctrlers` is as `holds` says.
-fn await_status(ctrlers: &str, holds: impl Fn(&[Value]) -> bool) {
+pub fn await_status(ctrlers: &str, holds: impl Fn(&[Value]) -> bool) {
     wait_until(|| {
         let status = ask(&["status", "-o", "json"], "--ctrlers", ctrlers).json();
         if holds(nodes(&status)) { Ok(()) } else { Err(status) }
@@ -213,7 +233,7 @@ fn await_status(ctrlers: &str, holds: impl Fn(&[Value]) -> bool) {
 }
 
 /// Whether the leader of `group` serves all `shards` shards and has nothing else to do.
-fn serves(nodes: &[Value], group: u64, shards: usize) -> bool {
+pub fn serves(nodes: &[Value], group: u64, shards: usize) -> bool {
     let leader = nodes.iter().find(|node| node["group"] == group && node["role"] == "leader");
     let held = leader.and_then(|node| node["shards"].as_array());
     held.is_some_and(|held| held.len() == shards && held.iter().all(|shard| shard["state"] == "Serving"))
@@ -227,6 +247,7 @@ fn are_identified(nodes: &[Value]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
     let db = tempfile::tempdir().unwrap();
     let controllers = Group::started("ctrler", 1, db.path(), &[]);
@@ -258,6 +279,7 @@ fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leave_warns_of_a_group_that_never_ran() {
     let db = tempfile::tempdir().unwrap();
     let controllers = Group::started("ctrler", 1, db.path(), &[]);
@@ -272,6 +294,7 @@ fn leave_warns_of_a_group_that_never_ran() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sharded_cluster_keeps_acknowledged_writes_through_recovery_returning_members_and_a_second_cluster() {
     let (db, other_db) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let controllers = Group::started("ctrler", 1, db.path(), &[]);
@@ -328,6 +351,7 @@ fn sharded_cluster_keeps_acknowledged_writes_through_recovery_returning_members_
 
 /// A paused old member may send a confirmation that it had prepared before its group was recovered.
 #[test]
+#[ignore = "slow"]
 fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
     use eraft::proto::{kv, raft, shardkv};
     use prost::Message as _;
@@ -373,6 +397,7 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
 /// With `ERAFT_RELEASED_A7A77EDB=PATH`, each node runs that binary until it is upgraded. Otherwise only the data is of that
 /// release.
 #[test]
+#[ignore = "slow"]
 fn cluster_of_a7a77edb_adopts_identities_in_a_rolling_upgrade_under_load() {
     let db = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/a7a77edb.tar.gz");
@@ -387,13 +412,17 @@ fn cluster_of_a7a77edb_adopts_identities_in_a_rolling_upgrade_under_load() {
         Group::new("shard", (port + 6, 3), db.path(), &["--gid", "101", "--ctrlers", ctrlers]),
     ];
     let released = std::env::var_os("ERAFT_RELEASED_A7A77EDB");
+    if released.is_none() {
+        crate::missing::skip(
+            "released-binary",
+            "only its data is tested unless ERAFT_RELEASED_A7A77EDB names it",
+        );
+    }
     for (group, id) in (0..3).flat_map(|group| (1..=3).map(move |id| (group, id))) {
-        groups[group].start_with(id, |group| {
-            let current = serve_as(group.service, id.into(), &group.cluster(), &group.db);
-            let mut command = Command::new(released.as_deref().unwrap_or(current.get_program()));
-            command.args(current.get_args());
-            command
-        });
+        match &released {
+            Some(released) => groups[group].start_program(id, released),
+            None => groups[group].start(id),
+        }
     }
     let update = ["update", &format!("100={}", groups[1].cluster()), &format!("101={}", groups[2].cluster())];
     assert_eq!(ask(&update, "--ctrlers", ctrlers).code, Some(0));
@@ -401,11 +430,7 @@ fn cluster_of_a7a77edb_adopts_identities_in_a_rolling_upgrade_under_load() {
     load.await_progress();
     // The groups are upgraded side by side, and a shard moves while their versions are mixed.
     for id in 1..=3 {
-        for group in &mut groups {
-            group.running[&id].signal(libc::SIGTERM);
-            group.running.get_mut(&id).unwrap().wait();
-            group.start(id);
-        }
+        groups.iter_mut().for_each(|group| group.upgrade(id));
         assert_eq!(ask(&["move", &(id - 1).to_string(), "101"], "--ctrlers", ctrlers).code, Some(0));
         load.await_progress();
     }

@@ -30,6 +30,7 @@ fn replace(service: &str, port: u16, new_port: u16, db: &Path) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_never_uses_a_same_named_cluster_at_its_members_address() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let own = Single::start_at(&db.path().join("own"), port);
@@ -59,6 +60,7 @@ fn gateway_never_uses_a_same_named_cluster_at_its_members_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_gateway_follows_a_replaced_member_and_falls_back_to_its_seeds() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(4));
     let old = Single::start_at(db.path(), port);
@@ -77,6 +79,7 @@ fn idle_gateway_follows_a_replaced_member_and_falls_back_to_its_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shard_node_forwards_a_moved_shard_after_its_controller_was_replaced() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(4));
     let at = |place: u16| addresses(port + place, 1);
@@ -108,6 +111,7 @@ fn shard_node_forwards_a_moved_shard_after_its_controller_was_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitioned_gateway_ends_waits_and_watches_with_a_retryable_error() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let node = Single::start(db.path());
@@ -129,6 +133,7 @@ fn partitioned_gateway_ends_waits_and_watches_with_a_retryable_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_responses_take_a_bounded_amount_of_memory() {
     const READERS: u64 = 500;
     let db = tempfile::tempdir().unwrap();
@@ -151,6 +156,7 @@ fn unread_responses_take_a_bounded_amount_of_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cancelled_grpc_calls_do_not_close_their_connection() {
     const HEADERS: u8 = 1;
     const RST_STREAM: u8 = 3;

@@ -14,6 +14,7 @@ use crate::http::{call, connect};
 use crate::support::{Server, Single, free_ports, wait_for};
 
 #[test]
+#[ignore = "slow"]
 fn http_writes_take_a_version_condition_a_ttl_and_a_lease() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -54,6 +55,7 @@ fn http_writes_take_a_version_condition_a_ttl_and_a_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_transaction_executes_one_branch_once() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -88,6 +90,7 @@ fn http_transaction_executes_one_branch_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_lock_queues_leases_and_excludes_clients_without_a_queue() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -112,6 +115,7 @@ fn http_lock_queues_leases_and_excludes_clients_without_a_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prefix_watches_resume_at_another_server_and_end_at_shutdown() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let node = Single::start(db.path());
@@ -164,6 +168,7 @@ fn prefix_watches_resume_at_another_server_and_end_at_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grpc_transaction_creates_a_key_that_ends_with_its_lease() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -215,6 +220,7 @@ fn grpc_transaction_creates_a_key_that_ends_with_its_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grpc_lock_is_handed_over_in_order_and_its_wait_ends_at_shutdown() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let node = Single::start(db.path());

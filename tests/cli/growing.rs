@@ -54,6 +54,7 @@ fn on_one_machine(script: &str, hosts: &BTreeMap<String, String>) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_three_ways_to_grow_work_as_the_page_says() {
     let ways: Vec<String> = blocks("docs/operate/OPERATIONS.md")
         .into_iter()

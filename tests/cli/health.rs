@@ -8,6 +8,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::support::{Server, addresses, free_ports, serve};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_says_over_grpc_whether_clients_should_come() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(1);
@@ -37,6 +38,7 @@ async fn a_node_says_over_grpc_whether_clients_should_come() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_without_its_group_lives_and_is_not_ready_over_grpc_either() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);

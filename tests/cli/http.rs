@@ -180,6 +180,7 @@ fn check_routes(port: u16, prefix: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_api_works_at_every_node_through_failover_and_shard_moves() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(6));
     let (ctrler, first, other, front) = (port, port + 1, port + 4, port + 5);
@@ -227,6 +228,7 @@ fn http_api_works_at_every_node_through_failover_and_shard_moves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_api_rejects_browsers_and_malformed_requests() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let mut node = serve(1, &addresses(port, 1), db.path());
@@ -259,6 +261,7 @@ fn http_api_rejects_browsers_and_malformed_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn oversize_values_get_413_and_excess_requests_get_429() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let mut ctrler = serve_as("ctrler", 1, &addresses(port, 1), db.path());
@@ -283,6 +286,7 @@ fn oversize_values_get_413_and_excess_requests_get_429() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_majority_gives_504_to_a_proposed_write_and_503_to_a_later_one() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let start = |id| {
@@ -307,6 +311,7 @@ fn lost_majority_gives_504_to_a_proposed_write_and_503_to_a_later_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_requests_need_little_memory_and_keep_their_place_in_a_pipeline() {
     const WAITS: u64 = 400;
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
@@ -337,6 +342,7 @@ fn waiting_requests_need_little_memory_and_keep_their_place_in_a_pipeline() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn openapi_document_lists_exactly_the_methods_of_each_route() {
     let db = tempfile::tempdir().unwrap();
     let node = Single::start(db.path());
@@ -392,6 +398,7 @@ fn connect_tls(port: u16, certs: &Path, name: &str, alpn: &[&str]) -> Connection
 }
 
 #[test]
+#[ignore = "slow"]
 fn https_enforces_roles_and_scopes_idempotency_keys_by_certificate() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let (certs, front) = (&db.path().join("certs"), port + 1);

@@ -25,6 +25,7 @@ fn input(directory: &Path, sizes: &[usize]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_writes_exactly_the_records_before_a_refused_value() {
     let directory = tempfile::tempdir().unwrap();
     let node = strict_node(directory.path());
@@ -34,6 +35,7 @@ fn import_writes_exactly_the_records_before_a_refused_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_writes_many_records_with_one_log_entry() {
     let directory = tempfile::tempdir().unwrap();
     let node = strict_node(directory.path());
@@ -49,6 +51,7 @@ fn import_writes_many_records_with_one_log_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_dry_run_checks_the_input_although_the_tls_files_are_missing() {
     let directory = tempfile::tempdir().unwrap();
     let (file, cluster) = (input(directory.path(), &[1]), addresses(free_ports(1), 1));
@@ -63,6 +66,7 @@ fn import_dry_run_checks_the_input_although_the_tls_files_are_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_dry_run_reports_every_value_above_the_limit_of_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let node = strict_node(directory.path());
@@ -75,6 +79,7 @@ fn import_dry_run_reports_every_value_above_the_limit_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_dry_run_without_a_cluster_says_that_limits_were_not_checked() {
     let directory = tempfile::tempdir().unwrap();
     let file = input(directory.path(), &[7]);
@@ -85,6 +90,7 @@ fn import_dry_run_without_a_cluster_says_that_limits_were_not_checked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_escapes_control_characters_in_file_names_and_types() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a\u{1b}[2J");

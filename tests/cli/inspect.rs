@@ -45,6 +45,7 @@ fn paste(command: &str, directory: &Path) -> Pasted {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_down_is_found_and_its_command_brings_it_back() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = addresses(free_ports(3), 3);
@@ -66,6 +67,7 @@ fn a_node_that_is_down_is_found_and_its_command_brings_it_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_answer_it_exits_3() {
     let cluster = addresses(free_ports(1), 1);
     let said = run(eraft().args(["inspect", "--cluster", &cluster]));

@@ -27,6 +27,7 @@ fn start(directory: &Path, more: &[&str]) -> Single {
 }
 
 #[test]
+#[ignore = "slow"]
 fn levels_change_for_a_while_and_end_by_themselves() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(directory.path(), &[]);
@@ -53,6 +54,7 @@ fn levels_change_for_a_while_and_end_by_themselves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_request_says_where_the_time_went_and_which_it_was() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(directory.path(), &["--slow-request", "1us"]);
@@ -86,6 +88,7 @@ fn a_slow_request_says_where_the_time_went_and_which_it_was() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_file_is_opened_again_and_none_becomes_too_large() {
     let directory = tempfile::tempdir().unwrap();
     let more = ["--log-file-bytes-max", "4KiB", "--log-files-max", "2", "--log-level", "info,apply=debug"];

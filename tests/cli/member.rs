@@ -42,6 +42,7 @@ fn answer(leader: u64, transferred: bool) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leadership_goes_where_the_operator_says_and_nowhere_else() {
     let mut trio = Trio::start();
     let first = trio.leader();
@@ -93,6 +94,7 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_group_waits_for_all_its_nodes_or_is_told_who_will_not_come() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = addresses(free_ports(3), 3);
@@ -112,6 +114,7 @@ fn a_new_group_waits_for_all_its_nodes_or_is_told_who_will_not_come() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_node_hands_over_and_stays_until_it_is_put_back() {
     let trio = Trio::start();
     let first = trio.leader();
@@ -130,6 +133,7 @@ fn a_drained_node_hands_over_and_stays_until_it_is_put_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_node_that_nobody_can_replace_leads_on_and_is_not_ready() {
     let (directory, admin) = (tempfile::tempdir().unwrap(), free_ports(1));
     let cluster = addresses(free_ports(1), 1);

@@ -88,6 +88,7 @@ fn wipe(disk: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_whose_disk_is_gone_comes_back_by_one_command() {
     let mut group = Members::found(&["kv"]);
     group.grow(3);
@@ -117,6 +118,7 @@ fn a_member_whose_disk_is_gone_comes_back_by_one_command() {
 /// The first start of an added node ended after it had found its number and before it was a member. Such a node once
 /// founded a group of its own.
 #[test]
+#[ignore = "slow"]
 fn an_added_node_that_was_interrupted_joins_and_founds_nothing() {
     let mut group = Members::found(&["kv"]);
     group.run(&["put", "a", "kept"]).printed("OK\n");
@@ -144,6 +146,7 @@ fn an_added_node_that_was_interrupted_joins_and_founds_nothing() {
 /// The leader that leaves has the next one elected at once. It once waited in vain for the others' last answers, because
 /// they had parted with it already.
 #[test]
+#[ignore = "slow"]
 fn a_leader_leaves_without_a_pause() {
     let mut group = Members::found(&["kv", "--election-timeout", "3s..4s"]);
     group.grow(3);
@@ -159,6 +162,7 @@ fn a_leader_leaves_without_a_pause() {
 
 /// Such a node never gets the entry that removes it, so the members that it asks for votes have to tell it.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
     // The others have no election of their own although the machine is busy.
     let mut group = Members::found(&["kv", "--election-timeout", "1s..2s"]);
@@ -181,6 +185,7 @@ fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_refused_says_what_would_have_happened() {
     let mut group = Members::found(&["kv"]);
     group
@@ -226,6 +231,7 @@ fn what_is_refused_says_what_would_have_happened() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_controllers_hear_where_a_group_is_and_otherwise_the_command_for_it_is_told() {
     let db = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(db.path());
@@ -256,6 +262,7 @@ fn the_controllers_hear_where_a_group_is_and_otherwise_the_command_for_it_is_tol
 
 /// The group was started with the address of the first controller, which leaves.
 #[test]
+#[ignore = "slow"]
 fn a_group_follows_the_controllers_that_take_the_place_of_others() {
     let mut ctrlers = Members::found(&["ctrler"]);
     let (first, second) = (ctrlers.address(1), ctrlers.address(2));
@@ -286,6 +293,7 @@ fn a_group_follows_the_controllers_that_take_the_place_of_others() {
 
 /// A node that was tried out on its own machine gets an address that others reach.
 #[test]
+#[ignore = "slow"]
 fn a_member_that_is_started_with_another_address_is_found_there() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let start = |port| Server::start(serve(1, &addresses(port, 1), db.path()).args(["--log-level", "off"])).0;

@@ -28,6 +28,7 @@ fn says(node: &Value, words: &str) -> bool {
 
 /// The other cluster's configs must not make the group give its shards away.
 #[test]
+#[ignore = "slow"]
 fn a_group_that_is_started_with_the_controllers_of_another_cluster_keeps_its_shards() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(4);
@@ -61,6 +62,7 @@ fn a_group_that_is_started_with_the_controllers_of_another_cluster_keeps_its_sha
 
 /// The operator must be able to undo the join, so that clients are served again.
 #[test]
+#[ignore = "slow"]
 fn a_group_that_joins_at_a_wrong_address_takes_nothing_away() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -87,6 +89,7 @@ fn a_group_that_joins_at_a_wrong_address_takes_nothing_away() {
 
 /// Shards that go there never arrive, and those of a group that has moved are not found any more.
 #[test]
+#[ignore = "slow"]
 fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(6);
@@ -123,6 +126,7 @@ fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
 
 /// An operator who is not told may let a group join on nodes that still hold another group's data.
 #[test]
+#[ignore = "slow"]
 fn if_all_groups_leave_that_is_told_with_the_way_back() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -143,6 +147,7 @@ fn if_all_groups_leave_that_is_told_with_the_way_back() {
 
 /// The group must not serve its shards as empty.
 #[test]
+#[ignore = "slow"]
 fn a_group_without_its_disks_waits_for_them_or_for_its_operator() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(2);
@@ -189,6 +194,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// Clients that do not reach the new owner would read old values there, and lose their writes.
 #[test]
+#[ignore = "slow"]
 fn a_group_on_an_older_copy_of_its_disks_serves_nothing_that_others_have() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);

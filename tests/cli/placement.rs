@@ -17,6 +17,7 @@ fn owners(ctrlers: &Ctrlers) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn groups_join_shards_move_and_every_config_can_be_asked_for() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -56,6 +57,7 @@ fn groups_join_shards_move_and_every_config_can_be_asked_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_number_of_shards_is_chosen_once() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -67,6 +69,7 @@ fn the_number_of_shards_is_chosen_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_says_what_would_move_and_moves_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -106,6 +109,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
 /// In eRaft each of these went into the log: a shard of a group that does not exist was never moved again (B8), a shard
 /// that does not exist ended every controller at every start (B9), and a typing error gave all shards away (B10).
 #[test]
+#[ignore = "slow"]
 fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -152,6 +156,7 @@ fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
 
 /// In eRaft a second Join made a new config, but dropped the new addresses.
 #[test]
+#[ignore = "slow"]
 fn eraft_b18_a_joined_group_is_not_joined_again_and_its_addresses_can_be_changed() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -167,6 +172,7 @@ fn eraft_b18_a_joined_group_is_not_joined_again_and_its_addresses_can_be_changed
 
 /// In eRaft the next Join undid a Move.
 #[test]
+#[ignore = "slow"]
 fn eraft_b34_a_shard_that_was_moved_by_hand_stays_where_it_is() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -187,6 +193,7 @@ fn eraft_b34_a_shard_that_was_moved_by_hand_stays_where_it_is() {
 
 /// In eRaft a client of controllers that were down used a whole core, for ever.
 #[test]
+#[ignore = "slow"]
 fn eraft_b25_controllers_that_are_down_cost_a_deadline_and_no_cpu() {
     let nobody = addresses(free_ports(3), 3);
     let mut child = eraft()

@@ -49,6 +49,7 @@ fn on_purpose() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_anywhere_ends_the_process_with_70() {
     let said = run(&mut again("panic in a task"));
     said.failed(70, &["internal error at ", "processes.rs:", r"two\nlines", "this is a bug"]);
@@ -56,6 +57,7 @@ fn a_panic_anywhere_ends_the_process_with_70() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_is_in_the_log_file_too() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("log");
@@ -66,6 +68,7 @@ fn a_panic_is_in_the_log_file_too() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn a_panic_that_cannot_be_told_ends_the_process_all_the_same() {
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
     let ended = again("panic in a task").stdout(Stdio::null()).stderr(full).status().unwrap();
@@ -73,6 +76,7 @@ fn a_panic_that_cannot_be_told_ends_the_process_all_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_signal_ends_the_process_at_once() {
     let (mut process, _) = Server::start(&mut again("signals"));
     while process.line() != "ready" {}

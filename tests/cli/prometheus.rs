@@ -7,6 +7,7 @@ use crate::admin::get;
 use crate::support::{Server, eraft, free_ports, http, run, run_with_input, wait_for};
 
 #[test]
+#[ignore = "slow"]
 fn prometheus_takes_the_metrics_of_a_sharded_cluster_without_a_warning() {
     if !crate::tools::installed(&["prometheus"]) {
         return;

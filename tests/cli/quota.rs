@@ -45,6 +45,7 @@ fn node(id: u64, cluster: &str, db: &Path, flags: &[&str]) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_group_takes_only_deletes_at_its_quota_and_goes_on_by_itself() {
     let db = tempfile::tempdir().unwrap();
     let group = Group::start(db.path(), [&["--quota", "64KiB"]; 3]);
@@ -65,6 +66,7 @@ fn a_group_takes_only_deletes_at_its_quota_and_goes_on_by_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quota_ignores_idempotency_records_and_admits_retries_of_finished_writes() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let _node = node(1, &addresses(port, 1), db.path(), &["--quota", "4KiB"]);
@@ -84,6 +86,7 @@ fn quota_ignores_idempotency_records_and_admits_retries_of_finished_writes() {
 
 /// A reserve of the whole disk stands for a full one: something is on every disk.
 #[test]
+#[ignore = "slow"]
 fn a_group_takes_only_deletes_while_a_majority_is_short_of_room() {
     let db = tempfile::tempdir().unwrap();
     let short: &[&str] = &["--disk-reserve", "100%"];
@@ -104,6 +107,7 @@ fn a_group_takes_only_deletes_while_a_majority_is_short_of_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_waits_until_the_disks_of_its_new_group_have_room() {
     let db = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -142,6 +146,7 @@ fn a_shard_waits_until_the_disks_of_its_new_group_have_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idempotency_records_are_bounded_across_a_restart_and_reads_need_none() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let start = || Server::start(serve(1, &addresses(port, 1), db.path()).args(["--quota", "1MiB"])).0;

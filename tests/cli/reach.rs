@@ -17,6 +17,7 @@ fn nowhere(port: u16) -> String {
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "slow"]
 fn the_address_of_any_node_is_enough_for_every_command() {
     let trio = Trio::start();
     let leader = trio.leader();
@@ -41,6 +42,7 @@ fn the_address_of_any_node_is_enough_for_every_command() {
 /// Regression: one address in the node list that belonged to another group or cluster failed every request,
 /// although the other addresses were correct.
 #[test]
+#[ignore = "slow"]
 fn the_address_of_any_controller_is_enough() {
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
@@ -63,6 +65,7 @@ fn the_address_of_any_controller_is_enough() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_name_that_does_not_exist_is_a_node_that_is_down() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -91,6 +94,7 @@ fn a_name_that_does_not_exist_is_a_node_that_is_down() {
 
 /// A node listens at its own name. A container may get its name later than its process starts.
 #[test]
+#[ignore = "slow"]
 fn a_node_waits_for_its_own_name_and_says_so() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = format!("{},{}", nowhere(1), addresses(free_ports(1), 1));

@@ -9,6 +9,7 @@ fn recover(directory: &Path, arguments: &[&str]) -> Said {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_surviving_node_goes_on_alone_and_the_group_grows_again() {
     let db = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -59,6 +60,7 @@ fn a_surviving_node_goes_on_alone_and_the_group_grows_again() {
 
 /// The directories of the lost members were not deleted, and these members came back as a majority.
 #[test]
+#[ignore = "slow"]
 fn lost_members_that_come_back_after_a_rename_are_fenced() {
     let db = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -81,6 +83,7 @@ fn lost_members_that_come_back_after_a_rename_are_fenced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_data_is_refused_and_stays_in_its_cluster() {
     let db = tempfile::tempdir().unwrap();
     let (mut node, _) = Server::start(&mut serve(1, &addresses(free_ports(3), 3), db.path()));
@@ -95,6 +98,7 @@ fn a_node_without_data_is_refused_and_stays_in_its_cluster() {
 
 /// The rest of a sharded cluster looks for its groups by the cluster's name. So a recovered one keeps that, with an ending.
 #[test]
+#[ignore = "slow"]
 fn controllers_are_recovered_under_the_name_that_their_groups_know() {
     let db = tempfile::tempdir().unwrap();
     let port = free_ports(3);

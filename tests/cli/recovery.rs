@@ -76,6 +76,7 @@ impl Cluster {
 // The key `bob` is in group 1, and `svc/0` and `svc/1` are in group 2.
 
 #[test]
+#[ignore = "slow"]
 fn recovery_from_a_lagging_replica_ends_lost_leases_and_watches_only() {
     let (cluster, [_ctrler, first, _second]) = Cluster::start();
     let kept = cluster.lease_in_group_1("bob");
@@ -101,6 +102,7 @@ fn recovery_from_a_lagging_replica_ends_lost_leases_and_watches_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_node_rejects_a_replaced_member_without_the_controllers() {
     let (cluster, [ctrler, first, second]) = Cluster::start();
     cluster.lease_in_group_1("svc/0");
@@ -121,6 +123,7 @@ fn restarted_node_rejects_a_replaced_member_without_the_controllers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_forwards_only_after_its_group_has_joined() {
     let (cluster, _servers) = Cluster::start();
     let _third = cluster.node(3, 3, "data");

@@ -22,6 +22,7 @@ pub fn let_a_key_return(directory: &Path, store: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn directory_with_split_keys_is_compacted_and_no_key_returns() {
     let home = unpack("6e7aadca", &["split-keys"]);
     let db = home.path().join("split-keys");
@@ -40,6 +41,7 @@ fn directory_with_split_keys_is_compacted_and_no_key_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn salvage_lets_a_node_with_a_returned_key_start_and_never_calls_it_intact() {
     let home = unpack("6e7aadca", &["queues"]);
     let db = home.path().join("queues");

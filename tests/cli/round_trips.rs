@@ -8,6 +8,7 @@ fn series(suffix: &str, peer: u16) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn round_trip_time_is_measured_in_both_directions_until_a_member_is_removed() {
     let group = Watched::start(&[]);
     let leader = group.leader();

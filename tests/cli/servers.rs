@@ -10,6 +10,7 @@ use crate::watched::Watched;
 
 /// Regression: a graceful shutdown did not flush the state store.
 #[test]
+#[ignore = "slow"]
 fn sigterm_and_sigint_stop_in_order_and_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(1);
@@ -34,6 +35,7 @@ fn sigterm_and_sigint_stop_in_order_and_lose_nothing() {
 
 /// No member can take over, so the leader waits for one until `--drain` is over or a second signal comes.
 #[test]
+#[ignore = "slow"]
 fn a_second_signal_ends_a_node_that_has_not_stopped_yet() {
     let mut group = Watched::start(&["--drain", "60s"]);
     let leader = group.leader();
@@ -50,6 +52,7 @@ fn a_second_signal_ends_a_node_that_has_not_stopped_yet() {
 
 /// The leader once waited until the end of `--drain` for a member to take over that had stopped, too.
 #[test]
+#[ignore = "slow"]
 fn nodes_that_stop_at_once_wait_for_nobody() {
     let mut group = Watched::start(&["--drain", "10m"]);
     for id in 1..=3 {
@@ -61,6 +64,7 @@ fn nodes_that_stop_at_once_wait_for_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_9_loses_nothing_that_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(1);
@@ -79,6 +83,7 @@ fn kill_9_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_may_not_become_larger_is_a_failed_write() {
     let (directory, cluster) = (tempfile::tempdir().unwrap(), addresses(free_ports(1), 1));
     let mut command = serve(1, &cluster, directory.path());
@@ -98,6 +103,7 @@ fn a_file_that_may_not_become_larger_is_a_failed_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_address_in_use_is_exit_code_3() {
     let directory = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -107,6 +113,7 @@ fn an_address_in_use_is_exit_code_3() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_data_directory_in_use_is_exit_code_3() {
     let directory = tempfile::tempdir().unwrap();
     let _node = Single::start(directory.path());
@@ -115,6 +122,7 @@ fn a_data_directory_in_use_is_exit_code_3() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eraft_b42_a_data_directory_of_another_cluster_or_node_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = Single::start(directory.path());
@@ -128,6 +136,7 @@ fn eraft_b42_a_data_directory_of_another_cluster_or_node_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_data_directory_is_exit_code_5() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = Single::start(directory.path());
@@ -146,12 +155,14 @@ fn a_damaged_data_directory_is_exit_code_5() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_cannot_be_made_is_exit_code_5() {
     let said = run(&mut serve(1, &addresses(free_ports(1), 1), "/proc/none".as_ref()));
     said.failed(5, &["/proc/none"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_may_share_a_directory_and_logs_may_be_json() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = addresses(free_ports(2), 2);

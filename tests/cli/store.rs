@@ -11,6 +11,7 @@ use crate::support::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn store_separates_unknown_outcomes_from_operations_that_were_not_executed() {
     let (directory, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let node = Single::start(directory.path());
@@ -39,6 +40,7 @@ fn store_separates_unknown_outcomes_from_operations_that_were_not_executed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_and_endpoints_use_mutual_tls() {
     let (directory, address) = (tempfile::tempdir().unwrap(), addresses(free_ports(1), 1));
     let file = |name: &str| directory.path().join(name);

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use crate::support::{PATIENCE, Server, addresses, free_ports, serve};
 
 #[test]
+#[ignore = "slow"]
 fn a_node_says_when_it_serves_and_when_it_stops() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("notify");
@@ -27,6 +28,7 @@ fn a_node_says_when_it_serves_and_when_it_stops() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn notify_socket_in_the_abstract_namespace_receives_ready() {
     use std::os::linux::net::SocketAddrExt as _;
 

@@ -86,6 +86,7 @@ fn refused(admin: u16, reason: &str) -> u64 {
 /// Regression: when a certificate was rejected, `member` and `compare` retried for the whole `--timeout` and
 /// exited with code 3, which means that a retry may succeed.
 #[test]
+#[ignore = "slow"]
 fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let (port, admin) = (free_ports(1), free_ports(1));
@@ -158,6 +159,7 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_gets_in_only_as_the_member_of_its_certificate() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let (port, admin) = (free_ports(3), free_ports(1));
@@ -198,6 +200,7 @@ fn a_node_gets_in_only_as_the_member_of_its_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_and_clients_may_have_certificates_of_different_cas() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let cluster = addresses(free_ports(3), 3);
@@ -222,6 +225,7 @@ fn nodes_and_clients_may_have_certificates_of_different_cas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_and_placement_work_with_tls_and_only_operators_change_it() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let (ctrlers, group) = (addresses(free_ports(1), 1), addresses(free_ports(1), 1));
@@ -241,6 +245,7 @@ fn shards_and_placement_work_with_tls_and_only_operators_change_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_resumes_after_an_expired_certificate_is_renewed() {
     let certs = Certs::new();
     let db = tempfile::tempdir().unwrap();
@@ -267,6 +272,7 @@ fn watch_resumes_after_an_expired_certificate_is_renewed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_cluster_gets_tls_and_no_client_notices() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let cluster = addresses(free_ports(3), 3);
@@ -306,6 +312,7 @@ fn copy(from: &Path, to: &Path, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renewed_certificates_are_taken_without_a_restart() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let cluster = addresses(free_ports(1), 1);
@@ -342,6 +349,7 @@ fn publish_secret(directory: &Path, version: &str, names: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_uses_cert_manager_secrets_and_skips_a_renewal_without_its_name() {
     if !crate::tools::installed(&["openssl"]) {
         return;
@@ -379,6 +387,7 @@ fn node_uses_cert_manager_secrets_and_skips_a_renewal_without_its_name() {
 
 /// Members that are connected stay so. So the group once kept a leader that no new client reached.
 #[test]
+#[ignore = "slow"]
 fn a_leader_whose_certificate_has_ended_lets_another_one_lead() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
     let cluster = addresses(free_ports(3), 3);
@@ -408,6 +417,7 @@ fn a_leader_whose_certificate_has_ended_lets_another_one_lead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificates_are_private_and_never_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let make =

@@ -174,6 +174,7 @@ fn put_paths(top: &str) -> [String; 6] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_through_a_follower_gives_one_tree_on_all_nodes() {
     let harness = Harness::new();
     let (_nodes, port) = harness.start_exporting(3, "0");
@@ -205,6 +206,7 @@ fn put_through_a_follower_gives_one_tree_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_through_a_controller_is_traced_on_the_followers_of_its_shard() {
     let (harness, port) = (Harness::new(), free_ports(6));
     let mut up = eraft();
@@ -234,6 +236,7 @@ fn put_through_a_controller_is_traced_on_the_followers_of_its_shard() {
 
 /// Each node exports its spans in order, so the spans of the last request show that the earlier requests had none.
 #[test]
+#[ignore = "slow"]
 fn sample_ratio_applies_only_to_requests_without_a_parent() {
     for (ratio, untraced, traced, top) in
         [("1", Some((1, false)), None, "root"), ("0", None, Some((1, true)), "caller 1")]
@@ -249,6 +252,7 @@ fn sample_ratio_applies_only_to_requests_without_a_parent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_without_the_flag_export_nothing_and_pass_the_context_on() {
     let harness = Harness::new();
     let (mut nodes, port) = harness.start(3, |id, node| {
@@ -265,6 +269,7 @@ fn nodes_without_the_flag_export_nothing_and_pass_the_context_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn session_protocol_continues_a_traceparent_and_starts_traces() {
     let harness = Harness::new();
     let (_nodes, port) = harness.start(1, |_, node| {
@@ -296,6 +301,7 @@ fn session_protocol_continues_a_traceparent_and_starts_traces() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restart_exports_no_spans_for_replayed_entries() {
     let harness = Harness::new();
     let flags = ["--otlp-endpoint", &harness.url, "--trace-sample-ratio", "0", "--apply-flush", "1h"];
@@ -310,6 +316,7 @@ fn restart_exports_no_spans_for_replayed_entries() {
 
 /// The span of an open watch ends only when the node stops.
 #[test]
+#[ignore = "slow"]
 fn graceful_shutdown_flushes_spans() {
     let harness = Harness::new();
     let (mut nodes, port) = harness.start_exporting(1, "0");
@@ -322,6 +329,7 @@ fn graceful_shutdown_flushes_spans() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_or_hanging_collector_fails_neither_requests_nor_shutdown() {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let dead = addresses(free_ports(1), 1);
@@ -342,6 +350,7 @@ fn dead_or_hanging_collector_fails_neither_requests_nor_shutdown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exporter_logs_rejected_spans_and_decodes_resource_attributes() {
     let harness = Harness::new();
     let log = harness.directory.path().join("log");
@@ -360,6 +369,7 @@ fn exporter_logs_rejected_spans_and_decodes_resource_attributes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unusable_tracing_settings_are_usage_errors() {
     let (directory, cluster) = (tempfile::tempdir().unwrap(), addresses(free_ports(1), 1));
     let collector = addresses(free_ports(1), 1);
@@ -370,6 +380,7 @@ fn unusable_tracing_settings_are_usage_errors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_metrics_count_requests_and_waiting_watches() {
     let (harness, admin) = (Harness::new(), free_ports(1));
     let (_nodes, port) = harness.start(1, |_, node| node.args(["--admin", &addresses(admin, 1)]));

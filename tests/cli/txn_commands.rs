@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::support::{Server, Single, eraft, run, run_with_input, wait_until};
 
 #[test]
+#[ignore = "slow"]
 fn conditional_commands_write_only_if_the_comparison_holds() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -33,6 +34,7 @@ fn conditional_commands_write_only_if_the_comparison_holds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_prints_the_keys_of_a_lease_and_resumes_from_its_cursor() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -54,6 +56,7 @@ fn watch_prints_the_keys_of_a_lease_and_resumes_from_its_cursor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_excludes_others_and_ends_together_with_its_command() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -80,6 +83,7 @@ fn lock_excludes_others_and_ends_together_with_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_is_held_until_the_daemons_of_its_command_have_ended() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -91,6 +95,7 @@ fn lock_is_held_until_the_daemons_of_its_command_have_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_ends_the_daemons_of_its_command_if_it_or_its_guard_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -129,6 +134,7 @@ fn in_terminal(command: &mut std::process::Command) -> File {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_in_a_terminal_delivers_sigint_once_to_every_process() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
@@ -152,6 +158,7 @@ fn lock_in_a_terminal_delivers_sigint_once_to_every_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dump_and_import_keep_the_expiry_of_keys() {
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [old, new] = [0, 1].map(|place| Single::start(directories[place].path()));

@@ -53,6 +53,7 @@ fn serve(runtime: &tokio::runtime::Runtime) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_answer_to_a_mutation_is_exit_code_4() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = serve(&runtime);
@@ -66,6 +67,7 @@ fn no_answer_to_a_mutation_is_exit_code_4() {
 
 /// The same in a sharded cluster: the group that has the shard takes the mutation and never answers.
 #[test]
+#[ignore = "slow"]
 fn no_answer_of_a_shards_group_is_exit_code_4() {
     let (runtime, directory) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let ctrlers = Ctrlers::start(directory.path());

@@ -3,6 +3,7 @@
 use crate::support::{Server, addresses, eraft, free_ports, run, serve};
 
 #[test]
+#[ignore = "slow"]
 fn config_check_rejects_an_oversized_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "# comment\n".repeat(110_000)).unwrap();
@@ -10,6 +11,7 @@ fn config_check_rejects_an_oversized_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_stops_reading_an_oversized_value() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(9 << 20).unwrap();
@@ -19,6 +21,7 @@ fn put_stops_reading_an_oversized_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_and_tables_escape_control_characters() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a\u{1b}\n.toml");
@@ -34,6 +37,7 @@ fn messages_and_tables_escape_control_characters() {
 
 /// The tests are built with the `mutants` feature. A binary that read the variable would reject this unknown name.
 #[test]
+#[ignore = "slow"]
 fn serve_ignores_eraft_mutant() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = serve(1, &addresses(free_ports(1), 1), directory.path());

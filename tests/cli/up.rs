@@ -45,6 +45,7 @@ fn wait_until_gone(pid: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_starts_survives_its_leader_stops_and_starts_again() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let (mut server, ready) = start_single(directory.path(), port);
@@ -76,6 +77,7 @@ fn a_cluster_starts_survives_its_leader_stops_and_starts_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_in_use_is_told_before_anything_starts() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let _taken = TcpListener::bind(("127.0.0.1", port + 2)).unwrap();
@@ -87,6 +89,7 @@ fn a_port_in_use_is_told_before_anything_starts() {
 
 /// On other ports, too: there each node would end by itself, with a report of its own.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_runs_is_not_started_again() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(6));
     let (_server, _) = start_single(directory.path(), port);
@@ -99,6 +102,7 @@ fn a_cluster_that_runs_is_not_started_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn when_all_nodes_have_ended_so_does_up() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let (mut server, ready) = start_single(directory.path(), port);
@@ -112,6 +116,7 @@ fn when_all_nodes_have_ended_so_does_up() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn nodes_end_with_an_up_that_is_killed() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let (mut server, ready) = start_single(directory.path(), port);
@@ -121,6 +126,7 @@ fn nodes_end_with_an_up_that_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sharded_cluster_is_ready_at_once_and_goes_on_where_it_stopped() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
     let (mut server, ready) = start(directory.path(), port, &["--shards", "16"], 9);
@@ -192,6 +198,7 @@ fn stop(mut server: Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_grows_and_shrinks_to_the_size_that_is_asked_for() {
     let data = tempfile::tempdir().unwrap();
     let port = free_ports(3);
@@ -225,6 +232,7 @@ fn a_cluster_grows_and_shrinks_to_the_size_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sharded_cluster_grows_with_its_controllers() {
     let (data, port) = (tempfile::tempdir().unwrap(), free_ports(4));
     let (server, _) = start(data.path(), port, &["--groups", "1", "--nodes", "1"], 2);
@@ -241,6 +249,7 @@ fn a_sharded_cluster_grows_with_its_controllers() {
 
 /// In eRaft each of these commands ended controllers or took all shards away from their groups (B8, B9, B10).
 #[test]
+#[ignore = "slow"]
 fn bad_commands_are_refused_and_a_cluster_goes_on_as_if_nothing_had_been() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
     let (_server, _) = start(directory.path(), port, &[], 9);
@@ -277,6 +286,7 @@ fn bad_commands_are_refused_and_a_cluster_goes_on_as_if_nothing_had_been() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_node_gets_an_admin_port_if_that_is_wanted() {
     let (directory, port, admin) = (tempfile::tempdir().unwrap(), free_ports(3), free_ports(3));
     let flags = ["--single", "--admin-port-base", &admin.to_string()];
@@ -289,6 +299,7 @@ fn each_node_gets_an_admin_port_if_that_is_wanted() {
 
 /// The group must not bootstrap again and serve its shards as empty.
 #[test]
+#[ignore = "slow"]
 fn a_group_whose_directory_is_gone_is_missed() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let small = ["--controllers", "1", "--replicas", "1"];

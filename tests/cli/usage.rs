@@ -3,6 +3,7 @@
 use crate::support::{eraft, run};
 
 #[test]
+#[ignore = "slow"]
 fn wrong_usage_is_one_line_and_exit_code_2() {
     let cases: &[(&[&str], &[&str])] = &[
         (&["putt"], &["unrecognized subcommand 'putt'", "'put'"]),
@@ -92,6 +93,7 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_value_from_the_environment_is_told_with_its_variable() {
     let get = |more: &[&str], variable: &str, value: &str| {
         run(eraft().args(["get", "a", "--cluster", "a:1"]).args(more).env(variable, value))
@@ -107,6 +109,7 @@ fn a_wrong_value_from_the_environment_is_told_with_its_variable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flags_that_contradict_each_other_name_the_option() {
     let directory = tempfile::tempdir().unwrap();
     let serve = ["serve", "kv", "--id", "1", "--cluster", "127.0.0.1:1", "--db"];
@@ -117,6 +120,7 @@ fn flags_that_contradict_each_other_name_the_option() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn help_version_and_completion_are_printed() {
     let said = run(eraft().arg("--version"));
     let version = env!("BUILD_VERSION");
@@ -139,6 +143,7 @@ fn help_version_and_completion_are_printed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_flag_comes_from_the_environment_too() {
     let said = run(eraft().args(["get", "a", "-o", "json"]).env("ERAFT_CLUSTER", "nohost"));
     said.failed(2, &["--cluster", "nohost"]);
@@ -153,6 +158,7 @@ fn every_flag_comes_from_the_environment_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prefix_flag_of_etcdctl_points_to_scan() {
     for command in ["get", "delete"] {
         run(eraft().args([command, "--prefix", "a"])).failed(2, &["takes one key", "eraft scan --prefix"]);

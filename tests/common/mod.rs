@@ -85,6 +85,12 @@ pub fn dies_with_us(command: &mut Command) -> &mut Command {
     }
 }
 
+/// Other systems have no such signal, so a child outlives a test that is killed.
+#[cfg(not(target_os = "linux"))]
+pub fn dies_with_us(command: &mut Command) -> &mut Command {
+    command
+}
+
 /// Returns the resident bytes that the kernel counts for a process: at present (`VmRSS`), or the most since
 /// [`forget_peak`] (`VmHWM`).
 pub fn resident_bytes(pid: u32, line: &str) -> u64 {

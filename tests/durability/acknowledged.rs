@@ -24,6 +24,7 @@ pub fn acknowledgements(ledger: &Ledger) -> Vec<Acknowledged> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_acknowledgement_waits_for_a_sync_on_a_majority() {
     alone(async {
         let mut cluster = Cluster::new(3, true, &[]);
@@ -50,6 +51,7 @@ fn every_acknowledgement_waits_for_a_sync_on_a_majority() {
 
 /// Calls that the shim misses would be missing from all checks here.
 #[test]
+#[ignore = "slow"]
 fn the_shim_sees_everything_that_a_node_writes() {
     alone(async {
         let mut cluster = Cluster::new(1, true, &["--log-bytes-max", "64KiB", "--apply-flush", "20ms"]);

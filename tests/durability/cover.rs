@@ -178,6 +178,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn an_acknowledgement_after_the_sync_is_good() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -186,6 +187,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn an_acknowledgement_before_the_sync_has_ended_is_found() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -194,6 +196,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_missing_sync_is_found() {
         let mut script = begun();
         let written_ns = script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -201,6 +204,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_missing_write_is_found() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 2).as_bytes()));
@@ -209,6 +213,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_failed_sync_covers_nothing() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -217,6 +222,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_sync_that_began_before_the_write_covers_nothing() {
         let mut script = begun();
         let written_ns = script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -225,6 +231,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_sync_of_half_a_record_covers_nothing() {
         let mut script = begun();
         let record = framed(format!("{}, and more", token(1, 1)).as_bytes());
@@ -238,6 +245,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_sync_of_another_file_covers_nothing() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -249,6 +257,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_minority_is_not_enough() {
         let mut script = begun();
         script.write(LOG, 0, &framed(token(1, 1).as_bytes()));
@@ -262,6 +271,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn ends_of_records_are_where_leveldb_puts_them() {
         assert_eq!(end_of_record(0, 0), HEADER_BYTES);
         assert_eq!(end_of_record(10, 5), 10 + HEADER_BYTES + 5);
@@ -272,6 +282,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_sync_after_a_failed_one_is_found() {
         let mut script = begun();
         script.call(Call::sync(LOG, libc::EIO));

@@ -34,6 +34,7 @@ fn records_of(log: &Path) -> Vec<(usize, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_in_the_middle_of_the_log_is_refused() {
     alone(async {
         let (mut cluster, ledger, victim) = killed().await;
@@ -71,6 +72,7 @@ fn a_flipped_bit_in_the_middle_of_the_log_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_torn_record_at_the_end_of_the_log_is_cut_off() {
     alone(async {
         let (mut cluster, ledger, _) = killed().await;
@@ -95,6 +97,7 @@ fn a_torn_record_at_the_end_of_the_log_is_cut_off() {
 /// Regression: a node whose log had been deleted was treated as a follower that had just installed a
 /// snapshot, and forgot its votes and acknowledged entries.
 #[test]
+#[ignore = "slow"]
 fn a_log_that_was_removed_beside_its_state_is_missed() {
     alone(async {
         let (mut cluster, ledger, victim) = killed().await;

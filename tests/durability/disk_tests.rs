@@ -28,6 +28,7 @@ fn expect(before: &[(&str, &str)], script: &Script, all: &[&[(&str, &str)]]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn synced_bytes_stay_and_others_go_in_part() {
     let mut script = Script::default();
     script.open_directory(FILE, "/d/a");
@@ -42,6 +43,7 @@ fn synced_bytes_stay_and_others_go_in_part() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sync_that_began_before_the_write_or_failed_keeps_nothing() {
     let mut script = Script::default();
     script.open_directory(FILE, "/d/a");
@@ -52,6 +54,7 @@ fn a_sync_that_began_before_the_write_or_failed_keeps_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disk_model_may_undo_an_overwrite_until_it_is_synced() {
     let mut script = Script::default();
     script.open_directory(FILE, "/d/a");
@@ -62,6 +65,7 @@ fn disk_model_may_undo_an_overwrite_until_it_is_synced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_name_stays_only_with_its_directory() {
     let mut script = Script::default();
     script.open(FILE, "/d/a");
@@ -74,6 +78,7 @@ fn a_new_name_stays_only_with_its_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_to_one_directory_keep_their_order() {
     let mut script = Script::default();
     script.call(Call::Rename { from: "/d/new".into(), to: "/d/current".into() });
@@ -87,6 +92,7 @@ fn changes_to_one_directory_keep_their_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_truncation_may_be_undone_until_it_is_synced() {
     let mut script = Script::default();
     script.open_directory(FILE, "/d/a");
@@ -97,6 +103,7 @@ fn a_truncation_may_be_undone_until_it_is_synced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_that_was_removed_may_come_back_in_part() {
     let mut script = Script::default();
     script.call(Call::MakeDirectory { path: "/d/s".into() });

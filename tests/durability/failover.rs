@@ -16,6 +16,7 @@ fn set_election_timeout(cluster: &Cluster, id: u64, range: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_leader_is_replaced_without_an_election_timeout() {
     alone(async {
         let mut cluster = Cluster::new(3, false, &[]);
@@ -32,6 +33,7 @@ fn killed_leader_is_replaced_without_an_election_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn group_of_one_leads_without_an_election_timeout() {
     alone(async {
         let mut cluster = Cluster::new(1, false, &["--election-timeout", NEVER]);

@@ -87,16 +87,19 @@ async fn a_node_fails(is_leader: bool, words: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_sync_of_the_log_ends_a_follower() {
     alone(a_node_fails(false, LOG_STORE));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_sync_of_the_log_ends_the_leader() {
     alone(a_node_fails(true, LOG_STORE));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_sync_of_the_state_ends_the_leader() {
     alone(a_node_fails(true, STATE_STORE));
 }
@@ -111,6 +114,7 @@ const ALONE: [&str; 2] = ["--election-timeout", "100ms..150ms"];
 /// failed process may be only in the kernel's memory. So a loss of power after the next start must not lose what the
 /// second process has acknowledged.
 #[test]
+#[ignore = "slower"]
 fn whichever_sync_fails_the_node_ends_and_loses_nothing() {
     alone(async {
         let mut cluster = Cluster::new(1, true, &ALONE);

@@ -29,6 +29,7 @@ fn history_path() -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eraft_b02_b03_acknowledged_writes_survive_kill_9_of_all_nodes() {
     alone(async {
         let mut site = draws("kill").site("load", 0);

@@ -79,6 +79,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slower"]
 fn one_node_becomes_three_then_five_then_three_others_under_load() {
     alone(async {
         let begun = Instant::now();

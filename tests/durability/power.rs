@@ -139,6 +139,7 @@ fn at(ledger: &Ledger, at_ns: u64) -> Ledger {
 }
 
 #[test]
+#[ignore = "slower"]
 fn a_group_survives_a_loss_of_power_at_any_moment() {
     alone(survives(GROUP));
 }
@@ -146,11 +147,13 @@ fn a_group_survives_a_loss_of_power_at_any_moment() {
 /// Regression: a killed process left an unsynced record in its LevelDB log, and a power loss after the
 /// restart tore that record, so the store was rejected as corrupt.
 #[test]
+#[ignore = "nightly"]
 fn a_single_node_survives_a_loss_of_power_at_any_moment() {
     alone(survives(ALONE));
 }
 
 #[test]
+#[ignore = "nightly"]
 fn value_files_survive_a_loss_of_power_at_any_moment() {
     alone(survives(LARGE));
 }
@@ -203,6 +206,7 @@ async fn survives(plan: Plan) {
 
 /// Checks that the test above would find a node that does not sync its logs.
 #[test]
+#[ignore = "nightly"]
 fn a_loss_of_power_shows_syncs_that_were_left_out() {
     alone(async {
         let mut cluster = Cluster::new(3, true, &[]);

@@ -86,6 +86,7 @@ async fn until(cluster: &Cluster, id: u64, what: &str, is_so: impl Fn(&Status) -
 }
 
 #[test]
+#[ignore = "nightly"]
 fn eraft_b06_b07_b16_b29_a_wiped_follower_catches_up_on_500_mb_while_writes_go_on() {
     alone(async {
         let state_bytes = from_environment("STREAM_STATE_MIB").unwrap_or(STATE_MIB) << 20;

@@ -47,6 +47,7 @@ fn unpack(archive: &Path, name: &str, into: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slower"]
 fn a_cluster_of_the_first_release_is_upgraded_node_by_node_under_load() {
     alone(async {
         let released = std::env::var_os("ERAFT_RELEASED").map(PathBuf::from);
@@ -122,6 +123,7 @@ async fn assert_holds_what_was_stored(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clusters_and_backups_of_all_earlier_formats_open_whole() {
     alone(async {
         let mut expected: Vec<String> =

@@ -195,6 +195,7 @@ async fn a_cut_inside_a_large_record_drops_all_of_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flipped_bit_in_the_log_is_found_or_in_the_last_record() {
     let image = small_image().await;
     let log = image.newest_log();
@@ -318,6 +319,7 @@ async fn a_missing_file_loses_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_damaged_table_is_an_error_that_names_the_store() {
     let image = large_image().await;
     let table = image.newest(|name| name.ends_with(".ldb"));

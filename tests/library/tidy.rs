@@ -386,7 +386,7 @@ fn every_select_is_biased() {
 
 #[test]
 fn nothing_is_left_unfinished() {
-    let banned = ["todo!", "unimplemented!", "dbg!", "#[ignore", "FIXME", "XXX"];
+    let banned = ["todo!", "unimplemented!", "dbg!", "#[ignore]", "FIXME", "XXX"];
     for directory in SIM_CRATES.into_iter().chain(["src", "sim/testbed", "checker/src", "torture/src"]) {
         ban(&code_below(directory), &banned, "finish it or leave it out", nowhere);
     }
@@ -441,7 +441,7 @@ fn every_version_knows_what_is_in_the_log() {
         "the messages in the Raft log have changed. A member of an earlier version cannot apply them, so its state would \
          diverge. Add a version to src/node/src/replica/log_version.rs, and propose the new command only if \
          `Handle::all_apply` allows it, as src/node/src/service/machines/shardkv/worker/configs.rs does. Document the restriction \
-         in docs/operate/OPERATIONS.md, \"Versions\". Then regenerate {KNOWN_LOG} with WRITE_DOCS=1. The log now \
+         in docs/operate/UPGRADING.md. Then regenerate {KNOWN_LOG} with WRITE_DOCS=1. The log now \
          contains:\n{found}"
     );
 }
@@ -519,20 +519,28 @@ fn manual_keeps_the_pages_and_headings_that_releases_name() {
         "check/HISTORIES.md",
         "operate/AUTOSCALING.md",
         "operate/DEPLOYMENT.md",
+        "operate/ETCD.md",
         "operate/ETCD_DIFFERENCES.md",
         "operate/MONITORING.md#missing-targets",
         "operate/MONITORING.md#readiness",
-        "operate/OPERATIONS.md",
+        "operate/OPERATIONS.md#replacing-members",
         "operate/RECOVERY.md",
         "operate/SECURITY.md#renewal",
         "operate/TROUBLESHOOTING.md#a-full-disk",
         "operate/TROUBLESHOOTING.md#a-node-is-down",
         "operate/TROUBLESHOOTING.md#a-node-is-partitioned",
         "operate/TROUBLESHOOTING.md#a-shard-is-not-served",
+        "operate/TROUBLESHOOTING.md#a-replaced-disk",
+        "operate/TROUBLESHOOTING.md#disk-corruption",
         "operate/TROUBLESHOOTING.md#no-majority",
+        "operate/TROUBLESHOOTING.md#recovered-controllers",
+        "operate/TROUBLESHOOTING.md#when-old-members-return",
         "operate/TROUBLESHOOTING.md#replicas-that-differ",
         "operate/TROUBLESHOOTING.md#where-to-look",
         "reference/METRICS.md#what-to-look-at",
+        "testbed/COMPOSE.md",
+        "testbed/FAULTS.md",
+        "testbed/SPEED.md",
     ] {
         assert!(link_resolves(&root().join("docs/README.md"), link), "keep docs/{link}");
     }

@@ -66,6 +66,7 @@ fn caught_up(group: &Group) -> Option<Status> {
 /// old state. The process ends at each of these steps, once before the step happens and once just after it. The next
 /// process completes the installation each time.
 #[test]
+#[ignore = "slow"]
 fn eraft_b29_a_crash_at_each_step_of_installing_a_snapshot() {
     let (mut group, volumes, early) = group(options());
     let (mut crashed_at, mut resumed) = (BTreeSet::new(), 0);

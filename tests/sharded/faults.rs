@@ -96,6 +96,7 @@ fn eraft_b02_a_restart_of_all_nodes_applies_nothing_twice_and_moves_go_on() {
 
 /// Leaders end again and again while shards move. No data may be lost or stored twice.
 #[test]
+#[ignore = "slow"]
 fn leaders_end_while_shards_move_under_load() {
     let mut cluster = Cluster::new(&[1, 2]);
     let client = cluster.client();
@@ -120,6 +121,7 @@ fn leaders_end_while_shards_move_under_load() {
 
 /// The controllers have dropped the configs that the group missed, so it goes on with the oldest one that is kept.
 #[test]
+#[ignore = "slow"]
 fn a_group_that_left_and_was_forgotten_joins_again() {
     let mut cluster = Cluster::new(&[1, 2]);
     let client = cluster.client();

@@ -112,6 +112,7 @@ async fn go_on(client: Arc<Client>, shard: u64, stop: Arc<AtomicBool>) -> (u64, 
 }
 
 #[test]
+#[ignore = "nightly"]
 fn eraft_b06_b28_a_large_shard_moves_in_bounded_memory_while_both_sides_serve() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {

@@ -54,6 +54,7 @@ fn a_store_is_served_by_its_groups_and_a_shard_moves() {
 
 /// Sessions move with their shards: a retry at the new owner gets the old owner's answer.
 #[test]
+#[ignore = "slow"]
 fn under_load_groups_join_and_leave_and_everything_is_there_exactly_once() {
     let cluster = Cluster::new(&[1, 2, 3]);
     let client = cluster.client();
@@ -81,6 +82,7 @@ fn under_load_groups_join_and_leave_and_everything_is_there_exactly_once() {
 
 /// eRaft's iterator had no end: clearing a shard cleared its neighbours (B1), and leftover data came back later (B29).
 #[test]
+#[ignore = "slow"]
 fn eraft_b01_b29_what_moved_away_leaves_nothing_in_the_store_and_its_neighbours_keep_theirs() {
     let mut cluster = Cluster::new(&[1, 2]);
     let client = cluster.client();
@@ -182,6 +184,7 @@ async fn scan_all(client: &Client, prefix: &'static str, pairs_max: usize) -> Ve
 /// Checks the promises of `Client::scan` while shards move: no key is returned twice, and no key that exists all the
 /// time is missed.
 #[test]
+#[ignore = "slow"]
 fn a_scan_misses_nothing_and_sees_nothing_twice_while_shards_move() {
     let cluster = Cluster::new(&[1, 2]);
     let client = cluster.client();

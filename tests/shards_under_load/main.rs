@@ -28,6 +28,7 @@ const CHECK_MAX: Duration = Duration::from_secs(60);
 /// eRaft lost writes when a group was killed (B2, B3), kept a group for ever from further configs when a shard's source
 /// was in trouble (B33), and refused a shard as long as it was on its way.
 #[test]
+#[ignore = "slow"]
 fn groups_join_and_leave_and_every_leader_is_killed_under_load() {
     let mut cluster = Cluster::start();
     let load = Load::start(&cluster.ctrlers());

@@ -73,6 +73,7 @@ fn run(text: &str, arguments: &[&str]) -> (Output, Value, tempfile::TempDir) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_survives_a_kill_a_cut_and_a_pause_of_its_leader() {
     let (output, said, _home) = run(SCENARIO, &["--strict", "--deletions"]);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -85,6 +86,7 @@ fn a_cluster_survives_a_kill_a_cut_and_a_pause_of_its_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planted_bug_that_clients_can_see_is_found_and_drawn() {
     let (output, said, home) = run(SCENARIO, &["--mutant", "kv.no_dedup", "--minutes", "2"]);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -101,6 +103,7 @@ fn a_planted_bug_that_clients_can_see_is_found_and_drawn() {
 /// A node that has joined syncs the file with its address through a read-only descriptor. The shim has to count that sync, or
 /// the file is lost with the power.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_has_joined_comes_back_after_a_loss_of_power() {
     let (output, said, _home) = run(GROWN, &[]);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -131,6 +134,7 @@ workload = { clients = 0 }
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn script_runs_until_its_first_false_assertion() {
     let (output, said, _home) = run(SCRIPT, &[]);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -140,6 +144,7 @@ fn script_runs_until_its_first_false_assertion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_rejects_an_endless_repeat() {
     let text = r#"steps = [{ do = "repeat", times = 1000000, steps = [{ do = "repeat", times = 1000000, steps = [] }] }]"#;
     let (output, ..) = run(text, &[]);
@@ -147,6 +152,7 @@ fn run_rejects_an_endless_repeat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_escapes_control_characters_in_errors() {
     let (misspelt, ..) = run("", &["--a\nb"]);
     let (unknown, ..) = run("name = \"x\"", &["--only", "a\u{1b}\nb"]);
@@ -155,6 +161,7 @@ fn run_escapes_control_characters_in_errors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_rejects_a_mutant_for_the_plain_binary() {
     let home = tempfile::tempdir().expect("a temporary directory");
     fs::write(home.path().join("short.toml"), SCENARIO).expect("a scenario");

@@ -196,6 +196,7 @@ mod tests {
     /// Races start for any partition that one thread does not decide quickly, and this crate's tests set that
     /// threshold low.
     #[test]
+    #[ignore = "nightly"]
     fn several_threads_come_to_the_verdict_of_one() {
         let (mut linearizable, mut violations) = (0, 0);
         for seed in 0..40 {

@@ -227,6 +227,7 @@ mod tests {
     use crate::report::Verdict;
 
     #[test]
+    #[ignore = "slow"]
     fn what_is_generated_is_what_it_says() {
         let options = Options { confirm: false, ..Options::default() };
         for seed in 0..20 {

@@ -16,6 +16,7 @@ const HISTORIES: u64 = 3_000;
 const SHARDS: usize = 3;
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn controller_model_requires_balanced_and_stable_configs() {
     let config = |number: u64, groups: &[u32], shards: [u32; SHARDS]| {
         let groups = groups.iter().copied().collect();
@@ -168,6 +169,7 @@ fn some_controller(history: &History<ControllerOp, ControllerRet>) -> bool {
 
 /// The model permits any even placement, so it is compared with all of them.
 #[test]
+#[ignore = "nightly, optimized"]
 fn controller_model_matches_brute_force() {
     let model = Controller::new(SHARDS);
     let options = Options { confirm: false, ..Options::default() };

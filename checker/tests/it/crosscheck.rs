@@ -75,6 +75,7 @@ fn sample(seed: u64, shape: impl FnOnce(&mut Rng) -> Shape) -> KvHistory {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn checker_matches_brute_force_and_stateright() {
     // Verdict counts as [illegal, legal], for all histories and for those with unknown outcomes.
     let (mut seen, mut seen_unknown) = ([0; 2], [0; 2]);
@@ -100,6 +101,7 @@ fn checker_matches_brute_force_and_stateright() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn reductions_change_no_verdict_of_larger_histories() {
     let mut seen = [0; 2];
     for seed in 0..LARGER_HISTORIES {
@@ -127,6 +129,7 @@ fn reductions_change_no_verdict_of_larger_histories() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn linearize_returns_orders_that_explain_all_results() {
     for seed in 0..SMALL_HISTORIES / 4 {
         let history = sample(seed, Shape::small);

@@ -43,6 +43,7 @@ fn told(history: &KvHistory, jobs: usize) -> (Verdict, String) {
 const MANY_OPERATIONS: usize = 60_000;
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn output_is_identical_with_parallel_partitions() {
     let mut rng = Rng(1);
     let shape = Shape {
@@ -77,6 +78,7 @@ fn output_is_identical_with_parallel_partitions() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn output_is_identical_across_runs_and_thread_counts() {
     let mut violations = 0;
     for seed in 0..6 {
@@ -93,6 +95,7 @@ fn output_is_identical_across_runs_and_thread_counts() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn verdict_only_mode_gives_the_same_verdict() {
     for seed in 0..6 {
         let history = sample(seed);

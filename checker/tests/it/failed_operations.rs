@@ -32,6 +32,7 @@ fn failed(request: &str, value: &str) -> String {
 
 /// A read of a value whose write failed is attributed to that write, and not to an initial value.
 #[test]
+#[ignore = "nightly, optimized"]
 fn reason_names_a_failed_operation_that_took_effect() {
     for (failed, read_request) in [
         (failed(":write", "2"), read_as(":read", "nil", "2")),
@@ -51,6 +52,7 @@ fn reason_names_a_failed_operation_that_took_effect() {
 
 /// No failed operation is named if the value existed earlier or other operations explain it.
 #[test]
+#[ignore = "nightly, optimized"]
 fn reason_omits_an_irrelevant_failed_operation() {
     let stale = [ok(":write", "2"), ok(":write", "3"), failed(":cas", "[1 2]"), read_as(":read", "nil", "2")];
     let covered = [
@@ -98,6 +100,7 @@ fn reason_omits_an_irrelevant_failed_operation() {
 
 /// An operation that was invoked only later explains nothing, and does not hide the one that does.
 #[test]
+#[ignore = "nightly, optimized"]
 fn reason_names_a_failed_write_despite_a_later_equal_write() {
     let reason =
         reason(&read(&[failed(":write", "2"), read_as(":read", "nil", "2"), ok(":write", "2")].concat()));
@@ -120,6 +123,7 @@ fn reason_names_a_failed_write_despite_a_later_equal_write() {
 
 /// The failed operation is named for any line layout, and in the minimized history.
 #[test]
+#[ignore = "nightly, optimized"]
 fn minimized_history_keeps_the_failed_operation() {
     let text = "{:process 1, :type :invoke, :f :read, :value nil}
                 {:process 0, :type :invoke, :f :write, :value 1}

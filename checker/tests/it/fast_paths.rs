@@ -62,31 +62,37 @@ fn compare(name: &str, gets: usize, appends: usize, values: usize, fast_percent_
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn unique_writes() {
     compare("unique writes", 50, 0, 0, 99);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn repeated_writes() {
     compare("repeated writes", 50, 0, 3, 10);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn unique_appends() {
     compare("unique appends", 40, 60, 0, 99);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn repeated_appends() {
     compare("repeated appends", 40, 60, 3, 10);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn writes_and_appends() {
     compare("writes and appends", 40, 30, 0, 80);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn repeated_writes_and_appends() {
     compare("repeated writes and appends", 40, 30, 4, 10);
 }

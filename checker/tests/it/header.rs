@@ -3,6 +3,7 @@
 use eraft_checker::{Format, Options, Report, Source, Value, Verdict, read_history};
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn header_sets_the_initial_value_of_every_key() {
     let text = |header: &str, read: &str| {
         format!(
@@ -33,6 +34,7 @@ fn header_sets_the_initial_value_of_every_key() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn header_sets_the_initial_value_of_a_register() {
     let text = |model: &str, initial: &str| {
         format!(
@@ -72,6 +74,7 @@ fn header_sets_the_initial_value_of_a_register() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn unknown_header_field_is_rejected() {
     let header =
         |more: &str| format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\",{more}}}");

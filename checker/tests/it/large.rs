@@ -50,31 +50,37 @@ const STANDARD: Shape = Shape {
 };
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn standard_simulator_history_is_decided() {
     decide_all("standard", &STANDARD);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn few_keys_and_many_unknown_outcomes() {
     decide_all("unknown", &Shape { keys: 5, unknown: 60, ..STANDARD });
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn many_appends_of_unknown_outcome() {
     decide_all("appends", &Shape { operations: 2_000, keys: 5, unknown: 40, appends: 45, ..STANDARD });
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn many_clients_on_one_key() {
     decide_all("one key", &Shape { operations: 1_000, clients: 10, keys: 1, unknown: 10, ..STANDARD });
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn more_open_operations_than_bits_in_a_word() {
     decide_all("wide", &Shape { operations: 1_000, keys: 1, unknown: 150, appends: 0, ..STANDARD });
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn values_that_repeat_are_decided_too() {
     for seed in 0..SEEDS {
         let shape = Shape { values: 4, appends: 0, keys: 5, unknown: 40, ..STANDARD };

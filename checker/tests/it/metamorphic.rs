@@ -86,6 +86,7 @@ fn last_event(history: &KvHistory) -> usize {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn removing_information_keeps_a_history_linearizable() {
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
@@ -118,6 +119,7 @@ fn removing_information_keeps_a_history_linearizable() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn verdict_unchanged_by_renaming() {
     let mut violations = 0;
     for seed in 0..HISTORIES {
@@ -137,6 +139,7 @@ fn verdict_unchanged_by_renaming() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn violation_persists_after_the_first_impossible_return() {
     let (mut violations, mut exact) = (0, 0);
     for seed in 0..HISTORIES {
@@ -168,6 +171,7 @@ fn violation_persists_after_the_first_impossible_return() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn exhausted_budget_is_undecided_and_names_the_limit() {
     let shape = Shape { operations: 200, clients: 5, keys: 3, values: 0, ..medium(&mut Rng(1)) };
     let history = legal(&mut Rng(1), &shape);

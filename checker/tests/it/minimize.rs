@@ -69,6 +69,7 @@ fn before_answer(history: &KvHistory, report: &Report) -> KvHistory {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn every_core_is_a_violation_by_itself() {
     let (mut contradictions, mut usual, mut prefixes, mut minimized, mut smaller) = (0, 0, 0, 0, 0);
     for seed in 0..HISTORIES {
@@ -113,6 +114,7 @@ fn every_core_is_a_violation_by_itself() {
 /// Minimization preserves linearizability. If only one read's result is wrong, the minimized history must therefore
 /// keep that read.
 #[test]
+#[ignore = "nightly, optimized"]
 fn minimized_history_keeps_the_incorrect_read() {
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
@@ -131,6 +133,7 @@ fn minimized_history_keeps_the_incorrect_read() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn verifier_accepts_only_valid_witnesses() {
     for seed in 0..HISTORIES / 4 {
         let mut rng = Rng(seed);

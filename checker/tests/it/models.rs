@@ -157,6 +157,7 @@ impl SequentialSpec for TestRegister {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn register_model_matches_brute_force() {
     let request = |values: usize, cas: usize| {
         move |rng: &mut Rng, asked: usize| {
@@ -205,6 +206,7 @@ impl SequentialSpec for TestKey {
 
 /// Uses values that are empty or prefixes of each other, and sometimes an initial value.
 #[test]
+#[ignore = "nightly, optimized"]
 fn store_model_matches_brute_force() {
     let text = |rng: &mut Rng| Value::from(["", "a", "b", "ab"][rng.below(4)]);
     for initial in [None, Some(Value::from("a"))] {
@@ -240,6 +242,7 @@ impl SequentialSpec for TestCounter {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn counter_model_matches_brute_force() {
     for (name, amounts) in [
         ("counter", [-1, 0, 1]),
@@ -270,6 +273,7 @@ impl SequentialSpec for TestSet {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn set_model_matches_brute_force() {
     compare("set", &Set, &TestSet::default(), |rng, _| {
         let element = value(rng.below(2));
@@ -300,6 +304,7 @@ impl SequentialSpec for TestWholeSet {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn whole_set_model_matches_brute_force() {
     compare("whole set", &WholeSet, &TestWholeSet::default(), |rng, _| match rng.below(2) {
         0 => WholeSetOp::Add(value(rng.below(4))),
@@ -326,6 +331,7 @@ impl SequentialSpec for TestLists {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn list_append_model_matches_brute_force() {
     for elements in [0, 3] {
         compare("list-append", &ListAppend::new(), &TestLists::default(), |rng, asked| {
@@ -356,6 +362,7 @@ impl SequentialSpec for TestQueue {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn queue_model_matches_brute_force() {
     for elements in [0, 2] {
         compare("queue", &Queue::new(), &TestQueue::default(), |rng, asked| {
@@ -390,6 +397,7 @@ impl SequentialSpec for TestBank {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn bank_model_matches_brute_force() {
     let balances = [3, 1, 0];
     let model = Bank::new((0..).zip(balances).collect());

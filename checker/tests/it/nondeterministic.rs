@@ -32,6 +32,7 @@ impl Choices for Die {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn nondeterministic_die_keeps_its_face_until_next_roll() {
     let verdict = |events: &[(bool, u8)]| {
         let mut builder = HistoryBuilder::new();
@@ -94,6 +95,7 @@ fn random_history(rng: &mut Rng) -> History<ForgetfulOp, u8> {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn nondeterministic_model_matches_brute_force() {
     let mut seen = [0; 2];
     for seed in 0..4_000 {
@@ -135,6 +137,7 @@ impl SequentialSpec for Thermometer {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn stateright_adapter_matches_stateright_tester() {
     let mut seen = [0; 2];
     for seed in 0..2_000 {

@@ -148,6 +148,7 @@ fn told(events: &[(u64, &str, Option<&str>)]) -> (Verdict, Option<usize>) {
 /// While the delete is pending, it can explain the read. The violation is its result, which says that it deleted
 /// nothing.
 #[test]
+#[ignore = "nightly, optimized"]
 fn pending_delete_can_explain_a_read() {
     let events = |read| {
         [
@@ -169,6 +170,7 @@ fn pending_delete_can_explain_a_read() {
 
 /// The initial value is written again after pruning has made another value the starting state.
 #[test]
+#[ignore = "nightly, optimized"]
 fn initial_value_can_be_rewritten_after_pruning() {
     let mut events = vec![(0, "append 1", None), (0, "append", Some(""))];
     events.extend([(0, "append 2", None), (0, "append", Some(""))]);
@@ -179,6 +181,7 @@ fn initial_value_can_be_rewritten_after_pruning() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn violation_is_reported_at_the_first_impossible_return() {
     let mut seen = [0; 2];
     for seed in 0..histories(HISTORIES) {
@@ -210,6 +213,7 @@ fn violation_is_reported_at_the_first_impossible_return() {
 
 /// Uses histories that are long enough to be mostly pruned, with both unique and repeated values.
 #[test]
+#[ignore = "nightly, optimized"]
 fn verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let verdict = |history: &KvHistory| check(&Kv::new(), history, &options).verdict;
@@ -279,6 +283,7 @@ fn as_lists(history: &KvHistory) -> History<ListOp, Option<Vec<Value>>> {
 
 /// An append-only history is pruned after each read, even with pending or timed-out operations.
 #[test]
+#[ignore = "nightly, optimized"]
 fn append_verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let mut seen = [0; 2];
@@ -325,6 +330,7 @@ fn append_verdict_unchanged_by_pruning() {
 
 /// The cost of an incremental check does not grow with the length of the appended value.
 #[test]
+#[ignore = "nightly, optimized"]
 fn append_history_is_checked_in_linear_time() {
     let family =
         Family { operations: 2_000, keys: 1, appends: 95, reads: 5, clients: 10, ..Family::default() };
@@ -351,6 +357,7 @@ fn sets(family: &Family, seed: u64) -> History<WholeSetOp, WholeSetRet> {
 
 /// Elements are added repeatedly, and all but one addition of each are pruned.
 #[test]
+#[ignore = "nightly, optimized"]
 fn set_verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let mut seen = [0; 2];
@@ -392,6 +399,7 @@ fn set_verdict_unchanged_by_pruning() {
 /// The cost of an incremental check grows with the size of a set, but not with the number of repeated or failed
 /// additions.
 #[test]
+#[ignore = "nightly, optimized"]
 fn set_history_is_checked_in_linear_time() {
     let family = Family { operations: 2_000, values: 10, reads: 20, clients: 10, ..Family::default() };
     let history = sets(&family, 7);
@@ -413,6 +421,7 @@ fn set_history_is_checked_in_linear_time() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn cloned_checker_continues_independently() {
     for seed in 0..histories(HISTORIES) / 10 {
         let (history, events) = sample(seed);
@@ -433,6 +442,7 @@ fn cloned_checker_continues_independently() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn long_histories_of_all_kinds_are_decided() {
     let family = Family { operations: 20_000, ..Family::default() };
     let families = [
@@ -466,6 +476,7 @@ fn follow<M: Model>(model: M, history: &History<M::Op, M::Ret>) -> Report {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn operation_pending_beyond_the_event_limit_is_undecided() {
     let options = OnlineOptions { waiting_events_max: 100, probe_every: 10, ..unconfirmed() };
     let mut online = Online::new(Register::plain(), options);
@@ -480,6 +491,7 @@ fn operation_pending_beyond_the_event_limit_is_undecided() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn invalid_event_sequences_are_rejected() {
     let mut online = Online::new(Kv::new(), unconfirmed());
     let get = || KvOp::Get { key: "a".into() };

@@ -149,6 +149,7 @@ fn assert_no_read_is_too_much(name: &str, text: &str, report: &Report) {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn operations_in_a_reason_form_a_violation() {
     for kind in ModelKind::value_variants() {
         let (mut violations, mut proofs) = (0, 0);
@@ -179,6 +180,7 @@ fn operations_in_a_reason_form_a_violation() {
 
 /// An element is dequeued twice before its enqueue returns.
 #[test]
+#[ignore = "nightly, optimized"]
 fn reason_names_the_enqueue_of_an_element_dequeued_twice() {
     let text = r#"{"format":"eraft-history","version":1,"model":"queue"}
 {"process":0,"type":"invoke","f":"enqueue","value":"a"}

@@ -66,6 +66,7 @@ fn columns(page: &str) -> Json {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_escapes_history_content() {
     let page = page(&hostile(), HOSTILE);
     assert!(!page.contains("<img") && !page.contains("<!-- "), "markup from the history");
@@ -80,6 +81,7 @@ fn page_escapes_history_content() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_is_self_contained_and_blocks_external_resources() {
     let page = page(&hostile().replace(&serde_json::to_string(HOSTILE).unwrap(), "\"a\""), "a.jsonl");
     let markup = page.replace(between(&page, "type=\"application/json\">", "</script>"), "");
@@ -104,6 +106,7 @@ fn page_is_self_contained_and_blocks_external_resources() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_marks_the_operations_of_core_and_order() {
     let page = page(&hostile(), "a.jsonl");
     let (data, columns) = (data(&page), columns(&page));
@@ -120,6 +123,7 @@ fn page_marks_the_operations_of_core_and_order() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_identifies_the_violation_in_a_single_line_history() {
     // The same read three times, each on line 1; only the second is stale.
     let text = "[{:process 0, :type :invoke, :f :write, :value 1} {:process 0, :type :ok, :f :write, :value 1} \
@@ -131,6 +135,7 @@ fn page_identifies_the_violation_in_a_single_line_history() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_of_100_000_operations_is_small_and_deterministic() {
     let mut rng = Rng(1);
     let shape = Shape {
@@ -170,6 +175,7 @@ fn page_of_100_000_operations_is_small_and_deterministic() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_renders_empty_and_undecided_histories() {
     let empty = page("{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n", "empty");
     assert!(empty.contains("<h1>Linearizable</h1>") && empty.contains("contains no operations"));
@@ -188,6 +194,7 @@ fn page_renders_empty_and_undecided_histories() {
 
 /// A long idle period around a violation does not hide it on either axis.
 #[test]
+#[ignore = "nightly, optimized"]
 fn violation_is_visible_on_every_axis() {
     let mut lines = vec![r#"{"format":"eraft-history","version":1,"model":"register"}"#.to_owned()];
     let mut add = |asked: &str, answered: &str, time: u64| {
@@ -242,6 +249,7 @@ const press = async (key) => { document.dispatchEvent(new KeyboardEvent('keydown
 </script></body>"#;
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn script_renders_and_responds_to_input() {
     let page = page(&hostile(), HOSTILE);
     let Some(dom) = in_browser(&page, "", "") else { return };
@@ -293,6 +301,7 @@ const READER: &str = r#"<script>
 
 /// Texts are tokenized for compression, and the script must reassemble them exactly.
 #[test]
+#[ignore = "nightly, optimized"]
 fn operation_labels_match_the_model_descriptions() {
     let (mut rng, model) = (Rng(7), Kv::new());
     let values = ["a b", "?", "\"quoted\" \\", " -> ok", "é\n", "", "1", "12", "put \"x\" ?", HOSTILE];

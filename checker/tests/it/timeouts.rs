@@ -95,6 +95,7 @@ fn exchange<O, R: Clone>(seed: u64, history: &mut History<O, R>, shows: impl Fn(
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn bank_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
@@ -125,6 +126,7 @@ fn bank_with_timeouts_matches_brute_force() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn counter_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
@@ -144,6 +146,7 @@ fn counter_with_timeouts_matches_brute_force() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn queue_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
@@ -171,6 +174,7 @@ fn queue_with_timeouts_matches_brute_force() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn store_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# crash-tests.sh TEST [OPTION…]: runs one crash test of docs/testbed/REAL_BUGS.md, and passes the options to `eraft-testbed crash`.
+# crash-tests.sh TEST [OPTION…]: runs one crash test of results/REAL_BUGS.md, and passes the options to `eraft-testbed crash`.
 # The program must be in PATH.
 # shellcheck disable=SC2016 # The simulated shell expands the commands.
 set -eu

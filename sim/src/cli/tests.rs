@@ -132,7 +132,7 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
     for file in [
         "Makefile",
         "deploy/fuzz/Dockerfile",
-        "CONTRIBUTING.md",
+        "docs/internals/EXTENDING_TESTS.md",
         "docs/test/TESTING.md",
         "docs/reference/SCENARIOS.md",
         "docs/operate/ERAFT.md",

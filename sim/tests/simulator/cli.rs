@@ -190,6 +190,7 @@ fn a_planted_bug_is_refused_where_it_cannot_be_seen() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn the_corpus_speaks_json_and_shells_complete() {
     let output = eraft_sim(&["corpus", "run", "-o", "json"]);
     for line in lines(&output) {
@@ -287,6 +288,7 @@ fn scale_shows_that_the_disks_limit_the_throughput() {
 
 /// A coordinator rarely returns to a shard in time if there are many, so most commits needed a fifth entry to be forgotten.
 #[test]
+#[ignore = "slower"]
 fn transaction_needs_no_forget_entry_when_other_clients_use_its_primary() {
     let entries = scale("--groups 4 --loads txn --seconds 1")("entries/op");
     assert!(entries < 4.15, "{entries} log entries per transaction");

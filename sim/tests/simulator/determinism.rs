@@ -53,6 +53,7 @@ fn digests_of_a_process(file: &str, seeds: u64, jobs: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn a_seed_has_one_digest_in_this_process_in_others_and_whatever_the_jobs() {
     for (file, seeds) in SWARMS {
         let digest = |seed| format!("{:016x}", digest_of(file, seed, &RunOptions::default()).digest);
@@ -69,6 +70,7 @@ fn a_seed_has_one_digest_in_this_process_in_others_and_whatever_the_jobs() {
 /// That holds for most plans. In the others several timers end at the same nanosecond: madsim keeps timers in a heap without
 /// a number of their own, so which of them is first depends on the others in the heap, that of the fault among them.
 #[test]
+#[ignore = "slower"]
 fn removing_a_fault_rarely_changes_earlier_events() {
     let directory = tempfile::tempdir().expect("a directory");
     let traced = |request: &RunRequest, until_ms: u64, name: &str| {

@@ -140,6 +140,7 @@ fn a_click_on_a_message_shows_the_state_of_both_nodes() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn the_picture_is_dark_where_people_want_it_dark_and_when_they_ask() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -154,6 +155,7 @@ fn the_picture_is_dark_where_people_want_it_dark_and_when_they_ask() {
 /// Regression: the timeline of a non-linearizable history highlighted another client's operation, because it
 /// matched operations to trace events by their text.
 #[test]
+#[ignore = "slower"]
 fn of_a_history_that_is_not_linearizable_the_operations_that_do_not_fit_are_shown() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -207,6 +209,7 @@ fn timeline_of_a_liveness_violation_opens_where_progress_stopped() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn of_a_shard_that_is_served_too_early_the_config_that_moved_it_is_evidence() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();
@@ -218,6 +221,7 @@ fn of_a_shard_that_is_served_too_early_the_config_that_moved_it_is_evidence() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn of_a_sharded_store_every_node_has_its_state_and_the_shards_are_evidence() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();

@@ -29,6 +29,7 @@ fn options(mutants: Mutants, only: &[&str], bounds: &[(&str, u8)]) -> Options {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn nothing_is_wrong_within_small_bounds_and_every_state_is_counted_once() {
     let states = || {
         let report = examine(Mutants::default(), &[], &[("depth", 6)]);
@@ -103,6 +104,7 @@ fn the_exam_is_that_of_the_catalogue() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn every_planted_bug_that_a_model_can_see_is_found_with_the_steps_that_lead_to_it() {
     for (mutant, model, bounds, oracle) in EXAM {
         let options = options(Mutants::with(mutant), &[model], bounds);

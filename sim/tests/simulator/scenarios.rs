@@ -104,6 +104,7 @@ fn drill_scenario_fails_with_a_mutant_and_names_the_test() {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn swarm_scenario_passes_and_repeats() {
     for source in sources("swarm") {
         if source.scenario.faults.iter().any(|fault| fault.profile.kind.drill_module().is_some()) {

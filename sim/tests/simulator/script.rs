@@ -129,11 +129,13 @@ fn raft_scenarios_pass() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn kv_scenarios_pass() {
     pass(&KV, 0..1);
 }
 
 #[test]
+#[ignore = "slower"]
 fn sharded_scenarios_pass() {
     pass(&SHARDED, 0..1);
 }

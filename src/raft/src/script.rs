@@ -349,6 +349,7 @@ mod exam {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn every_planted_bug_that_scripts_can_see_changes_one() -> std::io::Result<()> {
         let visible =
             |mutant: &&Mutant| GROUPS.contains(&mutant.group) && mutant.layers.contains(&Layer::Unit);

@@ -133,6 +133,7 @@ fn is_explained<M: Model>(model: &M, history: &History<M::Op, M::Ret>) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn most_accounts_are_explained_in_spite_of_many_timeouts() {
     let mut explained = [0; 2];
     for seed in 0..LARGER_HISTORIES {

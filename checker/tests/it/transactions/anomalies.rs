@@ -259,6 +259,7 @@ const CASES: [[&str; 5]; 38] = [
 ];
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn anomaly_is_named_explained_and_forbidden_by_its_models() {
     for [short, anomaly, allowing, forbidding, sentence] in CASES {
         let (history, forbidding) = (read(&edn(short)).unwrap(), forbidding.parse().unwrap());
@@ -279,6 +280,7 @@ fn anomaly_is_named_explained_and_forbidden_by_its_models() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn long_transaction_is_shortened_to_the_cited_operations() {
     let padding: String = (0..20).map(|key| format!("[:r :padding{key} nil] ")).collect();
     for (short, model, operations) in [
@@ -314,6 +316,7 @@ fn long_transaction_is_shortened_to_the_cited_operations() {
 
 /// Each reader of key 1 follows both writers of it, so one reads a stale value. Snapshot isolation allows that.
 #[test]
+#[ignore = "nightly, optimized"]
 fn registers_without_a_serial_order_are_a_violation() {
     let short =
         "[:w 1 1] [:r 2 nil] | [:w 1 2] [:r 3 nil] | [:r 1 1] [:w 3 1] | [:r 1 2] [:w 2 1] | [:r 2 1]";
@@ -331,6 +334,7 @@ fn registers_without_a_serial_order_are_a_violation() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn unknown_and_failed_transactions_cause_no_violation() {
     for short in [
         "0 [:append 1 1] info; 0 [:r 1 []]; 0 [:r 1 [1]]",
@@ -345,6 +349,7 @@ fn unknown_and_failed_transactions_cause_no_violation() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn history_without_dependencies_is_undecided() {
     for short in ["[:append 1 1]; [:append 1 2]", "[:r 1 nil]; [:r 2 nil]", "[:w 1 1] info; [:r 1 nil]"] {
         let report = check(&read(&edn(short)).unwrap(), Consistency::Serializable);
@@ -353,6 +358,7 @@ fn history_without_dependencies_is_undecided() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn step_limit_leaves_only_g_single_undecided() {
     let fork =
         read(&edn("[:append 1 1] | [:append 2 1] | [:r 1 [1]] [:r 2 []] | [:r 1 []] [:r 2 [1]]")).unwrap();
@@ -364,6 +370,7 @@ fn step_limit_leaves_only_g_single_undecided() {
 
 /// Each transaction misses the append of the next, and the last one misses that of the first.
 #[test]
+#[ignore = "nightly, optimized"]
 fn huge_component_takes_linear_steps_and_its_short_cycle_is_found() {
     const COUNT: u64 = 20_000;
     let ring = |shortcut: bool| {
@@ -384,6 +391,7 @@ fn huge_component_takes_linear_steps_and_its_short_cycle_is_found() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn graph_is_linear_if_no_read_sees_any_append() {
     let groups = (0..2_000).map(|value| format!("[:r 1 []] | [:append 1 {value}]")).collect::<Vec<_>>();
     let report = check(&read(&edn(&groups.join(";"))).unwrap(), Consistency::Serializable);
@@ -391,6 +399,7 @@ fn graph_is_linear_if_no_read_sees_any_append() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn consistency_is_parsed_in_usual_spellings() {
     for model in Consistency::ALL {
         assert_eq!(model.name().parse(), Ok(*model));

@@ -19,6 +19,7 @@ fn run(short: &str, args: &[&str]) -> (Output, TempDir) {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn exit_code_and_output_follow_the_model() {
     for (short, args, code, expected) in [
         (SKEW, &[][..], 1, "still satisfies: strong-snapshot-isolation"),
@@ -58,6 +59,7 @@ fn exit_code_and_output_follow_the_model() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn lone_failed_completion_is_undecided() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("history.edn");
@@ -67,6 +69,7 @@ fn lone_failed_completion_is_undecided() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn minimized_history_has_only_the_cycle() {
     let (_, folder) = run(SKEW, &["--minimize", "small.jsonl"]);
     let again =
@@ -78,6 +81,7 @@ fn minimized_history_has_only_the_cycle() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn page_draws_the_cycle_and_keeps_keys_as_text() {
     let (_, folder) = run(SKEW, &["--html", "why.html"]);
     let page = folder.path().join("why.html");

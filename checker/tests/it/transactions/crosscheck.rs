@@ -88,16 +88,19 @@ fn compare(has_lists: bool) {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn lists_agree_with_brute_force() {
     compare(true);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn registers_agree_with_brute_force() {
     compare(false);
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn database_satisfies_its_level_and_not_the_next() {
     for (level, satisfied, violated) in [
         (Level::Serial, Consistency::StrictSerializable, None),

@@ -27,6 +27,7 @@ fn unrelated(has_lists: bool, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn search_finds_a_violation_among_unrelated_transactions() {
     let conflict = "[:r :x nil] [:append :y 1] [:append :z 1] | [:r :y nil] [:append :x 1] [:append :z 2]";
     for (short, model, anomaly, members) in [
@@ -48,6 +49,7 @@ fn search_finds_a_violation_among_unrelated_transactions() {
 
 /// The order of the completions is the search's first guess, so this test takes it away.
 #[test]
+#[ignore = "nightly, optimized"]
 fn search_proves_valid_histories_in_any_order() {
     for seed in 0..histories(1_500) / 25 {
         let rng = &mut Rng(seed);
@@ -69,6 +71,7 @@ fn search_proves_valid_histories_in_any_order() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn search_that_reaches_a_limit_leaves_its_model_unproved() {
     let history = read(&edn(NEEDS_CHOICES)).unwrap();
     let default = Options::default();
@@ -89,6 +92,7 @@ fn search_that_reaches_a_limit_leaves_its_model_unproved() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn explanation_claims_no_strongest_model_while_a_search_is_unfinished() {
     let skew = read(&edn("[:r :x nil] [:w :y 1] | [:r :y nil] [:w :x 1]; [:r :x 1] [:r :y 1]")).unwrap();
     let complete = check(&skew, Serializable);
@@ -102,6 +106,7 @@ fn explanation_claims_no_strongest_model_while_a_search_is_unfinished() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn search_takes_the_smallest_independent_part_first() {
     let mut transactions = run(&mut Rng(1), Level::Serial, false, 300);
     for (process, one) in (0..).zip(&mut transactions) {
@@ -117,6 +122,7 @@ fn search_takes_the_smallest_independent_part_first() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn partly_checked_model_is_proved_only_through_a_stronger_one() {
     let verdict = |short, model: Consistency| check(&read(&edn(short)).unwrap(), model);
     assert!(verdict("[:w 1 1]; [:r 1 1]", Prefix).satisfied.contains(&Prefix));

@@ -36,6 +36,7 @@ fn generated(seed: u64) -> String {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn reader_gives_the_same_history_for_every_spelling() {
     for native in (0..30).map(generated) {
         for text in spellings(&native) {
@@ -46,6 +47,7 @@ fn reader_gives_the_same_history_for_every_spelling() {
 
 /// A tab after the opening brace takes an event from the quick parser to the general one.
 #[test]
+#[ignore = "nightly, optimized"]
 fn quick_and_general_parsers_agree_on_corrupted_input() {
     let mut accepted = 0;
     let samples: Vec<_> = (0..10).map(|seed| spellings(&generated(seed))).collect();
@@ -84,6 +86,7 @@ fn quick_and_general_parsers_agree_on_corrupted_input() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn reader_keeps_keys_and_values_of_different_types_apart() {
     let short = r#"[:append :x 1] [:append "x" "1"] [:append [1 :a] 5000000000N]; [:r :x [1]] [:r "x" ["1"]] [:r [1 :a] [5000000000]]"#;
     let history = read(&edn(short)).unwrap();
@@ -94,6 +97,7 @@ fn reader_keeps_keys_and_values_of_different_types_apart() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn reader_accepts_events_without_invocation_or_process() {
     let stale = "{:type :ok, :value [[:append 1 1] [:r 2 nil]]}\n{:type :ok, :value [[:r 1 []]]}\n";
     let report = check(&read(stale).unwrap(), Consistency::StrictSerializable);
@@ -106,6 +110,7 @@ fn reader_accepts_events_without_invocation_or_process() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn reader_rejects_bad_input_with_its_place_and_cause() {
     let (two, header) = (
         edn("0 [:append 1 1] [:r 1 [1]]"),
@@ -137,6 +142,7 @@ fn reader_rejects_bad_input_with_its_place_and_cause() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn single_operations_keep_their_checker_unless_transactions_are_requested() {
     let registers = "[0 :invoke :write 1]\n[0 :ok :write 1]\n[1 :invoke :write 2]\n[1 :info :write 2]\n[1 :invoke :read nil]\n[1 :ok :read nil]";
     let lists = r#"{"format":"eraft-history","version":1,"model":"list-append"}
@@ -154,6 +160,7 @@ fn single_operations_keep_their_checker_unless_transactions_are_requested() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn initial_value_of_registers_is_no_garbage() {
     let source = Source { model: Some(ModelKind::Register), initial: Some("0".into()), ..Source::default() };
     let read_from_zero = |short| source.read_transactions(&mut edn(short).as_bytes());
@@ -164,6 +171,7 @@ fn initial_value_of_registers_is_no_garbage() {
 }
 
 #[test]
+#[ignore = "nightly, optimized"]
 fn micro_ops_are_arrays_in_json() {
     let json = r#"[["append",1,3],["w",1,3],["r",1,null],["r",1,3],["r",1,[2,3]]]"#;
     let ops: Vec<MicroOp> = serde_json::from_str(json).unwrap();

@@ -6,6 +6,7 @@ use std::process::Command;
 use eraft::mutants::PRODUCTION_CATALOGUE;
 
 #[test]
+#[ignore = "slow"]
 fn production_oracles_detect_each_mutant_in_its_recorded_run() {
     let own = PRODUCTION_CATALOGUE.iter().map(|mutant| (mutant.id, mutant.oracle));
     for (mutant, oracle) in own.chain([("fencing.later_epoch_ignored", "assertion")]) {
@@ -25,6 +26,7 @@ fn production_oracles_detect_each_mutant_in_its_recorded_run() {
 
 /// The leader waited ten seconds for the answer to its offer, although the receiver had restarted and reconnected.
 #[test]
+#[ignore = "slow"]
 fn member_that_loses_power_after_a_snapshot_offer_recovers() {
     let artifact = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions/power_loss_after_snapshot_offer.json");
     let run =
@@ -33,11 +35,13 @@ fn member_that_loses_power_after_a_snapshot_offer_recovers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn storage_scenario_passes_its_first_seed() {
     assert_first_seed_passes("storage");
 }
 
 #[test]
+#[ignore = "slower"]
 fn deletions_scenario_passes_its_first_seed() {
     assert_first_seed_passes("deletions");
 }

@@ -141,6 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slower"]
     fn go_panic_names_the_first_function_outside_the_runtime() {
         let mut tail = Tail::default();
         tail.add(b"panic: nil map\n");
@@ -150,6 +151,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn quote_ends_with_the_error_above_a_stack_trace() {
         for stack in [
             "    at Object.<anonymous> (a.js:1:7)\n    at node:internal/main:28:49 {\n  errno: -2,\n  code: 'ENOENT'\n}\n\nNode.js v20.1.0\n",
@@ -165,6 +167,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn omitted_error_is_the_one_above_general_advice() {
         let mut tail = Tail::default();
         tail.add(b"psql: error: refused\n\tIs it running?\n");

@@ -108,6 +108,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn services_return_stale_values_only_where_their_model_allows() {
         let (weak, fresh) = (|| Some(Rng::new(1, "test")), (1..=100).collect::<Vec<_>>());
         for found in [

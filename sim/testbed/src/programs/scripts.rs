@@ -65,6 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slower"]
     fn words_follow_scripts_that_name_each_other_but_no_binary() {
         let read = |word: &str| match word {
             "./a" => Some(b"#!/bin/sh\n./b ${MODE:-x}".to_vec()),

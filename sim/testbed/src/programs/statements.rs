@@ -212,6 +212,7 @@ mod tests {
     const LINE: &str = r#"{"antithesis_assert":{"message":"é","assert_type":"always","condition":false,"location":{"file":"a.py","begin_line":3}}}"#;
 
     #[test]
+    #[ignore = "slower"]
     fn reader_joins_the_writes_of_each_description() {
         let (text, mut rng) = (format!("\u{feff}{LINE}\r\n\n{LINE}{LINE}\n{LINE}"), Rng::new(1, "cuts"));
         for _ in 0..200 {
@@ -233,6 +234,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn reader_accepts_strings_that_are_not_unicode() {
         for (written, read) in [
             (&b"a\xffb"[..], "a\u{fffd}b"),
@@ -247,6 +249,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn reader_ignores_the_incomplete_line_of_a_killed_writer() {
         let mut reader = Reader::default();
         assert_eq!(
@@ -256,6 +259,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn invalid_line_is_reported_with_its_number_and_a_fix() {
         for (from, to, fix) in [
             ("{", "[", "one per line"),
@@ -275,6 +279,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn false_property_with_random_edits_is_never_read_as_true() {
         let (mut rng, mut accepted) = (Rng::new(1, "edits"), 0);
         for _ in 0..5_000 {

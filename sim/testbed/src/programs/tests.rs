@@ -26,6 +26,7 @@ fn error(from: &str, to: &str) -> String {
 }
 
 #[test]
+#[ignore = "slower"]
 fn invalid_file_is_reported_with_its_line_and_a_fix() {
     assert_eq!(error("", ""), "");
     for (from, to, line, fix) in [
@@ -82,6 +83,7 @@ fn invalid_file_is_reported_with_its_line_and_a_fix() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn file_with_random_edits_is_rejected_or_usable() {
     let (mut rng, mut accepted) = (Rng::new(1, "edits"), 0);
     for _ in 0..2_000 {
@@ -104,6 +106,7 @@ fn file_with_random_edits_is_rejected_or_usable() {
 }
 
 #[test]
+#[ignore = "slower"]
 fn written_file_has_the_same_description_and_no_defaults() {
     let test = test_file::parse(VALID).ok().unwrap();
     let text = test_file::write(&test).unwrap();
@@ -146,6 +149,7 @@ static WORKER: extern "C" fn() = {
 };
 
 #[test]
+#[ignore = "slower"]
 fn description_runs_two_hosts_with_their_own_mounts_environment_and_commands() {
     let test = two_hosts();
     let message = test.execute(&test.case(0), &Attachment::None).unwrap().violation.unwrap().message;

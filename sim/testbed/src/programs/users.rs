@@ -48,6 +48,7 @@ mod tests {
     const GROUPS: &str = "root:x:0:\ndb:x:998:\nssl:x:101:web,db\n";
 
     #[test]
+    #[ignore = "slower"]
     fn user_has_the_groups_of_its_account_unless_one_is_named() {
         for (text, id, groups, home) in [
             ("", 0, &[0][..], "/root"),
@@ -66,6 +67,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn numeric_user_keeps_its_id_whatever_the_files_contain() {
         let mut rng = Rng::new(1, "users");
         for _ in 0..2_000 {

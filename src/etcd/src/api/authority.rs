@@ -198,8 +198,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn filter_renames_only_an_invalid_authority(size in 1..60_usize, noise in vec(any::<u8>(), 0..30)) {
             let connection = |name: u8, value: &[u8]| {

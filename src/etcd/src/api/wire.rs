@@ -296,8 +296,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn requests_decode_however_they_are_split(
             names in vec(r#"[{}"\\a é]{0,6}"#, 0..4), size in 1..20_usize, damage in any::<(prop::sample::Index, u8)>(),

@@ -190,7 +190,7 @@ fn config_file_errors_name_their_line() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
     fn config_file_of_any_text_gives_settings_or_a_line(text in "(a|é|: |\n|  |- |\\[|\\]|\\{|\\}|,|&x |\\*x |'|\\? |~){0,16}") {

@@ -108,7 +108,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
     fn mvcc_keeps_every_revision_from_the_floor_and_nothing_else(operations in vec(operation(), 1..90), start in key(), end in key()) {

@@ -91,7 +91,7 @@ fn a_table_whose_expiry_queue_ends_before_its_start_is_an_error() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
     fn every_number_runs_at_most_once_and_a_retry_gets_the_first_reply(arrivals in arrivals()) {

@@ -286,6 +286,7 @@ impl Followed {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_group_that_left_and_was_forgotten_comes_back_past_the_configs_that_are_dropped() {
     let mut followed = Followed::new(3, 2);
     followed.join(1);

@@ -22,7 +22,7 @@ pub(in crate::replica) fn notice(own: GroupIdentity, by: GroupIdentity) -> Strin
                 members are all learners, run `eraft data recover` on one of them instead of rejoining".to_owned(),
         Fence::RolledBack => "this node is fenced and does not serve: the controllers were restored to a time before this group joined, and a \
             restored group serves one of its shards again. Keep this data directory, which may have the only copy of other shards, and follow \
-            \"Restoring a sharded cluster\" in docs/operate/TROUBLESHOOTING.md".to_owned(),
+            \"Restoring a sharded cluster\" in docs/operate/RECOVERY.md".to_owned(),
         Fence::SecondCluster(by) => format!(
             "this node is fenced and does not serve: it bootstrapped group {own} on an empty data directory, but group {by} has a \
              member with its ID at its address. Stop the node and move the directory aside; it may hold writes that the other group \

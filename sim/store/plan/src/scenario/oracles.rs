@@ -325,7 +325,7 @@ pub const ORACLES: &[Oracle] = &[
     Oracle {
         id: MEMBERSHIP_IDENTITY,
         about: "a group uses only features that all members support, and only a later epoch replaces or fences it",
-        source: "this project's docs/operate/TROUBLESHOOTING.md",
+        source: "this project's docs/operate/RECOVERY.md",
     },
     Oracle {
         id: ADMIN_BACKUP,
@@ -385,7 +385,7 @@ pub const ORACLES: &[Oracle] = &[
     Oracle {
         id: ADMIN_DATA_LOST,
         about: "a shard group with empty disks serves nothing until it is started with --data-lost",
-        source: "this project's docs/operate/TROUBLESHOOTING.md",
+        source: "this project's docs/operate/RECOVERY.md",
     },
     Oracle {
         id: ADMIN_AUTOSCALE,

@@ -58,6 +58,7 @@ fn an_option_more_moves_no_other_draw() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subset_leaves_the_chosen_kinds_as_they_are() {
     let subset = SWARM.replace("[random_faults]", "[random_faults]\nsubset = true");
     let mut seen = std::collections::BTreeSet::new();

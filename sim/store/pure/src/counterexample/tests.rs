@@ -28,6 +28,7 @@ fn found_by_model(name: &str, mutant: MutantId) -> (Counterexample, model::Model
 }
 
 #[test]
+#[ignore = "slow"]
 fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
     let mut recorded_mutants = 0;
     for entry in CATALOGUE.iter().filter(|entry| entry.layers.contains(&Layer::Core)) {
@@ -50,6 +51,7 @@ fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seed_replaces_steps_that_have_a_different_result() {
     let mutants = Mutants::with(MutantId::ElectionVoteTwice);
     let found = core::run(&Options { seeds_max: 100, mutants, ..Options::default() }).violation.unwrap();
@@ -62,6 +64,7 @@ fn seed_replaces_steps_that_have_a_different_result() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn raft_recording_replays_every_input_of_a_passing_seed() {
     for seed in 0..40 {
         let inputs = core::run(&Options { seed, seeds_max: 1, ..Options::default() }).steps;
@@ -74,6 +77,7 @@ fn raft_recording_replays_every_input_of_a_passing_seed() {
 
 /// Shrinking is sound only if correct code passes whichever steps are removed.
 #[test]
+#[ignore = "slow"]
 fn replay_of_any_subsequence_passes_on_correct_code() {
     let (mut dice, correct) = (Dice::new(1), Mutants::default());
     for seed in 0..24 {
@@ -96,6 +100,7 @@ fn replay_of_any_subsequence_passes_on_correct_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shrink_reduces_a_run_to_a_few_steps_with_the_same_fingerprint() {
     for (mutant, steps_max) in [
         (MutantId::ElectionVoteTwice, 20),
@@ -120,6 +125,7 @@ fn shrink_reduces_a_run_to_a_few_steps_with_the_same_fingerprint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shrink_stops_on_request_and_rejects_a_passing_run() {
     let mutants = Mutants::with(MutantId::ElectionVoteTwice);
     let (recorded, violation) = found(MutantId::ElectionVoteTwice, 100).unwrap();
@@ -130,6 +136,7 @@ fn shrink_stops_on_request_and_rejects_a_passing_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn model_counterexample_replays_in_every_kind_of_model() {
     for (name, mutant) in [
         ("sessions.window", MutantId::KvNoDedup),
@@ -157,6 +164,7 @@ fn numbers(value: &mut Value, visit: &mut impl FnMut(&mut Value)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counterexample_with_a_damaged_number_is_rejected_or_replays_without_a_panic() {
     let (mut dice, mut rejected, mut replayed) = (Dice::new(2), 0, 0);
     for mutant in [MutantId::ElectionVoteTwice, MutantId::MembersInOneStep, MutantId::ShardkvSkipConfig] {

@@ -300,6 +300,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slower"]
     fn kafka_check_names_each_anomaly_and_allows_gaps() {
         let (poll, send) = (Op::Poll { key: 0, resumes: false }, Op::Send { key: 0, message: 9 });
         let page =

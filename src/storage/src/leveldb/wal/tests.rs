@@ -94,6 +94,7 @@ fn a_cut_file_is_torn_at_its_last_record() {
 
 /// One flipped bit anywhere: corruption unless it is in the last logical record.
 #[test]
+#[ignore = "slow"]
 fn a_flip_is_found_wherever_it_is() {
     for sizes in [&[20, 30, 40][..], &[BLOCK_BYTES - 50, 300, 40], &[10, 70_000, 80_000]] {
         let (file, starts) = file_of(sizes);

@@ -98,17 +98,20 @@ fn check(count: usize) {
 }
 
 #[test]
+#[ignore = "slower"]
 fn membership_model_holds_for_three_acts() {
     check(3);
 }
 
 #[test]
+#[ignore = "nightly"]
 fn membership_model_holds_for_four_acts() {
     check(4);
 }
 
 #[cfg(feature = "mutants")]
 #[test]
+#[ignore = "slower"]
 fn membership_model_finds_a_copy_that_enters_its_original() {
     let mutants = Mutants::with(eraft_base::mutants::MutantId::CopiesFormerAddressesDialed);
     let found = stateright::HasDiscoveries::AnyFailures;

@@ -100,7 +100,7 @@ pub(super) struct World {
     serial: u64,
     /// Whether a node has admitted one on the other side of a copy of the whole group.
     pub has_crossed: bool,
-    /// Whether the operator has done something that DATA_LOSS.md lists.
+    /// Whether the operator has done something that RECOVERY.md lists.
     pub may_diverge: bool,
     /// The rejections and fences since the last act.
     pub events: BTreeSet<String>,
