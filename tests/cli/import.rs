@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::support::{Server, Single, addresses, eraft, free_ports, run, serve};
+use crate::support::{Server, Single, addresses, eraft, free_ports, run, serve, serve_as};
 
 /// Starts a node that accepts values of up to 100 bytes.
 fn strict_node(directory: &Path) -> Single {
@@ -97,4 +97,22 @@ fn import_escapes_control_characters_in_file_names_and_types() {
     fs::write(&file, r#"{"key":"k","type":"\u001b[31m"}"#).unwrap();
     let said = run(eraft().args(["import", "--dry-run", "--from", "redis"]).arg(file));
     said.failed(2, &["a\\x1b[2J", "\\x1b[31m"]);
+}
+
+/// Regression: the wait for a silent group used up the time for reading the limits, and `import` blamed the controllers.
+#[test]
+#[ignore = "slow"]
+fn import_reads_the_limits_although_a_group_is_silent() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let [ctrlers, first, second] = [0, 1, 2].map(|offset| addresses(port + offset, 1));
+    let _ctrler = Server::start(&mut serve_as("ctrler", 1, &ctrlers, directory.path()));
+    let [_answering, silent] = [("100", &first), ("101", &second)].map(|(gid, address)| {
+        let mut node = serve_as("shard", 1, address, directory.path());
+        Server::start(node.args(["--gid", gid, "--ctrlers", &ctrlers, "--value-bytes-max", "100"])).0
+    });
+    let command = |arguments: &[&str]| run(eraft().args(arguments).args(["--ctrlers", &ctrlers]));
+    assert_eq!(command(&["join", &format!("100={first}"), &format!("101={second}")]).code, Some(0));
+    silent.signal(libc::SIGSTOP);
+    let said = command(&["import", "--dry-run", &input(directory.path(), &[101])]);
+    assert!(said.err.contains("at most 100"), "{said:?}");
 }

@@ -103,7 +103,7 @@ impl NodePipeline {
         (stages, decided(&self.machine, id, decision))
     }
 
-    /// Returns the log entry if the group has room for `command`, and otherwise the reply to request `id`.
+    /// Returns the log entry if the group has the space for `command`, and otherwise the reply to request `id`.
     async fn entry_if_room(
         &self,
         id: u64,
