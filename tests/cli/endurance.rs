@@ -1,7 +1,6 @@
 //! Tests of what a process has to survive: the readers of its log and of its output are gone, and it is told to stop at
 //! any time.
 
-use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
@@ -39,7 +38,7 @@ fn a_node_outlives_the_reader_of_its_log() {
 #[test]
 #[ignore = "slow"]
 fn a_node_outlives_the_disk_of_its_log() {
-    outlives_its_log(Some(OpenOptions::new().write(true).open("/dev/full").unwrap().into()));
+    outlives_its_log(Some(std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap().into()));
 }
 
 /// The reader of the log hangs, so the pipe to it is full after a few hundred lines.

@@ -208,7 +208,7 @@ fn eraft_b25_controllers_that_are_down_cost_a_deadline_and_no_cpu() {
     let _ = child.wait(); // it is gone already
     // SAFETY: wait4 filled it, and zeroes are one too.
     let used = unsafe { used.assume_init() };
-    let ms = |time: libc::timeval| time.tv_sec * 1000 + time.tv_usec / 1000;
+    let ms = |time: libc::timeval| i128::from(time.tv_sec) * 1000 + i128::from(time.tv_usec) / 1000;
     let cpu_ms = ms(used.ru_utime) + ms(used.ru_stime);
     assert!(cpu_ms < 500, "{cpu_ms} ms of CPU in 2 s of waiting");
     let said = run(eraft().args(["status", "--timeout", "300ms", "--ctrlers", &nobody]));

@@ -148,7 +148,7 @@ impl NewestLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leveldb::handle::{Database, Sizes, WriteBatch};
+    use crate::leveldb::handle::{Database, Sizes};
     use crate::leveldb::values::{Compression, Payload};
 
     fn open(directory: &Path) -> SharedCommitter {
@@ -196,7 +196,8 @@ mod tests {
             let _compacting = is_compacting.then(|| compaction.lock().unwrap());
             assert!(matches!(write(&committer), Err(StorageError::Io { .. })));
             assert!(committer.lock().has_failed());
-            let has_recorded_error = values.database.write_unsynced(&mut WriteBatch::new()).is_err();
+            let has_recorded_error =
+                values.database.write_unsynced(&mut crate::leveldb::handle::WriteBatch::new()).is_err();
             assert_eq!(has_recorded_error, !is_compacting);
         }
     }
