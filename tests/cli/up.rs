@@ -37,6 +37,7 @@ fn pids(ready: &Value) -> Vec<u32> {
 }
 
 /// Waits until there is no process `pid`. A zombie counts as gone.
+#[cfg(target_os = "linux")]
 fn wait_until_gone(pid: u32) {
     wait_for("a process is gone", || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
