@@ -3,7 +3,7 @@
 use super::decode_cursor;
 use crate::shardkv::testing::{Mail, Map, World, is_done};
 use crate::shardkv::{NotServed, ShardReply, ShardState, Task, data_of_key};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_messages::kv::{self as kvpb, mutation::Operation};
 use eraft_messages::shardkv::{CopyCursor, CopyPhase, command};
@@ -110,6 +110,12 @@ fn copy_under_writes(mutants: Mutants) -> bool {
 #[test]
 fn live_copy_includes_writes_deletes_and_sessions_and_ignores_stale_chunks() {
     assert!(copy_under_writes(Mutants::default()));
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn live_copy_mutants_are_detected() {
+    use eraft_base::mutants::MutantId;
     for mutant in [
         MutantId::ShardkvLiveWriteLost,
         MutantId::ShardkvLiveDeleteLost,
