@@ -132,6 +132,7 @@ impl Admin {
         let _changing = process.changing.lock().await;
         let current = *lock(&process.tuning);
         let tuning = change(current).ok_or("unknown setting or malformed value")?;
+        self.world.watcher.allow_log_limit(process.id, tuning.log_bytes_max);
         let replica = self.any_replica(process.id).filter(|_| self.is_running(process));
         let result = replica.ok_or("the node is not running")?.set_tuning(tuning).await;
         if result.is_ok() {

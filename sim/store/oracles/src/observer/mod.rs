@@ -294,6 +294,12 @@ impl Watcher {
         }
     }
 
+    /// Notes that an operator is about to set the size limit of the node's log to `bytes`.
+    #[doc(hidden)]
+    pub fn allow_log_limit(&self, node: NodeId, bytes: usize) {
+        self.lock().health.iter_mut().for_each(|health| health.allow_log_limit(node, bytes));
+    }
+
     /// What is known of each node.
     pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
         self.lock().views.clone()

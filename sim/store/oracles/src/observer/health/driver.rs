@@ -4,6 +4,7 @@
 //! for a duration that no run has, so no other oracle would notice.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use eraft_base::types::{Index, NodeId};
@@ -29,9 +30,10 @@ const REPLACEABLE_AFTER: Duration = Duration::from_secs(2);
 type Ruling = Result<(), Statement>;
 
 /// The settings that the rules depend on.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Rules {
-    log_bytes_max: usize,
+    /// The lowest and the highest limit that the node has been given. No event shows when a change takes effect.
+    log_bytes_max: RangeInclusive<usize>,
     overlay_bytes_max: usize,
     /// `None` if the plan can shorten an election timeout.
     election_timeout: Option<Duration>,
@@ -49,6 +51,8 @@ struct Process {
     largest_batch: usize,
     /// The followers to which a snapshot is being sent, and whether the log has outgrown its limit meanwhile.
     snapshots: BTreeMap<NodeId, bool>,
+    /// The size of the log after the previous step.
+    log_bytes: usize,
     /// The step since which the log has been full.
     log_full_since: Option<Duration>,
     /// When a message has last restarted the election timer, unless a fast failover has begun since.
@@ -62,6 +66,8 @@ struct Process {
 #[derive(Debug)]
 pub(super) struct Drivers {
     rules: Rules,
+    /// The rules of the nodes whose settings an operator has changed.
+    tuned: BTreeMap<NodeId, Rules>,
     processes: BTreeMap<NodeId, Process>,
     pub judged: u64,
 }
@@ -75,12 +81,18 @@ impl Drivers {
         let is_tuned = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsSettings);
         let keeps_timeouts = has_true_clocks && !is_tuned && !buggify.contains_key(Point::EarlyElection.id());
         let rules = Rules {
-            log_bytes_max: bytes(cluster.log_bytes_max),
+            log_bytes_max: bytes(cluster.log_bytes_max)..=bytes(cluster.log_bytes_max),
             overlay_bytes_max: bytes(cluster.apply_overlay_bytes_max),
             election_timeout: keeps_timeouts.then(|| Duration::from_millis(cluster.election_timeout_ms)),
             has_true_clocks,
         };
-        Self { rules, processes: BTreeMap::new(), judged: 0 }
+        Self { rules, tuned: BTreeMap::new(), processes: BTreeMap::new(), judged: 0 }
+    }
+
+    /// Notes that `node` may use `bytes` as the size limit of its log from now on.
+    pub(super) fn allow_log_limit(&mut self, node: NodeId, bytes: usize) {
+        let limits = &mut self.tuned.entry(node).or_insert_with(|| self.rules.clone()).log_bytes_max;
+        *limits = bytes.min(*limits.start())..=bytes.max(*limits.end());
     }
 
     /// Notes that `node` has begun a fast failover, in which it campaigns without waiting for its timer.
@@ -91,7 +103,7 @@ impl Drivers {
     pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
         self.judged += 1;
         let process = self.processes.entry(node).or_default();
-        let rules = &self.rules;
+        let rules = self.tuned.get(&node).unwrap_or(&self.rules);
         let ruling = match event {
             Event::Opened { applied, .. } => {
                 // A rebuild opens a new core, but does not end a failover.
@@ -174,7 +186,9 @@ impl Process {
         }
         // A snapshot that this node receives replaces its log too.
         let is_replaced = matches!(input, Input::SnapshotReceived { .. });
-        if is_replaced || raft.log().bytes() > rules.log_bytes_max.saturating_mul(SNAPSHOT_LOG_FACTOR) {
+        // The limit may have been lowered since the previous step, and this step may already have compacted the log.
+        let log_bytes = std::mem::replace(&mut self.log_bytes, raft.log().bytes()).max(raft.log().bytes());
+        if is_replaced || log_bytes > rules.log_bytes_max.start().saturating_mul(SNAPSHOT_LOG_FACTOR) {
             self.snapshots.values_mut().for_each(|has_outgrown| *has_outgrown = true);
         }
         Ok(())
@@ -184,7 +198,7 @@ impl Process {
     fn check_log_room(&mut self, now: Duration, input: &Input, raft: &Raft, rules: &Rules) -> Ruling {
         let has_entries = matches!(input, Input::Message { message, .. }
             if matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty()));
-        let bytes_max = (rules.log_bytes_max.saturating_mul(SNAPSHOT_LOG_FACTOR))
+        let bytes_max = (rules.log_bytes_max.end().saturating_mul(SNAPSHOT_LOG_FACTOR))
             .saturating_add(raft.config().uncommitted_bytes_max);
         if has_entries && self.log_full_since.is_some_and(|since| since < now) {
             return Err(statement!(

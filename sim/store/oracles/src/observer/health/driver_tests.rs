@@ -50,6 +50,27 @@ fn compaction_stops_at_the_durable_state_and_at_an_outgoing_snapshot() {
 }
 
 #[test]
+fn compaction_may_pass_a_snapshot_only_on_the_node_whose_log_limit_was_lowered() {
+    let compact_during_snapshot = |tuned: NodeId| {
+        let (mut node, mut drivers) = (Node::leader(), Drivers::new(&plan("")));
+        let id = node.raft.id();
+        drivers.processes.insert(id, Process { flushed: Index(1), ..Process::default() });
+        let step = |drivers: &mut Drivers, input: &Input, effects: &[Effect], raft: &Raft| {
+            drivers.observe(ms(0), id, &Event::Stepped { input: Some(input), effects, raft })
+        };
+        let send = [Effect::SendSnapshot { to: PEER, term: Term(1) }];
+        step(&mut drivers, &Input::Timeout(Timer::Heartbeat), &send, &node.raft)?;
+        drivers.allow_log_limit(tuned, 0);
+        let compact = Input::Compact { through: Index(1) };
+        node.step(compact.clone());
+        step(&mut drivers, &compact, &[], &node.raft)?;
+        step(&mut drivers, &Input::SnapshotSent { to: PEER, installed: Some(Index(0)) }, &[], &node.raft)
+    };
+    assert!(compact_during_snapshot(NodeId(1)).is_ok());
+    assert!(compact_during_snapshot(PEER).is_err());
+}
+
+#[test]
 fn full_log_accepts_only_the_rest_of_a_batch() {
     let (raft, rules) = (Node::leader().raft, rules());
     let previous = raft.log().last();

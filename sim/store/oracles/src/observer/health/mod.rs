@@ -176,6 +176,10 @@ impl Health {
         self.reserves.iter_mut().for_each(|reserves| reserves.set_low(node, false));
     }
 
+    pub(super) fn allow_log_limit(&mut self, node: NodeId, bytes: usize) {
+        self.drivers.iter_mut().for_each(|drivers| drivers.allow_log_limit(node, bytes));
+    }
+
     pub(super) fn leader_suspected(&mut self, node: NodeId) {
         self.drivers.iter_mut().for_each(|drivers| drivers.leader_suspected(node));
     }
