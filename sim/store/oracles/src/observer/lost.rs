@@ -9,8 +9,7 @@ use bytes::Bytes;
 use eraft_base::types::{ConfigNum, GroupId, Index, Position, ShardId, Term};
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::Config;
-use eraft_proto::shardkv::{Adopt, Command, command::Operation};
+use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
@@ -65,30 +64,6 @@ struct Applied {
     batch: Batch,
     replica_hash: u64,
     is_migration: bool,
-    adoption: Option<Adoption>,
-}
-
-/// A config that a shard group has adopted. Later configs are greater.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Adoption {
-    config: ConfigNum,
-    is_joined: bool,
-}
-
-impl Adoption {
-    fn of(group: GroupId, adopt: &Adopt) -> Self {
-        let config = Config::decode(adopt.config.clone()).unwrap_or_default();
-        let is_joined = config.groups.iter().any(|joined| joined.group == group.0);
-        Self { config: ConfigNum(config.num), is_joined }
-    }
-}
-
-/// Whether the entries after `kept` include the group's join. A survivor without it is like a group with lost disks: it waits for
-/// `--data-lost`, which the operator passes only in `ops.data_lost`.
-fn loses_join(log: &BTreeMap<Index, Applied>, kept: Index) -> bool {
-    let last_kept = log.range(..=kept).filter_map(|(_, entry)| entry.adoption).max();
-    let mut lost = log.range(kept.next()..).filter_map(|(_, entry)| entry.adoption);
-    !last_kept.is_some_and(|it| it.is_joined) && lost.any(|it| it.is_joined)
 }
 
 /// The applied entries of each group.
@@ -115,11 +90,7 @@ impl Logs {
                 operation,
                 None | Some(Operation::Client(_) | Operation::Adopt(_) | Operation::VersionFloor(_))
             );
-            let adoption = match (place, &operation) {
-                (Place::Group(group), Some(Operation::Adopt(adopt))) => Some(Adoption::of(group, adopt)),
-                _ => None,
-            };
-            Applied { term: entry.term, at, batch: batch.clone(), replica_hash, is_migration, adoption }
+            Applied { term: entry.term, at, batch: batch.clone(), replica_hash, is_migration }
         });
     }
 
@@ -184,15 +155,14 @@ impl Watcher {
     }
 
     /// Notes that the group at `place` has lost its entries after `kept`. Returns `None`, and changes nothing, if `kept` is
-    /// not an applied entry, none follows it, or one that follows is the group's join or a step of a migration.
+    /// not an applied entry, none follows it, or one that follows is a step of a migration.
     #[doc(hidden)]
     pub fn entries_are_lost(&self, place: Place, kept: Position) -> Option<Loss> {
         let state = &mut *self.lock();
         let log = state.logs.as_ref()?.0.get(&place)?;
         let since = log.get(&kept.index.next())?.at;
         let is_possible = log.get(&kept.index)?.term == kept.term
-            && log.range(kept.index.next()..).all(|(_, entry)| !entry.is_migration)
-            && !loses_join(log, kept.index);
+            && log.range(kept.index.next()..).all(|(_, entry)| !entry.is_migration);
         is_possible.then(|| state.rewind(place, kept.index, (since, self.time.elapsed()), |_| true))
     }
 
