@@ -8,7 +8,7 @@ bench-list: ## show this list
 bench-basic: setup ## measure throughput, latency and simulator speed; the default
 	@scripts/bench
 
-bench-alarms: ## count the false alarms and the warnings of the testbed on correct programs
+bench-alarms: ## count the correct programs that the testbed passes, and their planted bugs that it finds
 	@scripts/bench-alarms $(ARGS)
 
 bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
