@@ -68,10 +68,12 @@ impl Suite {
         Self { name: xml_safe(name), suite: TestSuite::new(xml_safe(name)) }
     }
 
-    /// Adds the passing runs. `seconds` is the duration of the whole suite.
+    /// Adds the passing runs as one case, if there are any. `seconds` is the duration of the whole suite.
     pub fn add_passed(&mut self, runs: u64, seconds: f64) {
         self.suite.set_time(duration(seconds));
-        self.add(&format!("{runs} seeds pass"), TestCaseStatus::success(), Some(seconds));
+        if runs > 0 {
+            self.add(&format!("{runs} seeds pass"), TestCaseStatus::success(), Some(seconds));
+        }
     }
 
     /// Adds a failed run.

@@ -173,7 +173,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     if arguments.trace {
         records.iter().try_for_each(|record| output::line(out, record))?;
     }
-    print_run(out, &artifact.case.plan, &outcome)?;
+    print_run(out, outcome.redrawn.as_ref().unwrap_or(&artifact.case.plan), &outcome)?;
     if !arguments.in_process
         && let Some(advice) = crash_advice::of_run(test, &artifact.case, &outcome)?
     {

@@ -146,7 +146,9 @@ impl<W: Write> Campaign<'_, W> {
             let mut trial = entry.trial.clone();
             trial.case.plan.continues_on_unknown = arguments.continue_on_unknown;
             let run = if entry.runs_twice { run_twice } else { Test::execute };
-            Some(Ok((entry, run(test, &trial.case, &attachment), trial)))
+            let outcome = run(test, &trial.case, &attachment);
+            outcome.iter().for_each(|outcome| outcome.settle(&mut trial.case));
+            Some(Ok((entry, outcome, trial)))
         };
         let mut done = 0;
         let each = |this: &mut Self, (entry, outcome, trial): (&Entry, Result<Outcome, _>, Trial)| {
@@ -202,6 +204,7 @@ impl<W: Write> Campaign<'_, W> {
             let execute = if twice { run_twice } else { Test::execute };
             let outcome = slow_runs.watch(seed, || execute(test, &case, &attachment));
             let outcome = outcome.inspect_err(|_| proposals.close());
+            outcome.iter().for_each(|outcome| outcome.settle(&mut case));
             Some(outcome.map(|outcome| (position, Trial { seed, origin, case }, outcome)))
         };
         let mut kept = Instant::now();

@@ -17,7 +17,7 @@ use super::warn;
 use crate::description::commands::Stage;
 use crate::description::config::Config;
 use crate::execution::test::Test;
-use crate::plan::{DURATION_MAX, Fault, Plan};
+use crate::plan::{DURATION_MAX, Fault, Overlap, Plan};
 use crate::recording::artifact::Artifact;
 use crate::search::shrink;
 
@@ -177,10 +177,15 @@ fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
         it.invocations_max + u64::from(it.commands.iter().any(|command| command.stage == Stage::Singleton))
     });
     let longest_fault = settings.map_or(DURATION_MAX, |it| it.outage_max.max(config.fault_phase));
+    let forbids_overlap = settings.is_some_and(|it| it.in_flight == Some(false));
     let misfits = [
         (
             random().any(|it| u128::from(it.duration_ms) > longest_fault.as_millis()),
             "an outage beyond `max_outage`",
+        ),
+        (
+            plan.outage().is_some() && plan.overlap != Overlap::Never && forbids_overlap,
+            "workloads during an outage, which `in_flight` forbids",
         ),
         (!config.nodes.admits(plan), "other hosts"),
         (plan.date != settings.and_then(|it| it.date), "another date"),

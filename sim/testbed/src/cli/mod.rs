@@ -14,6 +14,7 @@ mod crash_inputs;
 mod crash_review;
 #[cfg(feature = "programs")]
 mod crash_shell;
+mod excused;
 mod fuzz;
 mod groups;
 mod harness;

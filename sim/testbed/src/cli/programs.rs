@@ -108,6 +108,7 @@ impl Run {
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
         let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
+        outcome.settle(&mut case);
         artifacts::print_run_with(out, &case.plan, &outcome, self.details || outcome.violation.is_some())?;
         let artifact = Artifact::new(&test.config.name, self.seed, &case, &outcome);
         let directory = self.out.unwrap_or_else(paths::artifacts);

@@ -14,6 +14,7 @@ use eraft_testbed_core::verdict::{Verdict, Violation};
 use eraft_testbed_core::{RunResult, output};
 use serde::{Deserialize, Serialize};
 
+use super::excused::Excused;
 use super::groups;
 use super::notices::{self, Notice, Occurrences};
 use super::report::Exhibit;
@@ -76,6 +77,7 @@ pub(super) struct Tally {
     properties: BTreeMap<String, Property>,
     #[serde(rename = "remarks")]
     occurrences: Occurrences,
+    excused: Excused,
     /// The number of runs that have continued from a snapshot.
     from_snapshots: u64,
     /// The programs that have prevented snapshots.
@@ -196,6 +198,7 @@ impl Tally {
             assertions: registry::sites().map(assertion).collect(),
             properties: BTreeMap::new(),
             occurrences: Occurrences::default(),
+            excused: Excused::default(),
             from_snapshots: 0,
             uncopyable: BTreeSet::new(),
             idle_faults: BTreeSet::new(),
@@ -259,6 +262,7 @@ impl Tally {
         for fault in outcome.effective_faults(plan) {
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
+        self.excused.add_run(&outcome.excuses);
         outcome.warnings.iter().for_each(|warning| self.warn(warning.clone(), (1, seed)));
         for (total, run) in self.assertions.iter_mut().zip(&outcome.assertions) {
             total.held += u64::from(run.1 > 0);
@@ -382,6 +386,7 @@ impl Tally {
             *total = total.saturating_add(count);
         }
         self.occurrences.merge(other.occurrences);
+        self.excused.merge(other.excused);
         for (place, theirs) in other.assertions.into_iter().enumerate() {
             // A line can have several assertions, and another build can list them in another order.
             let is_same =
@@ -506,6 +511,7 @@ impl Tally {
             ("runs", format!("{} from seed {}{from_corpus}", self.seeds(), self.first_seed)),
             ("failures", output::counts(&failures)),
         ];
+        facts.extend(self.excused.facts(self.runs, details));
         facts.extend(self.checked.clone().map(|states| ("checked", states)));
         facts.extend(self.incomplete().map(|why| ("incomplete", why.to_owned())));
         facts.extend(self.exhibits.iter().filter_map(|it| {

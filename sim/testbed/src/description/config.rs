@@ -91,8 +91,9 @@ pub(crate) struct ProgramSettings {
     pub invocations_max: u64,
     pub outage_max: Duration,
     /// Whether the test sets `max_outage`, and so promises that its programs do not give up during such an outage.
-    #[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "only programs have outages"))]
     pub must_outlast_outages: bool,
+    /// Whether workloads run during outages, if the test has chosen that.
+    pub in_flight: Option<bool>,
     /// Whether the test sets `recovers_within`.
     #[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "only programs have outages"))]
     pub bounds_recovery: bool,

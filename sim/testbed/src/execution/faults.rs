@@ -92,7 +92,9 @@ impl<'a> Faults<'a> {
     pub fn schedule(&mut self, origin: u64) {
         let (plan, end_ms) = (self.plan, self.plan.fault_phase_ms);
         self.end = origin + end_ms * MS;
-        for (place, fault) in plan.faults.iter().enumerate().filter(|(_, fault)| fault.at_ms < end_ms) {
+        let is_due =
+            |(place, fault): &(usize, &Fault)| fault.at_ms < end_ms && plan.waiting_outage() != Some(*place);
+        for (place, fault) in plan.faults.iter().enumerate().filter(is_due) {
             self.push(origin + fault.at_ms * MS, Step::Start(place));
             if !fault.is_lasting && fault.trigger.is_none() {
                 self.push(self.end.min(origin + (fault.at_ms + fault.duration_ms) * MS), Step::End(place));
@@ -105,6 +107,14 @@ impl<'a> Faults<'a> {
         if let Some(limit) = self.config.checks.convergence {
             self.push(self.end + limit.as_nanos() as u64, Step::CheckConvergence);
         }
+    }
+
+    /// Schedules the outage that has waited for the workloads until `now`, which is `delay` later than planned.
+    #[cfg(feature = "programs")]
+    pub fn schedule_outage(&mut self, place: usize, now: u64, delay: u64) {
+        self.end += delay;
+        self.push(now, Step::Start(place));
+        self.push(self.end.min(now + self.all[place].duration_ms * MS), Step::End(place));
     }
 
     fn push(&mut self, at: u64, step: Step) {

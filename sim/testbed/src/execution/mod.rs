@@ -7,5 +7,4 @@ mod prepared_cache;
 pub(crate) mod request;
 pub(crate) mod script;
 pub(crate) mod test;
-mod unknown_outcomes;
 pub(crate) mod workers;

@@ -46,13 +46,15 @@ pub(super) fn add(settings: &ProgramSettings, plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// Makes a plan run the first workload command once, and crash its host after one of its `points` file operations.
+/// One more seed waits for a further operation. Either the command then finishes, or it shows that `points` is too small.
 pub(super) fn crash(config: &Config, settings: &ProgramSettings, plan: &mut Plan, points: u64, seed: u64) {
     let Some(&(_, first)) = settings.workloads().first() else { return };
     let node = plan.with_role(&first.role)[0];
     // The fault waits for its trigger before the command starts.
     plan.invocations = vec![Invocation { id: 1, at_us: 1_000, node, workload: 0 }];
     plan.fault_phase_ms = config.fault_phase.as_millis() as u64;
-    let fault = config.fault_kinds().first().zip(seed.checked_rem(points)).map(|(kind, skipped)| Fault {
+    let skipped = (points > 0).then(|| seed % points.saturating_add(1));
+    let fault = config.fault_kinds().first().zip(skipped).map(|(kind, skipped)| Fault {
         trigger: Some(Trigger { event: Event::any_disk_operation(), skipped, hits_source: true }),
         ..Fault::new(*kind, 0, CRASH_MS, vec![node])
     });

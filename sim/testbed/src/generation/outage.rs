@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::aim::{self, Aim};
 use super::{start_up, swarm};
-use crate::description::config::Config;
-use crate::plan::{DURATION_MAX, Fault, FaultKind, Plan};
+use crate::description::commands::Stage;
+use crate::description::config::{Config, ProgramSettings};
+use crate::plan::{DURATION_MAX, Fault, FaultKind, Invocation, Overlap, Plan};
 use crate::rng::Rng;
 
 pub(crate) const USUAL_TIMEOUT_SECONDS: [u64; 3] = [10, 60, 600];
@@ -88,4 +89,42 @@ pub(crate) fn add(config: &Config, plan: &mut Plan, outage: Outage, rng: &mut Rn
     );
     plan.faults.push(outage);
     plan.faults.sort_by_key(|fault| fault.at_ms);
+    match overlap(config, settings, plan) {
+        Overlap::Never => move_after_workloads(config, plan),
+        overlap => plan.overlap = overlap,
+    }
+}
+
+/// Keeps the workloads in flight wherever the test can check their unknown outcomes.
+fn overlap(config: &Config, settings: &ProgramSettings, plan: &Plan) -> Overlap {
+    let has = |stage| settings.commands.iter().any(|it| it.stage == stage);
+    // An `eventually_` command follows drivers that were killed, so the final commands of its test expect unknown outcomes.
+    let has_final_check = (has(Stage::Check) || has(Stage::Finally)) && !has(Stage::Eventually);
+    // The same holds if ordinary faults can kill each workload.
+    let has_kills = config.fault_kinds().iter().any(|it| matches!(it, FaultKind::Kill | FaultKind::Crash));
+    let can_be_killed = |it: &Invocation| has_kills && !config.nodes.is_exempt(plan, it.node);
+    let is_safe =
+        settings.must_outlast_outages || !has_final_check || plan.invocations.iter().all(can_be_killed);
+    match settings.in_flight {
+        Some(true) => Overlap::Always,
+        Some(false) => Overlap::Never,
+        None if is_safe => Overlap::Always,
+        None => Overlap::UnlessGivingUp,
+    }
+}
+
+/// Moves the outage of `plan` to the end of its fault phase, where it waits for the workloads.
+pub(crate) fn move_after_workloads(config: &Config, plan: &mut Plan) {
+    let Some(outage) = plan.outage().cloned() else { return };
+    // The scripted faults keep their times.
+    let is_scripted = |fault: &Fault| config.scripted_faults.contains(fault);
+    let (scripted, random) = std::mem::take(&mut plan.faults).into_iter().partition(is_scripted);
+    plan.faults = random;
+    plan.faults.retain(|fault| !fault.is_outage);
+    plan.cut_interval(outage.at_ms, outage.duration_ms);
+    let at_ms = plan.fault_phase_ms;
+    plan.fault_phase_ms += outage.duration_ms;
+    plan.faults.push(Fault { at_ms, ..outage });
+    plan.faults.extend::<Vec<Fault>>(scripted);
+    plan.overlap = Overlap::Never;
 }

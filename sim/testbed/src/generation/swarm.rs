@@ -7,7 +7,7 @@ use super::switches::{self, Delays};
 use super::{invocations, outage, start_up, writes};
 use crate::description::config::Config;
 use crate::description::workload::Generate;
-use crate::plan::{Action, Fault, FaultKind, NodeId, Operation, Plan};
+use crate::plan::{Action, Fault, FaultKind, NodeId, Operation, Overlap, Plan};
 use crate::rng::Rng;
 
 const FAULTS_MAX: u64 = 16;
@@ -63,6 +63,8 @@ pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays:
         refines_root: programs.is_some(),
         refines_programs: programs.is_some(),
         refines_restarts: programs.is_some_and(|it| it.crash_points.is_none()),
+        narrows_excuses: programs.is_some(),
+        overlap: Overlap::Always,
         date: programs.and_then(|it| it.date),
         crash: None,
         members,

@@ -96,9 +96,12 @@ impl<W: Workload> Client<W> {
         let operations = lock(&both.0.clients).schedule(both.0.number);
         for (id, start) in operations {
             sleep_until(origin + Duration::from_nanos(start)).await;
-            let delay =
-                Some(lock(&both.0.clients)).filter(|it| it.is_final(id)).map_or(0, |it| it.final_delay);
-            if delay > 0 {
+            let current_delay =
+                || Some(lock(&both.0.clients)).filter(|it| it.is_final(id)).map_or(0, |it| it.final_delay);
+            // The delay keeps growing while an outage waits for the workloads.
+            let mut delay = 0;
+            while delay < current_delay() {
+                delay = current_delay();
                 sleep_until(origin + Duration::from_nanos(start + delay)).await;
             }
             spawn(id);

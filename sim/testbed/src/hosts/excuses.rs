@@ -10,7 +10,7 @@ use super::processes;
 use super::shared::Shared;
 use super::warnings::is_crash;
 use crate::recording::observer::Observer;
-use crate::warnings::Id;
+use crate::warnings::{Excuse, Id};
 
 const SIGTERM: i32 = 15;
 
@@ -19,34 +19,14 @@ pub(crate) fn is_terminated(status: ExitStatus) -> bool {
     status.signal() == Some(SIGTERM) || status.code() == Some(128 + SIGTERM)
 }
 
-#[derive(Clone, Copy, PartialEq)]
-#[cfg_attr(not(feature = "programs"), allow(dead_code, reason = "most rules apply only to programs"))]
-pub(crate) enum Excuse {
-    /// The host has got an injected disk error since it started.
-    DiskError,
-    /// The host has got `SIGTERM`.
-    Shutdown,
-    /// The table of a main program has `restart = true`, or the program has started while a service that it depends on was down.
-    Restart,
-    /// A program or a workload reports that `process.kill` has killed its child, as a shell does.
-    ChildKilled,
-    /// The command of a crash test fails after a disk error. The test's check decides the verdict.
-    Checked,
-    /// A `ready` command is repeated until it succeeds.
-    NotReady,
-    /// A workload outlasts `command_timeout` in a run that ends with a template's `eventually_` command.
-    Eventually,
-}
-
-impl Excuse {
-    fn reason(self) -> &'static str {
-        match self {
-            Self::DiskError | Self::Checked => "after an injected disk error",
-            Self::Shutdown => "during its shutdown",
-            Self::Restart | Self::ChildKilled => "and was restarted",
-            Self::NotReady => "and was repeated",
-            Self::Eventually => "and was killed for the `eventually_` command",
-        }
+/// Ends the sentence about an exit that `excuse` permits.
+fn reason(excuse: Excuse) -> &'static str {
+    match excuse {
+        Excuse::DiskError | Excuse::Checked => "after an injected disk error",
+        Excuse::Shutdown => "during its shutdown",
+        Excuse::NotReady => "and was repeated",
+        Excuse::Eventually => "and was killed for the `eventually_` command",
+        _ => "and was restarted",
     }
 }
 
@@ -71,10 +51,14 @@ impl Shared {
         match excuse {
             // `check_exit` has warned of a crash during a shutdown.
             _ if status.success() || (self.is_terminating(host) && (obeys_sigterm || is_crash(status))) => {}
-            _ if is_crash(status) => {
-                self.warn(observer, host, Id::ExcusedCrash, &format!("{text} {}", excuse.reason()))
-            }
-            Excuse::NotReady | Excuse::ChildKilled | Excuse::Checked => {}
+            _ if is_crash(status) => self.warn_of_excuse(
+                observer,
+                host,
+                Id::ExcusedCrash,
+                excuse,
+                &format!("{text} {}", reason(excuse)),
+            ),
+            Excuse::NotReady | Excuse::ChildKilled | Excuse::Checked => observer.excuse(excuse),
             _ => self.excuse(observer, host, &text, excuse),
         }
     }
@@ -86,6 +70,12 @@ impl Shared {
             Excuse::Eventually => Id::LateWorkload,
             _ => Id::ExcusedExit,
         };
-        self.warn(observer, host, id, &format!("excused: {failure} {}", excuse.reason()));
+        self.warn_of_excuse(observer, host, id, excuse, &format!("excused: {failure} {}", reason(excuse)));
+    }
+
+    /// Counts a use of `excuse`, unless the test denies its warning, which fails the run.
+    pub fn warn_of_excuse(&self, observer: &mut Observer, host: Host, id: Id, excuse: Excuse, text: &str) {
+        self.warn(observer, host, id, text);
+        observer.excuse(excuse);
     }
 }

@@ -21,14 +21,16 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+pub(crate) use crate::warnings::Excuse;
 pub use client::{Call, Client, Rejected};
 #[cfg(feature = "programs")]
 pub(crate) use driver::Start;
 pub(crate) use driver::{Driver, Supervisor, describe_exit};
-pub(crate) use excuses::Excuse;
 #[cfg(feature = "programs")]
 pub(crate) use excuses::is_terminated;
 pub use node::Node;
+#[cfg(feature = "programs")]
+pub(crate) use phases::Sessions;
 #[cfg(feature = "programs")]
 pub(crate) use runtime::spawn_thread;
 pub(crate) use shared::{STATICS_HINT, Shared};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_os::kernel;
 use tokio::sync::mpsc;
 
-use super::{Client, Driver, Main, Supervisor};
+use super::{Client, Driver, Excuse, Main, Supervisor};
 use crate::description::workload::Workload;
 use crate::execution::faults::{Faults, Step};
 use crate::execution::script::{self, Body, World};
@@ -95,18 +95,31 @@ impl<S: Supervisor> Driver<'_, S> {
 
     /// Runs the fault phase, the calm phase and the final operations. The plan's times count from now.
     pub fn run_plan<W: Workload>(&mut self, sessions: &mut Sessions<W>) -> Result<(), String> {
+        let origin = self.start_plan(sessions);
+        self.complete_plan(sessions, origin)
+    }
+
+    /// Schedules the plan, and returns the time from which it counts.
+    pub fn start_plan<W: Workload>(&mut self, sessions: &mut Sessions<W>) -> u64 {
         sessions.requests.clear();
-        let (config, plan, origin) = (self.config, self.plan, kernel::now());
+        let plan = self.plan;
+        let origin = kernel::now();
         self.shared.observe(|observer| observer.begin_plan(plan));
         lock(&sessions.clients).begin_plan(plan, origin);
         self.faults.schedule(origin);
         self.switch_from(origin);
+        origin
+    }
+
+    /// Runs the rest of a started plan, whose phases count from `origin`.
+    pub fn complete_plan<W: Workload>(&mut self, sessions: &Sessions<W>, origin: u64) -> Result<(), String> {
+        let Self { config, plan, .. } = *self;
         let delay = if plan.has_backoff() {
             self.await_retransmissions(origin + plan.fault_phase_ms * MS)?
         } else {
             0
         };
-        lock(&sessions.clients).final_delay = delay;
+        lock(&sessions.clients).final_delay += delay;
         let mut end = origin + clients::calm_end(config, plan) + delay;
         let limit = end
             + (2 * self.shared.nodes.len() as u64 + 10) * (config.timeout.as_nanos() as u64 + SLICE)
@@ -142,6 +155,7 @@ impl<S: Supervisor> Driver<'_, S> {
             let text =
                 format!("{cause} backed off, so the calm phase begins {} ms after the faults", delay / MS);
             self.shared.observe(|observer| {
+                observer.excuse(Excuse::Backoff);
                 observer.outcome.notes.push(Entry { at_us: faults_end / 1_000 + 1, ..observer.entry(text) })
             });
         }

@@ -14,7 +14,7 @@ use crate::recording::behavior::Activity;
 use crate::recording::observer::Observer;
 use crate::recording::outcome::Taken;
 use crate::recording::output;
-use crate::warnings::Id;
+use crate::warnings::{Excuse, Id};
 
 /// The stream of output for system calls, whose lines must not join an incomplete one of the program.
 const CALLS: i32 = 3;
@@ -61,7 +61,10 @@ impl Shared {
                 output::write(&self.lane(host), now, CALLS, format!("{line}\n").as_bytes())
             }
             Event::Absent(ref call) => observer.warn(Id::AbsentFeature.with(call)),
-            Event::Unknown(ref call) => observer.warn(Id::UnknownCall.with(call)),
+            Event::Unknown(ref call) => {
+                observer.warn(Id::UnknownCall.with(call));
+                observer.excuse(Excuse::UnknownCall);
+            }
             Event::DiskFull(host) => {
                 self.warn(observer, host, Id::DiskFull, "the disk is full; raise `disk_size`")
             }

@@ -33,19 +33,21 @@ impl Shared {
         let name = started_as.as_ref().filter(|_| self.plan.refines_programs).unwrap_or(name);
         let (has_crashed, how) = (is_crash(*status), processes::describe(*status));
         let has_error = status.code().is_some_and(|code| code != 0);
-        let (id, text) = match (origin, self.excuse_of(host)) {
+        let (id, excuse, text) = match (origin, self.excuse_of(host)) {
             (_, Some(Excuse::Shutdown)) if has_crashed => {
-                (Id::ShutdownCrash, format!("{name} {how} during its shutdown"))
+                (Id::ShutdownCrash, Excuse::Shutdown, format!("{name} {how} during its shutdown"))
             }
             (Origin::Daemon, Some(excuse)) if has_error => {
                 return self.excuse_exit(observer, host, &format!("the daemon {name}"), *status, excuse);
             }
             (Origin::Daemon, _) if has_crashed || has_error => {
-                (Id::DaemonExit, format!("the daemon {name} {how}"))
+                (Id::DaemonExit, Excuse::DaemonExit, format!("the daemon {name} {how}"))
             }
-            (Origin::Child, _) if has_crashed => (Id::ChildCrash, format!("the child process {name} {how}")),
+            (Origin::Child, _) if has_crashed => {
+                (Id::ChildCrash, Excuse::ChildCrash, format!("the child process {name} {how}"))
+            }
             _ => return,
         };
-        self.warn(observer, host, id, &text);
+        self.warn_of_excuse(observer, host, id, excuse, &text);
     }
 }

@@ -125,11 +125,39 @@ pub(crate) struct Plan {
     /// during an outage. Plans from release 0.1.6 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_restarts: bool,
+    /// Whether a command is excused only by a disk error or a killed child during its own run, and may give up during an outage
+    /// only after it has waited. Plans from release 0.1.7 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub narrows_excuses: bool,
+    #[serde(default, skip_serializing_if = "Overlap::is_always")]
+    pub overlap: Overlap,
     /// The wall clock at the start of the run, in seconds since 1970, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash: Option<crash::Crash>,
+}
+
+/// Whether workloads run during the plan's outage.
+///
+/// A workload that gives up may have been executed without its acknowledgement. A check that counts on every workload having
+/// succeeded would report that as lost or duplicated data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Overlap {
+    /// They do, and the checks decide, also after a workload has given up.
+    #[default]
+    Always,
+    /// They do. If one gives up, the checks do not start, and the plan is drawn again with [`Self::Never`].
+    UnlessGivingUp,
+    /// The outage is the last fault, and waits until all workloads have ended.
+    Never,
+}
+
+impl Overlap {
+    fn is_always(&self) -> bool {
+        *self == Self::Always
+    }
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -260,6 +288,24 @@ impl Plan {
 
     pub fn outage(&self) -> Option<&Fault> {
         self.faults.iter().find(|fault| fault.is_outage)
+    }
+
+    /// The position of the outage, if it waits until the workloads have ended.
+    pub fn waiting_outage(&self) -> Option<usize> {
+        self.faults.iter().position(|fault| fault.is_outage && self.overlap == Overlap::Never)
+    }
+
+    /// Cuts `length_ms` out of the fault phase. All that was planned for that interval happens at its start.
+    pub fn cut_interval(&mut self, start_ms: u64, length_ms: u64) {
+        let moved = |ms: u64| ms - ms.saturating_sub(start_ms).min(length_ms);
+        for fault in &mut self.faults {
+            let end_ms = moved(fault.at_ms + fault.duration_ms);
+            fault.at_ms = moved(fault.at_ms);
+            fault.duration_ms = end_ms - fault.at_ms;
+        }
+        self.starts_us().for_each(|at_us| *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000);
+        self.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
+        self.fault_phase_ms = moved(self.fault_phase_ms);
     }
 
     /// Whether the calm phase may begin later than the faults end.

@@ -61,7 +61,7 @@ pub(super) fn run<W: Workload>(
     driver.supervisor.begin_plan(job.config, driver.plan);
     match &driver.plan.crash {
         Some(crash) => driver.run_crash(crash)?,
-        None => driver.run_plan(&mut sessions)?,
+        None => driver.run_plan_with_outage(&mut sessions)?,
     }
     driver.run_checks()?;
     if driver.plan.refines_programs && !driver.shared.has_failed() {
@@ -207,7 +207,10 @@ impl<'a> Driver<'a, Programs<'a>> {
         let (mut checks, plan) = (Vec::new(), self.plan);
         self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel, plan))?;
         // Only now have all workloads ended.
-        checks.splice(..0, self.supervisor.runner.iter_mut().flat_map(Runner::take_given_up));
+        if self.defers_checks() {
+            checks.clear();
+        }
+        checks.splice(..0, self.supervisor.runner.iter().flat_map(|runner| runner.workloads_to_repeat(plan)));
         if !checks.is_empty() {
             self.await_servers()?;
         }
@@ -232,7 +235,7 @@ impl<'a> Driver<'a, Programs<'a>> {
         outcome.behavior.calls = calls_in(0..u64::MAX) - start_up_calls;
         outcome.behavior.calls_per_outage_second = self.plan.outage().map(|outage| {
             // The partial seconds at both ends have the commands that are aimed at them, and the restarts.
-            let first = (outcome.origin_ms + outage.at_ms) / 1_000 + 1;
+            let first = (outcome.origin_ms + outcome.outage_wait_ms + outage.at_ms) / 1_000 + 1;
             let seconds = (outage.duration_ms / 1_000).saturating_sub(1).max(1);
             let after = first + seconds + 2;
             let in_backoff = calls_in(after..after + self.config.backoff_ms(outage) / 1_000);
@@ -252,6 +255,7 @@ impl<'a> Driver<'a, Programs<'a>> {
             self.shared.record_data(observer, host, "mapped", || self.kernel.hash_stores(host));
         }
         self.add_hints(observer);
+        self.add_unknown_outcome_hint(observer);
         if observer.has_failed() || observer.wants_output {
             let holds = observer.outcome.switches.iter_mut().rev().filter(|it| it.place.is_some());
             let texts = self.kernel.describe_holds(SWITCHES_MAX).into_iter().rev();

@@ -11,7 +11,7 @@ use crate::description::programs::containers::Condition;
 use crate::hosts::Driver;
 use crate::recording::outcome::Outcome;
 use crate::recording::property::Claim;
-use crate::warnings::rules::{HostFacts, Injection, RunFacts};
+use crate::warnings::rules::{CrashPoint, HostFacts, Injection, RunFacts};
 
 impl Driver<'_, Programs<'_>> {
     pub(super) fn facts(&self, outcome: &Outcome) -> RunFacts {
@@ -39,7 +39,20 @@ impl Driver<'_, Programs<'_>> {
             printed: if is_baseline { run.printed() } else { Vec::new() },
             hosts: (0..self.shared.nodes.len()).map(|host| run.host_facts(host)).collect(),
             injections: injections.collect(),
+            crash_point: self.crash_point(outcome),
         }
+    }
+
+    /// The command `crash` counts the operations itself, so its plans have none.
+    fn crash_point(&self, outcome: &Outcome) -> Option<CrashPoint> {
+        let points = self.config.kind.programs()?.crash_points?;
+        let trigger = self.plan.faults.first()?.trigger.as_ref()?;
+        self.plan.crash.is_none().then_some(CrashPoint {
+            points,
+            skipped: trigger.skipped,
+            has_struck: outcome.hits.contains_key(&0),
+            operations: outcome.disk_operations.0,
+        })
     }
 
     /// Whether a command, a client or a property looks at the programs' results.

@@ -31,6 +31,8 @@ pub(super) struct Inbox {
     pub unchecked_restart: Option<u64>,
     /// Set once the checks have passed, and the run only waits for programs that are being restarted.
     pub restarts_awaited_since: Option<u64>,
+    /// The time of the last injected disk error on each host.
+    pub disk_errors: BTreeMap<Host, u64>,
     pub periods: Periods,
     /// The time until which a program has asked for no faults.
     pub quiet_until: Option<u64>,

@@ -9,7 +9,7 @@ pub(super) const START_TIME: u64 = 10_000 * MS;
 /// The longest pause between two attempts, as in Docker.
 pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
 /// A command that has run for this long has waited for something.
-const WAIT_MIN: u64 = 1_000 * MS;
+pub(super) const WAIT_MIN: u64 = 1_000 * MS;
 
 /// The times are in nanoseconds. All are zero until the plan begins, and in older plans.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,12 +27,19 @@ impl Periods {
             return Self::default();
         };
         let is_unasked = plan.outage().is_some() && !settings.must_outlast_outages;
+        let usual_end_ms =
+            plan.waiting_outage().map_or(config.longest_phase_ms(), |it| plan.faults[it].at_ms);
         Self {
-            outage_from: is_unasked.then(|| origin + config.longest_phase_ms() * MS),
+            outage_from: is_unasked.then(|| origin + usual_end_ms * MS),
             outage_end: plan.outage().map_or(0, |it| origin + (it.at_ms + it.duration_ms) * MS),
             calm_from: origin + plan.fault_phase_ms * MS,
             calm_length: config.calm_phase().as_nanos() as u64,
         }
+    }
+
+    /// Notes that the outage waits for the workloads. Until it begins, it excuses nothing.
+    pub fn await_outage(&mut self) {
+        self.outage_from = None;
     }
 
     /// Delays the calm phase, because TCP or the programs have backed off.

@@ -124,7 +124,7 @@ impl Launch {
             // `docker compose up` would be run again for a service whose dependency has stopped just as it started.
             let was_early = fails_at_restart && has_missed_service && run.awaits_all_again(host);
             let is_expected = has_policy || was_early;
-            let is_child_killed = run.passes_on_kill(host, status);
+            let is_child_killed = run.passes_on_kill(host, started_at, status);
             let has_given_up = !(is_expected || is_child_killed || run.shared.excuse_of(host).is_some())
                 && run.may_have_given_up(kernel::now(), status);
             let restarts = is_expected || is_child_killed || has_given_up;
@@ -178,7 +178,9 @@ impl Launch {
             "{program} {how} during a long outage, and stays down unless something restarts it{}",
             run.quote_last_attempt(host)
         );
-        run.shared.observe(|observer| run.shared.warn(observer, host, Id::StaysDown, &text));
+        run.shared.observe(|observer| {
+            run.shared.warn_of_excuse(observer, host, Id::StaysDown, Excuse::StaysDown, &text)
+        });
     }
 
     /// Returns the shortest time until the next start.

@@ -14,7 +14,7 @@ use crate::hosts::Driver;
 use crate::lock::lock;
 use crate::plan::MS;
 use crate::recording::observer::Observer;
-use crate::warnings::Id;
+use crate::warnings::{Excuse, Id};
 
 /// A restart loop has at least this many failures in a row.
 pub(super) const LOOP_FAILURES: usize = 3;
@@ -120,6 +120,7 @@ impl Driver<'_, Programs<'_>> {
                 && (it.was_terminated || it.long_runs >= LOOP_FAILURES)
                 && it.is_loop_since(began)
         };
+        let mut has_recycled = false;
         loop {
             let now = kernel::now();
             let mut failing = lock(&run.failed_starts).clone();
@@ -132,7 +133,11 @@ impl Driver<'_, Programs<'_>> {
                 );
                 self.shared.observe(|observer| self.shared.warn(observer, *host, Id::PeriodicExit, &text));
             }
+            let failing_count = failing.len();
             failing.retain(|host, it| !is_recycled(*host, it));
+            if failing.len() < failing_count && !std::mem::replace(&mut has_recycled, true) {
+                self.shared.observe(|observer| observer.excuse(Excuse::Recycled));
+            }
             let is_loop = |it: &FailedStarts| it.last_start >= deadline && it.is_loop_since(began);
             if let Some((host, it)) = failing.iter().find(|(_, it)| is_loop(it)) {
                 let text = format!(

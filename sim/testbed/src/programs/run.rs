@@ -51,8 +51,8 @@ pub(super) struct Run {
     /// The end of all that the programs and commands of each host have printed.
     pub outputs: Mutex<BTreeMap<Host, Tail>>,
     pub failed_starts: Mutex<BTreeMap<Host, FailedStarts>>,
-    /// The hosts on which `process.kill` has struck since their start.
-    pub killed_children: Mutex<BTreeSet<Host>>,
+    /// The last time at which `process.kill` has struck on each host since its start.
+    pub killed_children: Mutex<BTreeMap<Host, u64>>,
     /// Whether a host has sent data to another one.
     pub has_traffic: AtomicBool,
     /// The hosts whose main program has failed right after a restart by a fault.
@@ -188,7 +188,10 @@ impl Run {
                 self.has_tls.fetch_or(data.starts_with(&TLS_HANDSHAKE), Ordering::Relaxed);
             }
             // The fault explains the next exit, so that one does not continue a restart loop.
-            Event::DiskError(host, _) => _ = lock(&self.failed_starts).remove(&host),
+            Event::DiskError(host, _) => {
+                lock(&self.failed_starts).remove(&host);
+                lock(&self.inbox).disk_errors.insert(host, observer.now);
+            }
             Event::Exhausted(host, ref name) => {
                 let (lane, limit) = (self.shared.lane(host), self.installation.test.memory_limit() >> 20);
                 let text = format!(
@@ -201,11 +204,22 @@ impl Run {
         lock(&self.watch).as_mut().is_some_and(|watch| watch.trace(event))
     }
 
-    /// Whether a program only passes on that `process.kill` has ended its child, as a shell does.
-    pub fn passes_on_kill(&self, host: Host, status: ExitStatus) -> bool {
+    /// Whether a program that `began` at some time only passes on that `process.kill` has ended its child, as a shell does.
+    pub fn passes_on_kill(&self, host: Host, began: u64, status: ExitStatus) -> bool {
         const SIGKILL: i32 = 9;
         (status.signal() == Some(SIGKILL) || status.code() == Some(128 + SIGKILL))
-            && lock(&self.killed_children).contains(&host)
+            && self.has_struck_since(lock(&self.killed_children).get(&host), began)
+    }
+
+    /// Whether an injected disk error can have reached a command that `began` at some time, itself or through its host's server.
+    pub fn has_met_disk_error(&self, host: Host, began: u64) -> bool {
+        let has_server =
+            self.table(host).is_some_and(|it| it.main.is_some()) || kernel::listen_count(host) > 0;
+        has_server || self.has_struck_since(lock(&self.inbox).disk_errors.get(&host), began)
+    }
+
+    fn has_struck_since(&self, last_strike: Option<&u64>, began: u64) -> bool {
+        last_strike.is_some_and(|at| *at >= began || !self.shared.plan.narrows_excuses)
     }
 
     /// Finds labels in the output of a program, and keeps its last line.

@@ -24,6 +24,8 @@ use eraft_testbed_os::kernel::{self, Host, Kernel};
 
 /// The range of the pause between two attempts, which grows with the time since the first.
 const RETRY_DELAY: (u64, u64) = (20 * MS, 1_000 * MS);
+const TOO_QUICK_TO_GIVE_UP: &str = "a long outage does not excuse this, because the command has not waited for anything; \
+     if it may fail then, handle the error, or set `in_flight = false`";
 const PREPARED_BYTES_MAX: usize = 1 << 30;
 
 enum Step {
@@ -81,6 +83,8 @@ pub(super) struct Runner<'a> {
     is_interrupted: bool,
     /// The workloads that have failed during a long outage, each as its host and command.
     given_up: BTreeSet<(Host, usize)>,
+    /// The same for all workloads that have started.
+    invoked: BTreeSet<(Host, usize)>,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
     is_eventual: bool,
 }
@@ -102,6 +106,7 @@ impl<'a> Runner<'a> {
             faults_end: 0,
             is_interrupted: false,
             given_up: BTreeSet::new(),
+            invoked: BTreeSet::new(),
             is_eventual: false,
         }
     }
@@ -177,7 +182,9 @@ impl<'a> Runner<'a> {
     /// Forgets the commands of a host that has been stopped.
     pub fn stop(&mut self, host: Host) {
         (self.queues[host], self.is_up[host]) = (Queue::default(), false);
-        self.abandon(|running| running.host == host, "is interrupted");
+        for _ in self.abandon(|running| running.host == host, "is interrupted") {
+            self.shared.observe(|observer| observer.excuse(Excuse::Interrupted));
+        }
     }
 
     fn abandon(&mut self, is_wanted: impl Fn(&Running) -> bool, how: &str) -> Vec<(u32, Running)> {
@@ -248,21 +255,40 @@ impl<'a> Runner<'a> {
     /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the drivers, unless the plan awaits them.
     pub fn end_workloads(&mut self, kernel: &mut Kernel, plan: &Plan) -> Vec<(Host, usize)> {
         let (seed, commands) = (plan.settings_seed, &self.settings.commands);
-        let finally = self.steps(Stage::Finally).into_iter().filter(|_| !self.is_interrupted);
-        let chosen = self.choose(finally.chain(self.steps(Stage::Eventually)).collect(), seed, "last");
+        let mut finally = self.steps(Stage::Finally);
+        if self.is_interrupted && !finally.is_empty() {
+            finally.clear();
+            self.shared.observe(|observer| observer.excuse(Excuse::FinallySkipped));
+        }
+        let chosen =
+            self.choose(finally.into_iter().chain(self.steps(Stage::Eventually)).collect(), seed, "last");
         self.is_eventual = chosen.is_some_and(|(_, command)| commands[command].stage == Stage::Eventually);
         if self.is_eventual && !plan.awaits_drivers {
             self.pending.clear();
-            self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver());
+            for _ in
+                self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver())
+            {
+                self.shared.observe(|observer| observer.excuse(Excuse::Interrupted));
+            }
         }
         self.health_checks().into_iter().chain(self.steps(Stage::Check)).chain(chosen).collect()
     }
 
-    /// Takes the workloads that have given up during an outage, and that must now show that the programs have recovered.
-    pub fn take_given_up(&mut self) -> Vec<(Host, usize)> {
+    pub fn has_given_up(&self) -> bool {
+        !self.given_up.is_empty()
+    }
+
+    /// The workloads that must show that the programs have recovered: those that have given up, or all if the outage has followed them.
+    pub fn workloads_to_repeat(&self, plan: &Plan) -> Vec<(Host, usize)> {
+        let workloads = if plan.waiting_outage().is_some() { &self.invoked } else { &self.given_up };
         let can_repeat =
             |(_, command): &(Host, usize)| self.settings.commands[*command].stage != Stage::Singleton;
-        std::mem::take(&mut self.given_up).into_iter().filter(can_repeat).collect()
+        workloads.iter().copied().filter(can_repeat).collect()
+    }
+
+    /// Whether an invocation of the plan is running or has not started.
+    pub fn has_workloads(&self) -> bool {
+        !self.pending.is_empty() || self.running.values().any(|it| it.queue.is_none())
     }
 
     fn health_checks(&self) -> Vec<(Host, usize)> {
@@ -356,6 +382,7 @@ impl<'a> Runner<'a> {
             };
             if self.is_ready(host) && !self.running.values().any(excludes) {
                 self.pending.remove(place);
+                self.invoked.insert((host, command));
                 self.start(
                     kernel,
                     label,
@@ -457,7 +484,10 @@ impl<'a> Runner<'a> {
                     self.shared.observe(|observer| observer.warn(Id::SetupIncomplete.with(text)));
                     self.pop(queue);
                 }
-                Some(&Step::Run(host, command)) if self.is_needless(host, command) => _ = self.pop(queue),
+                Some(&Step::Run(host, command)) if self.is_needless(host, command) => {
+                    self.shared.observe(|observer| observer.excuse(Excuse::CompletedJob));
+                    self.pop(queue);
+                }
                 Some(Step::Run(host, _)) if *host != queue && !self.is_ready(*host) => break,
                 Some(&Step::Run(host, command)) => {
                     let since = *self.queues[queue].since.get_or_insert(now);
@@ -528,33 +558,24 @@ impl<'a> Runner<'a> {
         let status = result.as_ref().ok().copied();
         let how = result.map_or_else(|error| format!("could not start: {error}"), processes::describe);
         self.draw_end(label, &how);
-        // No fault excuses the commands before and after the faults.
-        let excuse = self.shared.excuse_of(running.host).filter(|_| running.queue != Some(self.is_up.len()));
-        let is_killed =
-            running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(running.host, it));
-        let excuse = if command.stage == Stage::Ready { Some(Excuse::NotReady) } else { excuse };
-        let is_checked = excuse == Some(Excuse::DiskError) && self.settings.crash_points.is_some();
-        let excuse = is_checked.then_some(Excuse::Checked).or(excuse);
-        let excuse = is_killed.then_some(Excuse::ChildKilled).or(excuse);
-        if let Some((excuse, status)) = excuse.zip(status) {
-            let who = format!("`{}`", command.name);
-            self.shared
-                .observe(|observer| self.shared.excuse_exit(observer, running.host, &who, status, excuse));
+        let name = &command.name;
+        let excuse = self.excuse_of(&running, status);
+        match excuse.zip(status) {
+            Some((Excuse::GaveUp, _)) => {
+                self.run.warn_of_command_giving_up(
+                    running.host,
+                    running.since,
+                    &format!("`{name}` {how}"),
+                    &tail,
+                );
+                self.given_up.extend(running.queue.is_none().then_some((running.host, running.command)));
+            }
+            Some((excuse, status)) => self.shared.observe(|observer| {
+                self.shared.excuse_exit(observer, running.host, &format!("`{name}`"), status, excuse)
+            }),
+            None => {}
         }
-        let has_given_up = excuse.is_none()
-            && running.queue != Some(self.is_up.len())
-            && status.is_some_and(|it| self.run.may_have_given_up(running.since, it));
-        if has_given_up {
-            let id = lock(&self.run.inbox).periods.warning_about(running.since, now);
-            let when = if id == Id::GaveUp { "during" } else { "during or soon after" };
-            let text = format!("`{}` {how} {when} a long outage{tail}", command.name);
-            self.shared.observe(|observer| {
-                observer.outcome.given_up.extend(running.invocation);
-                self.shared.warn(observer, running.host, id, &text)
-            });
-            self.given_up.extend(running.queue.is_none().then_some((running.host, running.command)));
-        }
-        let is_excused = excuse.is_some() || has_given_up;
+        let is_excused = excuse.is_some();
         match running.queue {
             _ if is_success => {
                 self.record(command, |property| property.evaluate(true));
@@ -575,11 +596,50 @@ impl<'a> Runner<'a> {
                 }
             }
             None if is_excused => self.is_interrupted = true,
+            Some(_) if command.stage.is_workload() && !self.has_given_up() => {
+                self.fail(&running, "", &format!("{how} after an outage{tail}"))
+            }
             Some(_) if command.stage.is_workload() => {
                 self.fail(&running, "", &format!("has failed during an outage, and {how} after it too{tail}"))
             }
+            _ if self.fails_during_outage(&running, status) => {
+                self.fail(&running, "", &format!("{how}{tail}; {TOO_QUICK_TO_GIVE_UP}"))
+            }
             _ => self.fail(&running, "", &format!("{how}{tail}")),
         }
+    }
+
+    /// The rule that would permit a failure of a command. `status` is missing if the command could not start.
+    fn excuse_of(&self, running: &Running, status: Option<ExitStatus>) -> Option<Excuse> {
+        let Running { host, since, .. } = *running;
+        if self.settings.commands[running.command].stage == Stage::Ready {
+            return Some(Excuse::NotReady);
+        }
+        if self.is_outside_faults(running) {
+            return None;
+        }
+        if running.queue.is_none() && status.is_some_and(|it| self.run.passes_on_kill(host, since, it)) {
+            return Some(Excuse::ChildKilled);
+        }
+        match self.shared.excuse_of(host) {
+            Some(Excuse::DiskError) if self.settings.crash_points.is_some() => Some(Excuse::Checked),
+            Some(Excuse::DiskError) if self.run.has_met_disk_error(host, since) => Some(Excuse::DiskError),
+            Some(Excuse::Shutdown) => Some(Excuse::Shutdown),
+            _ if self.fails_during_outage(running, status) && self.run.may_have_waited(since) => {
+                Some(Excuse::GaveUp)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a command is one of those before and after the faults, which no fault excuses.
+    fn is_outside_faults(&self, running: &Running) -> bool {
+        running.queue == Some(self.is_up.len())
+    }
+
+    fn fails_during_outage(&self, running: &Running, status: Option<ExitStatus>) -> bool {
+        !self.is_outside_faults(running)
+            && status.is_some_and(|it| self.run.may_have_given_up(running.since, it))
     }
 
     /// `command_timeout` is the same for all services, so it can be longer than Docker's limit for one of them.

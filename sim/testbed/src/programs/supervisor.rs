@@ -49,8 +49,14 @@ impl<'a> Programs<'a> {
 
     pub fn begin_plan(&mut self, config: &Config, plan: &Plan) {
         let origin = kernel::now();
-        lock(&self.run.inbox).periods = Periods::new(config, plan, origin);
         self.runner.iter_mut().for_each(|runner| runner.begin_plan(plan, origin));
+        self.set_origin(config, plan, origin);
+    }
+
+    /// Lets the periods of the plan count from `origin`.
+    pub fn set_origin(&mut self, config: &Config, plan: &Plan, origin: u64) {
+        lock(&self.run.inbox).periods = Periods::new(config, plan, origin);
+        self.renewals.clear();
         // The limit is meant for the fault phase that the test has chosen, so an outage must not use it up.
         let is_long = |fault: &&Fault| {
             fault.is_outage
@@ -116,7 +122,7 @@ impl Supervisor for Programs<'_> {
     fn kill_child(&mut self, kernel: &mut Kernel, host: Host) -> Option<String> {
         kernel
             .kill_child(host, FIRST_LABEL + INVOCATIONS_MAX as u32)
-            .inspect(|_| _ = lock(&self.run.killed_children).insert(host))
+            .inspect(|_| _ = lock(&self.run.killed_children).insert(host, kernel::now()))
     }
 
     fn postpone(&mut self, delay: u64) {

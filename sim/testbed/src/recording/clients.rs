@@ -10,7 +10,7 @@ use crate::description::config::Config;
 use crate::description::workload::{Event, Findings, History, Workload};
 use crate::plan::{MS, NodeId, Operation, Plan, RequestId};
 use crate::recording::observer::Observer;
-use crate::warnings::Id;
+use crate::warnings::{Excuse, Id};
 
 /// A client with retries tries each node this many times.
 const ROUNDS: usize = 2;
@@ -128,6 +128,13 @@ impl<W: Workload> Clients<W> {
         self.faults_end = origin + plan.fault_phase_ms * MS;
     }
 
+    /// Notes that the fault phase and the final operations are `delay` later than planned so far.
+    #[cfg(feature = "programs")]
+    pub fn postpone(&mut self, delay: u64) {
+        self.faults_end += delay;
+        self.final_delay += delay;
+    }
+
     /// Adds an operation of a script, which the first client sends to `node`. Its ID does not depend on the plan.
     pub fn add(&mut self, node: NodeId, op: W::Op) -> RequestId {
         let id = SCRIPTED_IDS + self.calls.range(SCRIPTED_IDS..).count() as u64;
@@ -242,6 +249,9 @@ impl<W: Workload> Clients<W> {
     /// Checks the history unless the run has already failed, and reports the operations to the observer.
     pub fn finish(&mut self, observer: &mut Observer) {
         self.history.wants_intervals = observer.drawing.is_some();
+        // The checker accepts such an operation with and without its effect.
+        let unknown = self.calls.values().filter(|call| call.began.is_some() && call.ended.is_none());
+        unknown.for_each(|_| observer.excuse(Excuse::NoResult));
         let has_passed = observer.outcome.violation.is_none();
         let checked = (has_passed || self.history.wants_intervals).then(|| W::check(&self.history)).flatten();
         if let Some(checked) = &checked {
@@ -306,6 +316,7 @@ impl<W: Workload> Clients<W> {
                     if !report.unproved.is_empty() {
                         let text = "no anomaly was found, but the isolation level is not proved";
                         observer.warn(Id::Unproved.with(text));
+                        observer.excuse(Excuse::Unproved);
                     }
                     return;
                 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_testbed_core::comparison::Recorded;
 use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
 use eraft_testbed_core::verdict::{Verdict, Violation};
-use eraft_testbed_core::{RunResult, campaign};
+use eraft_testbed_core::{Case, RunResult, campaign};
 use eraft_testbed_os::stored::Place;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use super::crash::CrashReport;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
-use crate::warnings::{Levels, Warning};
+use crate::warnings::{Excuse, Levels, Warning};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -33,10 +33,15 @@ pub(crate) struct Outcome {
     pub behavior: Behavior,
     /// In a failed run, the time that an outage had lasted, if it exceeds the test's `fault_phase`.
     pub outage_ms: Option<u64>,
+    /// The time for which the outage has waited for the workloads, and by which the fault phase has ended later than planned.
+    pub outage_wait_ms: u64,
     /// The invocation whose command has failed the run, if one has.
     pub failed_invocation: Option<u32>,
-    /// The invocations that have given up during a long outage.
-    pub given_up: Vec<u32>,
+    /// How often the run has used each excuse.
+    pub excuses: BTreeMap<Excuse, u64>,
+    /// The plan that has run in place of the requested one. See [`Overlap::UnlessGivingUp`](crate::plan::Overlap).
+    #[serde(skip)]
+    pub redrawn: Option<Plan>,
     /// The settings that nodes asked for.
     pub settings: BTreeMap<String, Setting>,
     /// The numbers of operations that started and that succeeded.
@@ -162,6 +167,13 @@ impl Outcome {
         let hit = self.hits.get(&place)?;
         let ended = hit.ended.unwrap_or((self.sim_seconds * 1e6).round() as u64);
         Some(ended.saturating_sub(hit.began) / 1_000)
+    }
+
+    /// Makes `case`, which was executed for this outcome, the case that has run.
+    pub fn settle(&self, case: &mut Case<Plan>) {
+        if let Some(plan) = &self.redrawn {
+            case.plan = plan.clone();
+        }
     }
 
     pub fn is_cut_short(&self) -> bool {

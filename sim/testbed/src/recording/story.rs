@@ -79,7 +79,8 @@ pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         settings.collect::<String>()
     )];
     let (origin, mut events) = (outcome.origin_ms * 1_000, Vec::new());
-    let (end, faults_end) = ((outcome.sim_seconds * 1e6) as u64, origin + plan.fault_phase_ms * 1_000);
+    let (end, faults_end) =
+        ((outcome.sim_seconds * 1e6) as u64, origin + (plan.fault_phase_ms + outcome.outage_wait_ms) * 1_000);
     // These go before or after all other entries of their time.
     let first = |(at_us, text)| Entry { at_us, order: 0, text };
     let last = |(at_us, text)| Entry { at_us, order: u64::MAX, text };

@@ -86,19 +86,8 @@ fn shorter_outage(plan: &Plan, lengths_ms: impl IntoIterator<Item = u64>) -> Vec
     lengths_ms.into_iter().filter(|length_ms| *length_ms < duration_ms).map(shortened).collect()
 }
 
-/// Cuts `length_ms` out of the fault phase. All that was planned for that interval happens at its start.
 fn without_interval(plan: &Plan, start_ms: u64, length_ms: u64) -> Plan {
-    let moved = |ms: u64| ms - ms.saturating_sub(start_ms).min(length_ms);
-    with(plan, |plan| {
-        for fault in &mut plan.faults {
-            let end_ms = moved(fault.at_ms + fault.duration_ms);
-            fault.at_ms = moved(fault.at_ms);
-            fault.duration_ms = end_ms - fault.at_ms;
-        }
-        plan.starts_us().for_each(|at_us| *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000);
-        plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
-        plan.fault_phase_ms = moved(plan.fault_phase_ms);
-    })
+    with(plan, |plan| plan.cut_interval(start_ms, length_ms))
 }
 
 /// A fault that was tied to a switch keeps its time and its nodes.

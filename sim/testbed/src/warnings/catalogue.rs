@@ -64,6 +64,8 @@ catalogue! {
         "No operation of one kind has succeeded in the whole campaign. `replay` shows the errors of the clients.";
     IdleInjection = "idle-injection", Warn, EveryRun, Strict,
         "A scripted fault has never taken full effect. Change its hosts or its time.";
+    UntestedOperations = "untested-operations", Warn, Run, Strict,
+        "The workload of a test with `crash_points` has file operations after which no seed crashes. Raise `crash_points` or `fault_phase`.";
     Unproved = "unproved", Warn, Run, Lenient,
         "The checker has neither found an anomaly in the transactions nor proved their model. `list-append` is easier to prove.";
     TooManyProperties = "too-many-properties", Warn, Run, Lenient,
@@ -76,9 +78,9 @@ catalogue! {
     GaveUp = "gave-up", Note, Run, Lenient,
         "A command has waited in vain during a long outage, and has failed. If it must outlast such outages, set `max_outage`.";
     OutageError = "outage-error", Warn, Run, Lenient,
-        "A command has failed without waiting during a long outage, or soon after it. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
+        "A command has failed soon after a long outage, or without waiting while a program was down. If its output shows a wrong result and not an unavailable service, set `max_outage`.";
     UnknownOutcome = "unknown-outcome", Warn, Run, Lenient,
-        "A check has failed after a workload gave up, and passes without that workload. Let it accept writes that were not acknowledged.";
+        "A workload has given up during a long outage, so the run was drawn again without requests in flight. If the checks accept writes that were not acknowledged, set `in_flight = true`; otherwise set it to `false`.";
     StaysDown = "stays-down", Warn, Run, Lenient,
         "A program without a restart policy has exited during a long outage. Let it keep trying, or give it `restart`.";
     ChildCrash = "child-crash", Warn, Run, Strict,

@@ -4,6 +4,7 @@
 //! recorded facts, like those in [`rules`]. The [`Levels`] of a test decide whether a warning is hidden, shown or a failure.
 
 mod catalogue;
+mod excuses;
 #[cfg(feature = "programs")]
 pub(crate) mod rules;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 pub(crate) use catalogue::{Id, Scope, Strictness};
+pub(crate) use excuses::Excuse;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

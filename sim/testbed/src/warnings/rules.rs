@@ -20,6 +20,18 @@ pub(crate) struct RunFacts {
     pub printed: Vec<String>,
     pub hosts: Vec<HostFacts>,
     pub injections: Vec<Injection>,
+    pub crash_point: Option<CrashPoint>,
+}
+
+/// The crash that a seed has drawn in a test with `crash_points`.
+pub(crate) struct CrashPoint {
+    /// The value of that key.
+    pub points: u64,
+    /// The number of file operations that pass before the one that is followed by the crash.
+    pub skipped: u64,
+    pub has_struck: bool,
+    /// The number of file operations before the checks.
+    pub operations: u64,
 }
 
 #[derive(Default)]
@@ -50,6 +62,7 @@ pub(crate) fn of_run(run: &RunFacts) -> Vec<Warning> {
         Vec::from_iter([no_traffic(run), nothing_to_check(run), piped_output(run)].into_iter().flatten());
     // A failure may have ended the run before the fault.
     warnings.extend(run.injections.iter().filter(|_| !run.has_failed).filter_map(idle_injection));
+    warnings.extend(run.crash_point.iter().filter_map(untested_operations));
     warnings.extend(run.hosts.iter().filter_map(background_server));
     warnings.extend(run.hosts.iter().flat_map(no_health_check));
     warnings.extend(run.printed.iter().filter_map(|line| shell_error(line)));
@@ -91,6 +104,21 @@ fn idle_injection(Injection { kind, hosts, at_ms, is_idle, is_cut_short }: &Inje
         _ => return None,
     };
     Some(Id::IdleInjection.with(format!("the scripted {} on {hosts} at {at_ms} ms {problem}", kind.id())))
+}
+
+fn untested_operations(crash: &CrashPoint) -> Option<Warning> {
+    let text = if crash.has_struck && crash.skipped >= crash.points {
+        format!(
+            "the workload has more than {} file operations, and no seed reaches the later ones; raise `crash_points`",
+            crash.points
+        )
+    } else if !crash.has_struck && crash.operations > crash.skipped {
+        "the workload has file operations after the fault phase, where no seed crashes; raise `fault_phase`"
+            .to_owned()
+    } else {
+        return None;
+    };
+    Some(Id::UntestedOperations.with(text))
 }
 
 fn background_server(host: &HostFacts) -> Option<Warning> {
@@ -145,6 +173,15 @@ mod tests {
         ] {
             assert_eq!(ids(&run), []);
         }
+    }
+
+    #[test]
+    fn untested_operations_needs_an_operation_that_no_seed_reaches() {
+        let warns = |(skipped, has_struck, operations)| {
+            untested_operations(&CrashPoint { points: 3, skipped, has_struck, operations }).is_some()
+        };
+        assert_eq!([(2, true, 3), (3, false, 3), (2, false, 1)].map(warns), [false; 3]);
+        assert_eq!([(3, true, 4), (2, false, 3)].map(warns), [true; 2]);
     }
 
     #[test]

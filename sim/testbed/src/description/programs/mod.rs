@@ -60,6 +60,7 @@ pub(crate) struct ProgramTest {
     pub warm_up: Option<Time>,
     pub fault_phase: Option<Time>,
     pub max_outage: Option<Time<0>>,
+    pub in_flight: Option<bool>,
     pub calm_phase: Option<Time>,
     pub recovers_within: Option<Time>,
     pub timeout: Option<Time>,

@@ -22,7 +22,7 @@ use super::triggers::Triggers;
 use crate::description::config::Config;
 use crate::plan::events::Class;
 use crate::plan::{Fault, FaultKind, MS, NodeId, Plan};
-use crate::warnings::{Id, Level, Scope, Warning};
+use crate::warnings::{Excuse, Id, Level, Scope, Warning};
 
 /// The lane of events that belong to no node.
 pub(crate) const WORLD: NodeId = 0;
@@ -203,6 +203,13 @@ impl Observer {
         *count += usize::from(self.outcome.warnings.insert(id.with(text)));
     }
 
+    /// Counts a use of `excuse`. Nothing is excused once the run has failed.
+    pub fn excuse(&mut self, excuse: Excuse) {
+        if !self.has_failed() {
+            *self.outcome.excuses.entry(excuse).or_default() += 1;
+        }
+    }
+
     /// Adds an event to the digest and the timeline.
     pub fn event(&mut self, node: NodeId, kind: &str, text: fmt::Arguments<'_>) {
         let mut buffer = std::mem::take(&mut self.text);
@@ -329,7 +336,10 @@ impl Observer {
             ended: None,
         };
         self.outcome.hits.insert(place, hit);
-        self.unavailable.extend(nodes.iter().filter(|_| fault.is_lasting));
+        if fault.is_lasting {
+            self.unavailable.extend(nodes);
+            self.excuse(Excuse::MinorityDown);
+        }
         if let Some(drawing) = &mut self.drawing {
             drawing.fault(self.now, place, fault.kind, nodes, text);
         }
