@@ -118,6 +118,17 @@ mod tests {
     }
 
     #[test]
+    fn junit_has_no_passing_case_if_every_seed_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("junit.xml");
+        let failed = [1, 2].map(|seed| run(seed, Some(Violation::new("raft.vote_once", "n1 voted twice"))));
+        junit(&path, &failed, &Summary::default(), &[]).unwrap();
+        let text = std::fs::read_to_string(path).unwrap();
+        assert!(text.contains(r#"tests="2" skipped="0" errors="0" failures="2" time="1.000""#), "{text}");
+        assert!(!text.contains("seeds pass"), "{text}");
+    }
+
+    #[test]
     fn an_annotation_is_one_line() {
         let mut out = Vec::new();
         let found = Violation::new("raft.vote_once", "100% of n1\nvoted");
