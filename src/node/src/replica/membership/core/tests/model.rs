@@ -8,6 +8,8 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::GroupId;
 
 const CROSSING: &str = "no message crosses between a copy and its original";
+const BOOTSTRAP: &str = "a second group is bootstrapped only as the manual lists";
+const DIVERGENCE: &str = "histories diverge only as the manual lists";
 
 struct Acts {
     count: usize,
@@ -70,9 +72,8 @@ impl Model for Acts {
                     .all(|host| host.directory.fenced_by.is_none() || host.directory.may_be_fenced)
             }),
             Property::always(CROSSING, |_, world: &World| !world.has_crossed),
-            Property::always("histories diverge only as the manual lists", |_, world: &World| {
-                world.may_diverge || !has_diverged(world)
-            }),
+            Property::always(BOOTSTRAP, |_, world: &World| !world.has_wrong_bootstrap),
+            Property::always(DIVERGENCE, |_, world: &World| world.may_diverge || !has_diverged(world)),
             Property::sometimes("a node is fenced", |_, world: &World| {
                 world.hosts.values().any(|host| host.directory.fenced_by.is_some())
             }),
@@ -95,6 +96,42 @@ fn check(count: usize) {
     let checker = Acts { count, mutants: Mutants::default() }.checker().spawn_dfs().join();
     println!("{} states", checker.unique_state_count());
     checker.assert_properties();
+}
+
+/// Performs `acts` on a group whose first member lists only itself. Returns the world, and the properties that it violates.
+#[cfg(feature = "mutants")]
+fn violations(mutants: Mutants, acts: &[Act]) -> (World, Vec<&'static str>) {
+    let model = Acts { count: acts.len(), mutants };
+    let mut world = World::new(Service::Kv, true, mutants);
+    acts.iter().for_each(|act| world.perform(*act));
+    let mut violated = model.properties();
+    violated
+        .retain(|it| it.expectation == stateright::Expectation::Always && !(it.condition)(&model, &world));
+    (world, violated.iter().map(|property| property.name).collect())
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn membership_model_excuses_a_second_bootstrap_only_while_no_member_runs() {
+    let [first, second, third] = [1, 2, 3].map(|node| Machine(HOME, node));
+    let (world, violated) =
+        violations(Mutants::default(), &[Act::Stop(second), Act::Stop(third), Act::Wipe(first)]);
+    assert!(has_diverged(&world) && violated.is_empty(), "{violated:?}");
+
+    let one_member_runs = [Act::Stop(second), Act::Wipe(first)];
+    assert_eq!(violations(Mutants::default(), &one_member_runs).1, [""; 0]);
+    let ignores_claims = Mutants::with(eraft_base::mutants::MutantId::FoundingClaimIgnored);
+    assert_eq!(violations(ignores_claims, &one_member_runs).1, [BOOTSTRAP, DIVERGENCE]);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn membership_model_finds_a_wrong_bootstrap_while_histories_may_diverge() {
+    let acts = [Act::Restore(Machine(HOME, 3)), Act::Wipe(Machine(HOME, 1))];
+    let (world, violated) = violations(Mutants::default(), &acts);
+    assert!(world.may_diverge && violated.is_empty(), "{violated:?}");
+    let ignores_claims = Mutants::with(eraft_base::mutants::MutantId::FoundingClaimIgnored);
+    assert_eq!(violations(ignores_claims, &acts).1, [BOOTSTRAP]);
 }
 
 #[test]

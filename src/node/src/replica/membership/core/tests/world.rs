@@ -102,6 +102,10 @@ pub(super) struct World {
     pub has_crossed: bool,
     /// Whether the operator has done something that RECOVERY.md lists.
     pub may_diverge: bool,
+    /// The machines that the operator's last act has left unable to tell their group from a new one.
+    may_bootstrap: BTreeSet<Machine>,
+    /// Whether any other machine has bootstrapped a group.
+    pub has_wrong_bootstrap: bool,
     /// The rejections and fences since the last act.
     pub events: BTreeSet<String>,
 }
@@ -148,6 +152,8 @@ impl World {
             serial: NODES.len() as u64,
             has_crossed: false,
             may_diverge: false,
+            may_bootstrap: BTreeSet::new(),
+            has_wrong_bootstrap: false,
             events: BTreeSet::new(),
         };
         at_home.into_iter().for_each(|machine| world.start(machine));
@@ -202,7 +208,41 @@ impl World {
         self.now = self.now.after(ACT_TAKES);
         self.events.clear();
         self.apply(act);
+        self.excuse_new_clusters();
         self.settle();
+    }
+
+    /// Excuses the act that RECOVERY.md lists as starting all nodes of one list on empty disks. This runs before the processes
+    /// react, and consults no core, so a node cannot excuse itself by bootstrapping.
+    fn excuse_new_clusters(&mut self) {
+        let machines = self.hosts.keys().copied();
+        self.may_bootstrap = machines.filter(|machine| self.looks_like_new_cluster(*machine)).collect();
+        for machine in self.may_bootstrap.clone() {
+            self.host(machine).directory.may_be_fenced = true;
+            self.may_diverge = true;
+        }
+    }
+
+    /// Whether all machines in the list of `machine` run on empty directories, and no running member connects to one of them.
+    fn looks_like_new_cluster(&self, machine: Machine) -> bool {
+        let runs_empty = |host: &Host| host.process.is_some() && host.directory.members.is_none();
+        let is_new = |listed: &Machine| self.hosts.get(listed).is_some_and(runs_empty);
+        self.hosts[&machine].list.iter().all(|listed| is_new(listed) && !self.is_expected(*listed))
+    }
+
+    /// Whether another member that runs and is not fenced has recorded the address of `machine`.
+    fn is_expected(&self, machine: Machine) -> bool {
+        let address = written(machine.address());
+        let name = &self.hosts[&machine].directory.cluster_name;
+        self.hosts.iter().any(|(other, Host { directory, process, .. })| {
+            // A recovery extends the cluster's name, so the members that it has replaced lack the new one.
+            let is_of_cluster = is_same_side(*other, machine) && directory.cluster_name.starts_with(name);
+            let is_peer = is_of_cluster && other.1 != machine.1;
+            let is_serving = process.is_some() && directory.fenced_by.is_none();
+            let record =
+                directory.members.as_ref().and_then(|members| members.records.get(&NodeId(machine.1)));
+            is_peer && is_serving && record.is_some_and(|record| record.address == address)
+        })
     }
 
     fn apply(&mut self, act: Act) {
@@ -492,8 +532,7 @@ impl World {
             let group = Some(pb::GroupIdentity { id: self.next_serial(), epoch: 0, nonce: 0 });
             self.join(machine, &place.membership, pb::Identities { group, ..Default::default() });
             self.events.insert(format!("{machine:?} bootstraps a group"));
-            self.host(machine).directory.may_be_fenced = true;
-            self.may_diverge = true;
+            self.has_wrong_bootstrap |= !self.may_bootstrap.contains(&machine);
         }
     }
 
