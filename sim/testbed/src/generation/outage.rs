@@ -128,3 +128,66 @@ pub(crate) fn move_after_workloads(config: &Config, plan: &mut Plan) {
     plan.faults.extend::<Vec<Fault>>(scripted);
     plan.overlap = Overlap::Never;
 }
+
+#[cfg(all(test, feature = "programs"))]
+mod tests {
+    use super::*;
+    use crate::description::commands::Command;
+    use crate::description::test_file;
+
+    /// The configuration and the first plan with an outage of a test whose host `user` has a workload, and commands of `stages`.
+    fn drawn(settings: &str, is_exempt: bool, stages: &[Stage]) -> (Config, Plan) {
+        let text = format!(
+            "{settings}\n[[hosts]]\nname = 'db'\ncommand = 'db'\n[[hosts]]\nname = 'user'\nexempt = {is_exempt}\nworkload = 'w'"
+        );
+        let command = |stage: &Stage| Command {
+            role: "user".to_owned(),
+            stage: *stage,
+            name: String::new(),
+            template: None,
+        };
+        let commands = [Stage::Parallel].iter().chain(stages).map(command).collect();
+        let config =
+            test_file::parse(&text).ok().and_then(|test| test.config("test", commands).ok()).unwrap();
+        let plan = swarm::plan(&config, |_, _| None, 1);
+        (config, plan)
+    }
+
+    #[test]
+    fn overlap_is_kept_wherever_the_test_can_check_unknown_outcomes() {
+        use Overlap::*;
+        use Stage::{Check, Eventually, Finally};
+        for (settings, is_exempt, stages, expected) in [
+            ("", true, &[Check][..], UnlessGivingUp),
+            ("", true, &[Finally], UnlessGivingUp),
+            ("faults = ['node.pause']", false, &[Check], UnlessGivingUp),
+            ("", false, &[Check], Always),
+            ("", true, &[], Always),
+            ("", true, &[Check, Eventually], Always),
+            ("max_outage = '1m'", true, &[Check], Always),
+            ("in_flight = true", true, &[Check], Always),
+            ("in_flight = false", false, &[], Never),
+        ] {
+            assert_eq!(
+                drawn(settings, is_exempt, stages).1.overlap,
+                expected,
+                "{settings} {is_exempt} {stages:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn move_after_workloads_keeps_every_invocation_and_scripted_fault_before_the_outage() {
+        let inject = "[[inject]]\nfault = 'node.kill'\nhosts = ['db']\nat = '9s'\nduration = '1s'";
+        let (config, before) = drawn(inject, true, &[Stage::Check]);
+        let mut plan = before.clone();
+        move_after_workloads(&config, &mut plan);
+
+        let outage = plan.outage().unwrap();
+        assert_eq!(plan.validate(), Ok(()));
+        assert_eq!(plan.size(), before.size());
+        assert_eq!(outage.at_ms + outage.duration_ms, before.fault_phase_ms);
+        assert!(plan.invocations.iter().all(|it| it.at_us / 1_000 <= outage.at_ms));
+        assert!(plan.faults.contains(&config.scripted_faults[0]));
+    }
+}
