@@ -1,6 +1,6 @@
 //! Loads pages in a real browser.
 //!
-//! Without Chromium, each test prints a notice and passes. Set `ERAFT_CHROMIUM` to a binary that is not in `PATH`, or
+//! Without Chrome or Chromium, each test prints a notice and passes. Set `ERAFT_CHROMIUM` to a binary that is not in `PATH`, or
 //! to `required` to make a missing browser a failure.
 
 use std::os::unix::fs::MetadataExt as _;
@@ -15,14 +15,20 @@ pub fn browser() -> Option<PathBuf> {
         return Some(named.into());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    let files = std::env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name)));
-    let found = files.into_iter().find(|file| file.is_file());
+    let found = find_in(&path);
     if found.is_none() {
         crate::missing::skip("chromium", "install it, or name a browser in ERAFT_CHROMIUM");
         assert!(named.is_none(), "ERAFT_CHROMIUM=required, and there is none");
     }
     found
+}
+
+/// Returns the preferred browser in the directories of `path`. Chrome comes first, because on GitHub's Ubuntu 24.04 image
+/// Chromium cannot start its sandbox for an ordinary user.
+pub fn find_in(path: &std::ffi::OsStr) -> Option<PathBuf> {
+    let names = ["google-chrome", "chromium", "chromium-browser"];
+    let files = |name| std::env::split_paths(path).map(move |folder| folder.join(name));
+    names.into_iter().flat_map(files).find(|file| file.is_file())
 }
 
 /// Returns the DOM after the page's script has run. A console error fails the test.

@@ -354,3 +354,14 @@ fn in_browser(page: &str, more: &str, hash: &str) -> Option<String> {
     std::fs::write(&file, format!("{page}{more}")).unwrap();
     Some(document(&browser, &file, hash))
 }
+
+#[test]
+fn browser_search_prefers_chrome_in_any_directory() {
+    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let path = std::env::join_paths(folders.iter().map(|folder| folder.path())).unwrap();
+    for (folder, name) in folders.iter().zip(["chromium", "google-chrome"]) {
+        let browser = folder.path().join(name);
+        std::fs::write(&browser, "").unwrap();
+        assert_eq!(crate::browser::find_in(&path), Some(browser));
+    }
+}

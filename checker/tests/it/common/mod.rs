@@ -16,10 +16,9 @@ pub type KvHistory = History<KvOp, KvRet>;
 
 /// The directory of a set of public histories, which are not in the repository. Reports a skip if it is missing.
 pub fn public_data(set: &str) -> Option<PathBuf> {
-    let usual = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
-    let folder = std::env::var_os("ERAFT_HISTORY_DATA").map_or_else(usual, PathBuf::from).join(set);
-    if folder.is_dir() {
-        return Some(folder);
+    let folder = std::env::var_os("ERAFT_HISTORY_DATA").map(|data| PathBuf::from(data).join(set));
+    if folder.as_ref().is_some_and(|folder| folder.is_dir()) {
+        return folder;
     }
     crate::missing::skip(
         "history-data",
