@@ -24,6 +24,7 @@ More examples:
   eraft-check history.jsonl                    check a history whose header names the model
   tail -n +1 -f run.jsonl | eraft-check --follow -   check a history while it is being recorded
   eraft-check --consistency snapshot-isolation history.edn   check the isolation of transactions
+  eraft-check --order-by-time worker-*.jsonl   check the logs of several workers as one history
   eraft-check -o json runs/*.jsonl             print one JSON object per file
   eraft-check --initial 0 history.edn          set the initial value of every register to 0
   eraft-check --model register - < log.jsonl   read a history without a header from standard input
@@ -76,6 +77,16 @@ pub struct Args {
     #[arg(long, default_value = "auto")]
     pub format: Format,
 
+    /// Check all files as one history, and order its events by their times instead of their lines. Each process keeps its
+    /// own order, and each file has its own processes.
+    #[arg(long, conflicts_with_all = ["follow", "witness", "verify"])]
+    pub order_by_time: bool,
+
+    /// With --order-by-time, the largest difference between any two clocks, such as 250us or 5ms. Zero by default. A read
+    /// that is stale by up to this time can pass.
+    #[arg(long, value_name = "TIME", requires = "order_by_time", value_parser = parse_clock_error)]
+    pub clock_error: Option<Duration>,
+
     /// Time limit per file, such as 500ms, 60s or 5m.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     pub timeout: Duration,
@@ -89,7 +100,7 @@ pub struct Args {
     #[arg(long, value_name = "N")]
     pub steps: Option<u64>,
 
-    /// Write a self-contained HTML timeline to this file. Requires a single HISTORY.
+    /// Write a self-contained HTML timeline to this file. Requires a single HISTORY, or --order-by-time.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 
@@ -101,7 +112,8 @@ pub struct Args {
     #[arg(long)]
     pub verdict_only: bool,
 
-    /// Write a minimal history that reproduces the violation to this file. Requires a single HISTORY.
+    /// Write a minimal history that reproduces the violation to this file. Requires a single HISTORY, or
+    /// --order-by-time.
     #[arg(long, value_name = "FILE")]
     pub minimize: Option<PathBuf>,
 
@@ -356,6 +368,18 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     milliseconds
         .map(Duration::from_millis)
         .ok_or_else(|| "expected a duration such as 500ms, 60s or 5m".to_owned())
+}
+
+fn parse_clock_error(text: &str) -> Result<Duration, String> {
+    let duration = match number_and_unit(text) {
+        Some((0, "")) => Some(Duration::ZERO),
+        Some((number, "ns")) => Some(Duration::from_nanos(number)),
+        Some((number, "us" | "µs")) => Some(Duration::from_micros(number)),
+        _ => parse_time(text).ok(),
+    };
+    duration
+        .filter(|duration| u64::try_from(duration.as_nanos()).is_ok())
+        .ok_or_else(|| "expected a whole number and a unit, such as 800ns, 250us, 5ms or 2s".to_owned())
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Real-time order is the order of events: an operation precedes another if its return event comes before
-//!   the other's invocation event. Intervals are closed, and timestamps are used only for display.
+//!   the other's invocation event. Intervals are closed, and the check does not use timestamps.
 //! - A process has at most one pending operation, not counting abandoned operations with an unknown outcome,
 //!   which stay open indefinitely.
 //! - Operations that definitely did not take effect are stored separately from the others.

@@ -173,6 +173,9 @@ pub use online::{Online, OnlineOptions};
 pub use picture::{Interval, html, intervals, picture};
 pub use read::jsonl::write_jsonl;
 pub use read::lines::Malformed;
+#[cfg(feature = "cli")]
+#[doc(hidden)] // shared with the `eraft-check` binary
+pub use read::merge;
 pub use read::transactions::Recording;
 pub use read::witness::WITNESS_FORMAT;
 pub use read::{AnyHistory, Format, Guess, Source, check_jsonl, follow_jsonl, read_history};

@@ -6,7 +6,9 @@
 
 mod args;
 mod output;
+mod times;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::panic::{self, AssertUnwindSafe};
@@ -14,12 +16,14 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use eraft_checker::merge::{Merge, MergeError, Merged};
 use eraft_checker::text::escaped;
 use eraft_checker::{AnyHistory, Format, Recording, Report, Verdict, transactions};
 use same_file::Handle;
 
 use crate::args::{Args, Command, Generate};
 use crate::output::{Checked, Counts, Outcome, Refused, print};
+use crate::times::{Backwards, Ordered};
 
 /// Exit codes, shared with the project's other commands.
 mod exit {
@@ -60,7 +64,7 @@ fn run(args: &Args) -> u8 {
         None => {}
     }
     let single = [&args.html, &args.minimize, &args.witness, &args.verify];
-    if args.histories.len() > 1 && single.iter().any(|file| file.is_some()) {
+    if args.histories.len() > 1 && !args.order_by_time && single.iter().any(|file| file.is_some()) {
         eprintln!("eraft-check: --html, --minimize, --witness and --verify accept only one history");
         return exit::MALFORMED;
     }
@@ -73,38 +77,23 @@ fn run(args: &Args) -> u8 {
     }
     let (mut checked, mut refused) = (Vec::new(), Vec::new());
     let mut codes = Vec::new();
-    for file in &args.histories {
-        let start = Instant::now();
-        let checked_file = if args.follow {
-            follow_file(file, args).map(|report| (None, Outcome::Linearizability(report)))
-        } else {
-            check_file(file, args).map(|(recording, outcome)| (Some(recording), outcome))
-        };
-        match checked_file.and_then(|checked| not_empty(file, args, checked)) {
-            Ok((recording, outcome)) => {
-                let seconds = start.elapsed().as_secs_f64();
-                let verdict = outcome.verdict(args.require_proof);
-                codes.push(code_of(verdict));
+    let files_per_history = if args.order_by_time { args.histories.len() } else { 1 };
+    for files in args.histories.chunks(files_per_history) {
+        let name = name_of(files);
+        match check_history(files, &name, args) {
+            Ok((result, extras)) => {
+                codes.push(code_of(result.verdict));
                 // Print the verdict even if the extra output files cannot be written.
-                let (extras, guess) = match (recording, &outcome) {
-                    (Some(Recording::Operations(history, guess)), Outcome::Linearizability(report)) => {
-                        (write_extras(&history, report, file, args), guess)
-                    }
-                    (Some(Recording::Transactions(history)), Outcome::Isolation(report)) => {
-                        (write_transaction_extras(&history, report, file, args), None)
-                    }
-                    _ => (Ok(()), None),
-                };
                 if let Err(message) = extras {
                     note(&message);
                     codes.push(exit::MALFORMED);
                 }
-                checked.push(Checked::new(file, outcome, verdict, seconds, guess));
+                checked.push(result);
             }
-            Err(message) => {
-                note(&message);
+            Err(refusal) => {
+                note(&refusal.message);
                 codes.push(exit::MALFORMED);
-                refused.push(Refused { file: file.clone(), message });
+                refused.push(refusal);
             }
         }
     }
@@ -133,31 +122,115 @@ fn history_in(file: String) -> String {
     found.and_then(|path| path.into_os_string().into_string().ok()).unwrap_or(file)
 }
 
-fn check_file(file: &str, args: &Args) -> Result<(Recording, Outcome), String> {
+/// The name of the history that consists of `files`.
+fn name_of(files: &[String]) -> String {
+    match files {
+        [first, others @ ..] if others.len() > 2 => format!("{first} + {} more files", others.len()),
+        _ => files.join(" + "),
+    }
+}
+
+/// Checks the history that consists of `files`. Also returns the result of writing the extra output files.
+fn check_history(
+    files: &[String],
+    name: &str,
+    args: &Args,
+) -> Result<(Checked, Result<(), String>), Refused> {
+    let start = Instant::now();
+    let refused = |message| Refused { file: name.to_owned(), message };
+    let finish = |outcome: Outcome, recording: Option<&Recording>| {
+        not_empty(name, args, recording, &outcome).map_err(refused)?;
+        let guess = match recording {
+            Some(Recording::Operations(_, guess)) => guess.clone(),
+            _ => None,
+        };
+        let verdict = outcome.verdict(args.require_proof);
+        Ok(Checked::new(name, outcome, verdict, start.elapsed().as_secs_f64(), guess))
+    };
+    if args.order_by_time {
+        let mut merged = merge_files(files, args)?;
+        let outcome = match merged.check(&args.options()) {
+            Some(report) => with_remedy(report, args),
+            None => check_recording(merged.recording(), name, args).map_err(refused)?,
+        };
+        let ordered = Ordered::new(&merged, files, args.clock_error.unwrap_or_default(), outcome.processes());
+        let mut checked = finish(outcome, Some(merged.recording()))?;
+        checked.ordered = Some(ordered);
+        let extras = write_any_extras(merged.recording(), Some(&merged), &checked, args);
+        return Ok((checked, extras));
+    }
+    let mut backwards = Backwards::default();
+    if args.follow {
+        let report = follow_file(name, args, &mut backwards).map_err(refused)?;
+        let mut checked = finish(Outcome::Linearizability(report), None)?;
+        checked.warnings.extend(backwards.warning(Some(checked.verdict), true));
+        return Ok((checked, Ok(())));
+    }
+    let mut recording = read_recording(name, args).map_err(refused)?;
+    recording.each_time(&mut |line, time_ns| {
+        backwards.add(line, time_ns);
+    });
+    let outcome = check_recording(&recording, name, args).map_err(refused)?;
+    let mut checked = finish(outcome, Some(&recording))?;
+    let depends_on_real_time = match (&recording, &checked.report) {
+        (Recording::Transactions(history), Outcome::Isolation(report)) => {
+            history.depends_on_real_time(&report.consistency)
+        }
+        _ => true,
+    };
+    if let Some(warning) = backwards.warning(Some(checked.verdict), depends_on_real_time) {
+        note(&format!("{name}: warning: {warning}"));
+        checked.warnings.push(warning);
+    }
+    let extras = write_any_extras(&recording, None, &checked, args);
+    Ok((checked, extras))
+}
+
+fn merge_files(files: &[String], args: &Args) -> Result<Merged, Refused> {
+    let refused = |error: MergeError| Refused { message: error.to_string(), file: error.file };
+    let mut merge = Merge::new(args.source(), args.clock_error.unwrap_or_default());
+    let mut seen = BTreeSet::new();
+    for file in files {
+        // A second copy of each write could explain a stale read.
+        if !seen.insert(Path::new(file).canonicalize().unwrap_or_else(|_| file.into())) {
+            let message = format!("{file}: the file is given twice; name each log once");
+            return Err(Refused { file: file.clone(), message });
+        }
+        let mut input = open(file).map_err(|message| Refused { file: file.clone(), message })?;
+        merge.add(file, &mut input).map_err(refused)?;
+    }
+    merge.finish(!args.consistency.is_empty()).map_err(refused)
+}
+
+fn read_recording(file: &str, args: &Args) -> Result<Recording, String> {
     let (source, mut input) = (args.source(), open(file)?);
     let recording = match args.consistency.is_empty() {
         true => source.recognise_any(&mut input),
         false => source.read_transactions(&mut input).map(|history| Recording::Transactions(history.into())),
     };
-    let recording = recording.map_err(|malformed| format!("{file}:{malformed}"))?;
-    let outcome = match &recording {
-        Recording::Operations(history, _) => {
-            let mut report = history.check(&args.options());
-            if let Some(reason) = report.reason.as_mut().filter(|_| report.verdict == Verdict::Undecided) {
-                reason.push_str(&args.remedy(reason));
-            }
-            Outcome::Linearizability(report)
-        }
+    recording.map_err(|malformed| format!("{file}:{malformed}"))
+}
+
+fn check_recording(recording: &Recording, file: &str, args: &Args) -> Result<Outcome, String> {
+    match recording {
+        Recording::Operations(history, _) => Ok(with_remedy(history.check(&args.options()), args)),
         Recording::Transactions(history) => {
             let mut report = history.check(&args.consistency, &args.options());
             if report.is_unproved() {
                 report.reason.push_str(&args.remedy(&report.reason));
             }
-            Outcome::Isolation(report)
+            Ok(Outcome::Isolation(report))
         }
-        _ => return Err(format!("{file}: this command cannot check this kind of history")),
-    };
-    Ok((recording, outcome))
+        _ => Err(format!("{file}: this command cannot check this kind of history")),
+    }
+}
+
+/// Adds to an undecided report which limit to raise.
+fn with_remedy(mut report: Report, args: &Args) -> Outcome {
+    if let (Verdict::Undecided, Some(reason)) = (report.verdict, &mut report.reason) {
+        reason.push_str(&args.remedy(reason));
+    }
+    Outcome::Linearizability(report)
 }
 
 /// Rejects a history in which no operation completed successfully. Such a history is trivially linearizable, and a broken
@@ -166,13 +239,14 @@ fn check_file(file: &str, args: &Args) -> Result<(Recording, Outcome), String> {
 fn not_empty(
     file: &str,
     args: &Args,
-    checked: (Option<Recording>, Outcome),
-) -> Result<(Option<Recording>, Outcome), String> {
-    let Counts { operations, unknown, failed, .. } = checked.1.counts();
+    recording: Option<&Recording>,
+    outcome: &Outcome,
+) -> Result<(), String> {
+    let Counts { operations, unknown, failed, .. } = outcome.counts();
     let has_only_completions =
-        matches!(&checked.0, Some(Recording::Transactions(history)) if !history.has_invocations());
+        matches!(recording, Some(Recording::Transactions(history)) if !history.has_invocations());
     if operations > unknown || has_only_completions {
-        return Ok(checked);
+        return Ok(());
     }
     let problem = match unknown + failed {
         0 => "the history contains no operations".to_owned(),
@@ -186,16 +260,53 @@ fn not_empty(
     if unknown + failed > 0 {
         note(&format!("{file}: warning: {problem}"));
     }
-    Ok(checked)
+    Ok(())
+}
+
+/// Writes the requested extra files for either kind of history. `merged` is the source of `recording`, if it was merged.
+fn write_any_extras(
+    recording: &Recording,
+    merged: Option<&Merged>,
+    checked: &Checked,
+    args: &Args,
+) -> Result<(), String> {
+    match (recording, checked.for_timeline()) {
+        (Recording::Operations(history, _), Outcome::Linearizability(report)) => {
+            write_extras(history, merged, &report, &checked.file, args)
+        }
+        (Recording::Transactions(history), Outcome::Isolation(report)) => {
+            write_transaction_extras(history, merged, &report, &checked.file, args)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Writes a minimized history.
+fn write_minimized(target: &Path, mut small: Recording, merged: Option<&Merged>) -> Result<(), String> {
+    if let Some(merged) = merged {
+        merged.sort(&mut small);
+    }
+    write_file(target, |out| match &small {
+        Recording::Operations(history, _) => history.write(out),
+        Recording::Transactions(history) => history.write(out),
+        _ => Err(io::ErrorKind::Unsupported.into()),
+    })
 }
 
 /// Writes the requested extra files: the minimized history, the witness and the HTML timeline. A file that does not
 /// apply to the verdict is skipped with a note. Reaching a search limit while producing one is an error.
-fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) -> Result<(), String> {
+fn write_extras(
+    history: &AnyHistory,
+    merged: Option<&Merged>,
+    report: &Report,
+    file: &str,
+    args: &Args,
+) -> Result<(), String> {
     if let Some(target) = &args.minimize {
         let wanted = report.verdict == Verdict::Violation;
         match wanted.then(|| history.minimize(&args.options())).flatten() {
-            Some(small) => write_file(target, |out| small.write(out))?,
+            Some(small) => write_minimized(target, Recording::Operations(small.into(), None), merged)?,
+            None if wanted && merged.is_some() => note(&not_written(target, MERGED_NOT_MINIMIZED)),
             None if wanted => return Err(not_written(target, NOT_MINIMIZED)),
             None => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
         }
@@ -226,6 +337,7 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
 /// Like [`write_extras`], for a history of transactions.
 fn write_transaction_extras(
     history: &transactions::History,
+    merged: Option<&Merged>,
     report: &transactions::Report,
     file: &str,
     args: &Args,
@@ -237,7 +349,7 @@ fn write_transaction_extras(
         Some(target) if report.verdict == transactions::Verdict::Violation => {
             let small = history.minimize(&args.consistency, &args.options());
             let small = small.ok_or_else(|| not_written(target, NOT_MINIMIZED))?;
-            write_file(target, |out| small.write(out))?;
+            write_minimized(target, Recording::Transactions(small.into()), merged)?;
         }
         Some(target) => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
         None => {}
@@ -248,6 +360,9 @@ fn write_transaction_extras(
 }
 
 const NOT_MINIMIZED: &str = "minimization did not finish within the limits; increase --timeout";
+
+const MERGED_NOT_MINIMIZED: &str = "the violation depends on the order within a process of operations that the clocks cannot \
+                                    order, or minimization did not finish within --timeout";
 
 /// Returns an error message if an output path is `-`, would overwrite an input history, or is given twice.
 fn overwritten(args: &Args) -> Option<String> {
@@ -296,7 +411,7 @@ fn note(message: &str) {
     let _ = writeln!(io::stderr(), "eraft-check: {}", escaped(message));
 }
 
-fn follow_file(file: &str, args: &Args) -> Result<Report, String> {
+fn follow_file(file: &str, args: &Args, backwards: &mut Backwards) -> Result<Report, String> {
     if !matches!(args.format, Format::Auto | Format::Jsonl) {
         return Err(format!("{file}: --follow supports only the JSON Lines format"));
     }
@@ -304,7 +419,15 @@ fn follow_file(file: &str, args: &Args) -> Result<Report, String> {
     if input.fill_buf().is_ok_and(|start| start.starts_with(&[0x1f, 0x8b])) {
         return Err(format!("{file}: --follow cannot read gzip; decompress the file, or omit --follow"));
     }
-    let report = args.source().follow(&mut input, args.online_options());
+    // The input may never end, so the warning does not wait for the verdict.
+    let mut on_time = |line, time_ns| {
+        if backwards.add(line, time_ns)
+            && let Some(warning) = backwards.warning(None, true)
+        {
+            note(&format!("{file}: warning: {warning}"));
+        }
+    };
+    let report = args.source().follow_with_times(&mut input, args.online_options(), &mut on_time);
     report.map_err(|malformed| format!("{file}:{malformed}"))
 }
 

@@ -10,11 +10,13 @@ use eraft_checker::text::{escaped, xml_safe};
 use eraft_checker::{Guess, Report, Verdict, transactions};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::args::Output;
+use crate::times::Ordered;
 
 /// The report of either checker.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub enum Outcome {
     /// The report for single operations.
@@ -83,6 +85,34 @@ impl Outcome {
         }
     }
 
+    /// The processes of the operations that are involved in a violation, in the order of the report.
+    pub fn processes(&self) -> Vec<u64> {
+        match self {
+            Outcome::Linearizability(report) => report.core.iter().map(|evidence| evidence.process).collect(),
+            Outcome::Isolation(report) => {
+                let members = report.anomalies.iter().flat_map(|finding| &finding.transactions);
+                members.map(|member| member.process).collect()
+            }
+        }
+    }
+
+    /// Appends its file and line to the description of each operation that is involved in a violation.
+    fn with_places(mut self, ordered: &Ordered) -> Outcome {
+        match &mut self {
+            Outcome::Linearizability(report) => {
+                for evidence in &mut report.core {
+                    evidence.operation += &ordered.place(evidence.process, evidence.invoked_line);
+                }
+            }
+            Outcome::Isolation(report) => {
+                for member in report.anomalies.iter_mut().flat_map(|finding| &mut finding.transactions) {
+                    member.operations += &ordered.place(member.process, member.invoked_line);
+                }
+            }
+        }
+        self
+    }
+
     /// The line of the first operation that is involved in a violation.
     fn line(&self) -> Option<usize> {
         match self {
@@ -105,13 +135,13 @@ impl fmt::Display for Outcome {
 #[derive(Debug, Serialize)]
 pub struct Checked {
     /// The file name.
-    file: String,
+    pub file: String,
     /// The result of the check.
     #[serde(flatten)]
-    report: Outcome,
+    pub report: Outcome,
     /// The verdict that decides the exit code.
     #[serde(skip)]
-    verdict: Verdict,
+    pub verdict: Verdict,
     /// The elapsed time, including reading the file.
     seconds: f64,
     /// The model, if it was inferred.
@@ -120,13 +150,87 @@ pub struct Checked {
     /// The evidence that the model was inferred from.
     #[serde(skip_serializing_if = "Option::is_none")]
     model_guessed_from: Option<String>,
+    /// The reasons to doubt the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// How the history was ordered by time, if it was.
+    #[serde(skip)]
+    pub ordered: Option<Ordered>,
 }
 
 impl Checked {
     /// Creates the result for `file`. `guess` is the inferred model, if any.
     pub fn new(file: &str, report: Outcome, verdict: Verdict, seconds: f64, guess: Option<Guess>) -> Checked {
         let (model, because) = guess.map(|guess| (guess.model.name(), guess.because)).unzip();
-        Checked { file: file.to_owned(), report, verdict, seconds, model, model_guessed_from: because }
+        Checked {
+            file: file.to_owned(),
+            report,
+            verdict,
+            seconds,
+            model,
+            model_guessed_from: because,
+            warnings: Vec::new(),
+            ordered: None,
+        }
+    }
+
+    fn assumption(&self) -> Option<String> {
+        self.ordered.as_ref().map(|ordered| ordered.assumption(self.verdict))
+    }
+
+    /// The reason, the evidence and the assumption about clocks as indented lines, each preceded by a line break.
+    fn explanation(&self) -> String {
+        let Some(ordered) = &self.ordered else { return self.report.explanation() };
+        let explanation = self.report.clone().with_places(ordered).explanation();
+        format!("{explanation}\n  {}", ordered.assumption(self.verdict))
+    }
+
+    /// The report with the warnings, the assumption about clocks and the files in its reason, which heads the HTML timeline.
+    pub fn for_timeline(&self) -> Outcome {
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let legend = self.ordered.iter().flat_map(Ordered::legend);
+        let remarks: Vec<String> = warnings.chain(self.assumption()).chain(legend).collect();
+        let mut outcome = self.report.clone();
+        if !remarks.is_empty() {
+            let reason = match &mut outcome {
+                Outcome::Linearizability(report) => report.reason.get_or_insert_default(),
+                Outcome::Isolation(report) => &mut report.reason,
+            };
+            let separator = if reason.is_empty() { "" } else { "; " };
+            *reason += &format!("{separator}{}", remarks.join("; "));
+        }
+        outcome
+    }
+
+    /// The result as one line of JSON.
+    fn json(&self) -> serde_json::Result<String> {
+        let Some(ordered) = &self.ordered else { return serde_json::to_string(self) };
+        let mut result = serde_json::to_value(self)?;
+        result["files"] = json!(ordered.files);
+        result["clock_error_ns"] = json!(ordered.clock_error.as_nanos());
+        let add_origins = |operations: Option<&mut serde_json::Value>| {
+            for operation in operations.and_then(|list| list.as_array_mut()).into_iter().flatten() {
+                if let Some(origin) =
+                    operation["process"].as_u64().and_then(|process| ordered.origins.get(&process))
+                {
+                    operation["file"] = json!(origin.file);
+                    operation["process_in_file"] = json!(origin.process);
+                }
+            }
+        };
+        add_origins(result.get_mut("core"));
+        for finding in result.get_mut("anomalies").and_then(|list| list.as_array_mut()).into_iter().flatten()
+        {
+            add_origins(finding.get_mut("transactions"));
+        }
+        serde_json::to_string(&result)
+    }
+
+    /// The file that an annotation points to: that of the first operation that is involved in a violation, if any.
+    fn annotated_file(&self) -> &str {
+        let Some(ordered) = &self.ordered else { return &self.file };
+        let origin = self.report.processes().first().and_then(|process| ordered.origins.get(process));
+        origin.map_or(&ordered.files[0], |origin| &origin.file)
     }
 
     /// Describes the inferred model, prefixed with `separator`. Empty if the model was not inferred.
@@ -153,14 +257,14 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
     match output {
         Output::Json => {
             for file in checked {
-                writeln!(out, "{}", serde_json::to_string(file)?)?;
+                writeln!(out, "{}", file.json()?)?;
             }
         }
         Output::Plain => {
             for one in checked {
                 let Checked { file, report, seconds, .. } = one;
                 let (file, guessed) = (escaped(file), one.guessed("; "));
-                writeln!(out, "{file}: {report}, {seconds:.3} s{guessed}{}", report.explanation())?;
+                writeln!(out, "{file}: {report}, {seconds:.3} s{guessed}{}", one.explanation())?;
             }
         }
         Output::Table if checked.is_empty() => {}
@@ -169,8 +273,8 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
                 writeln!(out, "{}{}", escaped(&guessed.file), guessed.guessed(": "))?;
             }
             writeln!(out, "{}", table(checked))?;
-            for Checked { file, report, verdict, .. } in checked {
-                let explanation = report.explanation();
+            for one @ Checked { file, report, verdict, .. } in checked {
+                let explanation = one.explanation();
                 if *verdict != Verdict::Linearizable || !explanation.is_empty() {
                     writeln!(out, "\n{}: {}{explanation}", escaped(file), report.verdict_name())?;
                 }
@@ -197,16 +301,23 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
         case
     };
     let mut suite = TestSuite::new("eraft-check");
-    for Checked { file, report, verdict, seconds, .. } in checked {
+    for one @ Checked { file, report, verdict, seconds, warnings, .. } in checked {
         let status = match verdict {
             Verdict::Linearizable if report.is_unproved() => {
-                described(TestCaseStatus::skipped(), "unproved", &report.explanation())
+                described(TestCaseStatus::skipped(), "unproved", &one.explanation())
             }
             Verdict::Linearizable => TestCaseStatus::success(),
-            Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &report.explanation()),
-            Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &report.explanation()),
+            Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &one.explanation()),
+            Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &one.explanation()),
         };
-        suite.add_test_case(case(file, report.property().0, *seconds, status));
+        let mut case = case(file, report.property().0, *seconds, status);
+        if let Some(assumption) = one.assumption() {
+            case.set_system_out(assumption);
+        }
+        if !warnings.is_empty() {
+            case.set_system_err(warnings.join("\n"));
+        }
+        suite.add_test_case(case);
     }
     for Refused { file, message } in refused {
         let status = problem(NonSuccessKind::Error, "unreadable", &escaped(message));
@@ -237,12 +348,17 @@ fn command_property(text: &str) -> String {
 
 impl fmt::Display for Github<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Checked { file, report, verdict, .. } in self.checked {
+        for one @ Checked { file, report, verdict, .. } in self.checked {
+            let name = command_property(one.annotated_file());
+            for warning in &one.warnings {
+                writeln!(f, "::warning file={name},title=order of events::{}", command_text(warning))?;
+            }
             let (level, title) = match verdict {
                 Verdict::Linearizable if report.is_unproved() => ("warning", "unproved"),
                 Verdict::Linearizable => {
                     // The prefix keeps a file name that starts with `::` from being run as a workflow command.
-                    writeln!(f, "{}: {}", report.verdict_name(), command_text(&escaped(file)))?;
+                    let assumption = one.assumption().map(|text| format!("; {text}")).unwrap_or_default();
+                    writeln!(f, "{}: {}{assumption}", report.verdict_name(), command_text(&escaped(file)))?;
                     continue;
                 }
                 Verdict::Violation => ("error", report.property().1),
@@ -253,7 +369,7 @@ impl fmt::Display for Github<'_> {
                 .filter(|line| *line > 0)
                 .map(|line| format!(",line={line}"))
                 .unwrap_or_default();
-            let (name, text) = (command_property(file), report.explanation());
+            let text = one.explanation();
             writeln!(f, "::{level} file={name}{line},title={title}::{}", command_text(text.trim()))?;
         }
         for Refused { file, message } in self.refused {

@@ -6,6 +6,8 @@
 //! still checked, regardless of what threads have found in later ones.
 
 pub(crate) mod minimize;
+#[cfg(feature = "cli")]
+pub(crate) mod process_order;
 mod race;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -22,6 +22,10 @@ pub const FORMAT_NAME: &str = "eraft-history";
 /// The version of the format.
 pub const FORMAT_VERSION: u64 = 1;
 
+/// The error for a header after the first line.
+pub(super) const LATE_HEADER: &str =
+    "a header is allowed only on the first line; to check logs that were joined, pass --order-by-time";
+
 /// The fields that distinguish headers, notes and events.
 #[derive(Debug, Deserialize)]
 pub(super) struct Probe {
@@ -33,7 +37,7 @@ pub(super) struct Probe {
     pub(super) kind: Option<serde_json::Value>,
 }
 
-pub(super) fn parse<T: for<'de> Deserialize<'de>>(line: &Line) -> Result<T, Malformed> {
+pub(super) fn parse<'a, T: Deserialize<'a>>(line: &'a Line) -> Result<T, Malformed> {
     // Serde would also accept an array as a struct with positional fields.
     if !line.text.trim_start().starts_with('{') {
         return Err(line.malformed(1, "expected a JSON object"));
@@ -66,6 +70,7 @@ pub(crate) fn follow<M: Wire, R: Read>(
     model: M,
     lines: &mut Lines<BufReader<R>>,
     options: OnlineOptions,
+    on_time: &mut dyn FnMut(usize, u64),
 ) -> Result<Report, Malformed> {
     let mut online = Online::new(model.clone(), options);
     let mut end = Ok(());
@@ -76,8 +81,10 @@ pub(crate) fn follow<M: Wire, R: Read>(
         if let Some(violation) = online.violation() {
             return Ok(violation.clone());
         }
-        match lines.next().and_then(|line| line.map(|line| add_line(&model, &mut online, line)).transpose()) {
-            Ok(Some(())) => {}
+        let add = |line: &Line| Ok((line.number, add_line(&model, &mut online, line)?));
+        match lines.next().and_then(|line| line.map(add).transpose()) {
+            Ok(Some((line, Some(time_ns)))) => on_time(line, time_ns),
+            Ok(Some((_, None))) => {}
             Ok(None) => break,
             Err(malformed) => {
                 end = Err(malformed);
@@ -179,13 +186,14 @@ impl<M: Model> Sink<M> for Online<M> {
     fn note(&mut self, _line: usize, _content: serde_json::Value) {}
 }
 
-fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<(), Malformed> {
+/// Adds a line, and returns the time that the history records for it.
+fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<Option<u64>, Malformed> {
     // Nearly all lines are events, so try that first.
     let added = match &plain::event(&line.text) {
         Some(event) => add(model, sink, event, line.number),
         None => match parse(line) {
             Ok(event) => add(model, sink, &event, line.number),
-            Err(no_event) => return add_other(sink, line, no_event),
+            Err(no_event) => return add_other(sink, line, no_event).map(|()| None),
         },
     };
     added.map_err(|problem| match problem {
@@ -198,9 +206,7 @@ fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<
 fn add_other<M: Wire>(sink: &mut impl Sink<M>, line: &Line, no_event: Malformed) -> Result<(), Malformed> {
     let probe: Probe = parse(line)?;
     if probe.format.is_some() {
-        return Err(
-            line.malformed(column_of(&line.text, "format"), "a header is allowed only on the first line")
-        );
+        return Err(line.malformed(column_of(&line.text, "format"), LATE_HEADER));
     }
     if probe.kind.as_ref().is_some_and(|kind| kind == "note") {
         sink.note(line.number, parse(line)?);
@@ -226,7 +232,12 @@ impl From<Misfit> for Problem {
     }
 }
 
-fn add<M: Wire>(model: &M, sink: &mut impl Sink<M>, event: &Event, line: usize) -> Result<(), Problem> {
+fn add<M: Wire>(
+    model: &M,
+    sink: &mut impl Sink<M>,
+    event: &Event,
+    line: usize,
+) -> Result<Option<u64>, Problem> {
     let process = event.process;
     if matches!(event.kind, EventType::Invoke | EventType::Fail) && event.index.is_some() {
         return Err(FieldError::new("index", "\"index\" is allowed only in ok and info events").into());
@@ -257,7 +268,7 @@ fn add<M: Wire>(model: &M, sink: &mut impl Sink<M>, event: &Event, line: usize) 
             }
         }
     }
-    Ok(())
+    Ok(if event.kind == EventType::Info { None } else { event.time })
 }
 
 /// Checks that a completion's `f` and `key`, if present, match the pending operation.

@@ -109,6 +109,10 @@ macro_rules! each {
     };
 }
 
+// This module uses the macro above.
+#[cfg(feature = "cli")]
+pub mod merge;
+
 impl AnyHistory {
     /// Converts the history to the [`Mixed`] model.
     ///

@@ -187,6 +187,18 @@ impl Source {
     /// the first violation as soon as the available input has been consumed.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn follow(&self, reader: &mut dyn Read, options: OnlineOptions) -> Result<Report, Malformed> {
+        self.follow_with_times(reader, options, &mut |_, _| {})
+    }
+
+    /// Like [`Source::follow`], and calls `on_time` with the line and the time of each event that has a time.
+    #[doc(hidden)] // shared with the `eraft-check` binary
+    #[cfg_attr(not(feature = "cli"), inline)]
+    pub fn follow_with_times(
+        &self,
+        reader: &mut dyn Read,
+        options: OnlineOptions,
+        on_time: &mut dyn FnMut(usize, u64),
+    ) -> Result<Report, Malformed> {
         let mut lines = Lines::followed(reader);
         let lines = &mut lines;
         if let Some(first) = lines.peek()?
@@ -206,12 +218,15 @@ impl Source {
             ));
         }
         let begins_empty = has_initial_value(model) && initial.is_none();
-        let mixed = |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, options);
+        let mut mixed =
+            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, options, on_time);
         let followed = match model {
-            ModelKind::Kv => jsonl::follow(Kv::starting_with(initial), lines, options),
-            ModelKind::Register => jsonl::follow(Register::plain().starting_with(initial), lines, options),
+            ModelKind::Kv => jsonl::follow(Kv::starting_with(initial), lines, options, on_time),
+            ModelKind::Register => {
+                jsonl::follow(Register::plain().starting_with(initial), lines, options, on_time)
+            }
             ModelKind::CasRegister => {
-                jsonl::follow(Register::with_cas().starting_with(initial), lines, options)
+                jsonl::follow(Register::with_cas().starting_with(initial), lines, options, on_time)
             }
             ModelKind::Counter if is_keyed(lines)? => mixed(Keyed(Counter).mixed(), lines),
             ModelKind::Counter => mixed(Counter.mixed(), lines),

@@ -125,13 +125,24 @@ pub struct HistoryBuilder {
     /// The pending transaction of each process.
     pending: FxHashMap<u64, usize>,
     events: usize,
+    /// For a text that joins several files, the number that each of its lines has in its file. Otherwise empty.
+    file_lines: Vec<usize>,
 }
 
 impl Default for HistoryBuilder {
     fn default() -> Self {
         let (names, draft, workload, key_numbers, pending, events) = Default::default();
         let history = History::new(Workload::ListAppend);
-        HistoryBuilder { history, names, draft, workload, key_numbers, pending, events }
+        HistoryBuilder {
+            history,
+            names,
+            draft,
+            workload,
+            key_numbers,
+            pending,
+            events,
+            file_lines: Vec::new(),
+        }
     }
 }
 
@@ -139,6 +150,11 @@ impl HistoryBuilder {
     /// Creates a builder with an empty history.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a builder whose error messages cite `file_lines[line]` instead of `line`.
+    pub(crate) fn citing(file_lines: &[usize]) -> Self {
+        HistoryBuilder { file_lines: file_lines.to_vec(), ..Self::default() }
     }
 
     /// Adds the invocation of a transaction by `process`.
@@ -189,7 +205,8 @@ impl HistoryBuilder {
         let (op, conflict) = match history.index() {
             Some([first, second]) => {
                 let Transaction { process, invoked, .. } = history.owner(first);
-                (Some(second), format!("process {process} also writes it{}", at(invoked.line)))
+                let line = self.file_lines.get(invoked.line).copied().unwrap_or(invoked.line);
+                (Some(second), format!("process {process} also writes it{}", at(line)))
             }
             None => {
                 let tokens = history.initial.as_ref().map(|(_, tokens)| tokens);
@@ -361,8 +378,9 @@ impl HistoryBuilder {
         history.names = Arc::new(std::mem::take(&mut self.names));
         history.workload = self.workload.unwrap_or(history.workload);
         let transaction = &history.transactions[number];
+        let line = transaction.invoked.line;
         let error = Error::Mismatch {
-            line: transaction.invoked.line,
+            line: self.file_lines.get(line).copied().unwrap_or(line),
             invoked: history.shown_ops(transaction, &BTreeSet::new()),
         };
         self.names = Arc::into_inner(std::mem::take(&mut history.names)).unwrap_or_default();

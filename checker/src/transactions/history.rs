@@ -255,7 +255,13 @@ impl History {
         let is_process = self.has_processes && before.process == after.process;
         let order = if is_process { Order::Process } else { Order::Realtime };
         let is_known = order <= strongest && (is_process || self.has_invocations);
-        (is_known && before.committed_at() < after.invoked.event).then_some(order)
+        // The transactions of one process can overlap if their completions were delayed to allow for clock error.
+        let is_earlier = if is_process {
+            before.outcome == Outcome::Ok && from < to
+        } else {
+            before.committed_at() < after.invoked.event
+        };
+        (is_known && is_earlier).then_some(order)
     }
 
     /// The list that `read` returned.

@@ -43,6 +43,8 @@ mod micro_op;
 mod minimize;
 mod parts;
 mod picture;
+#[cfg(feature = "cli")]
+mod positions;
 mod proofs;
 mod registers;
 mod report;

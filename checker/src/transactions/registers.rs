@@ -8,7 +8,7 @@
 //! The rules yield only anti-dependencies. Every model that forbids a cycle with them also forbids the opposite orders.
 
 use super::consistency::{AnomalyKind, Order};
-use super::history::NIL;
+use super::history::{NIL, Outcome};
 use super::infer::{Inference, Successor};
 use crate::sorted;
 
@@ -120,7 +120,7 @@ impl Inference<'_> {
             sorted::by_rank(&mut visits, |visit| [owner(visit).process as usize, 0]);
             for pair in visits.windows(2) {
                 let (before, after) = (owner(&pair[0]), owner(&pair[1]));
-                if before.process == after.process && before.committed_at() < after.invoked.event {
+                if before.process == after.process && before.outcome == Outcome::Ok {
                     link(pair[0], pair[1], Order::Process);
                 }
             }

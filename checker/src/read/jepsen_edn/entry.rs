@@ -98,8 +98,9 @@ fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> R
         let number = natural(index)
             .ok_or_else(|| index.place.malformed("expected a non-negative integer for :index"))?;
         if last_index.is_some_and(|last| number <= last) {
-            let message =
-                format!(":index {number} is not greater than the previous one; events must be in order");
+            let message = format!(
+                ":index {number} is not greater than the previous one; events must be in order, or pass --order-by-time to check logs that were joined"
+            );
             return Err(index.place.malformed(message));
         }
         *last_index = Some(number);
@@ -128,11 +129,11 @@ fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> R
         None => must("f")?,
     };
     let time = match field("time")?.filter(|time| time.datum != Datum::Nil) {
-        // The time is informational. Handwritten histories may use -1.
+        // A negative time counts as none, because handwritten histories may use -1.
         Some(time) => {
-            let nanoseconds: Option<f64> = number(time);
-            nanoseconds.ok_or_else(|| time.place.malformed("expected a time in nanoseconds"))?;
-            number(time)
+            let nanoseconds: f64 =
+                number(time).ok_or_else(|| time.place.malformed("expected a time in nanoseconds"))?;
+            number(time).or((nanoseconds >= 0.0).then_some(nanoseconds as u64))
         }
         None => None,
     };

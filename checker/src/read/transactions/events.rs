@@ -10,7 +10,7 @@ use crate::read::edn::{Datum, Form, Place, Reader};
 use crate::read::jepsen_edn::each_entry;
 use crate::read::jepsen_edn::entry::{Entry, NO_PROCESS, field, micro_operation, transaction_entry, word};
 use crate::read::json;
-use crate::read::jsonl::{Probe, column_of, parse};
+use crate::read::jsonl::{LATE_HEADER, Probe, column_of, parse};
 use crate::read::lines::{Line, Malformed};
 use crate::transactions::history::NIL;
 use crate::transactions::{Error, History, HistoryBuilder, Outcome, Workload};
@@ -31,6 +31,11 @@ pub(super) struct Events {
 }
 
 impl Events {
+    /// See [`HistoryBuilder::citing`].
+    pub(super) fn citing(file_lines: &[usize]) -> Events {
+        Events { builder: HistoryBuilder::citing(file_lines), ..Events::default() }
+    }
+
     /// Reads Jepsen's EDN or JSON, which starts at `line`.
     pub(super) fn read_text(&mut self, text: &str, line: usize) -> Result<(), Malformed> {
         let is_json = json::recognises(text);
@@ -65,6 +70,9 @@ impl Events {
             return Ok(());
         }
         let fields: serde_json::Map<String, serde_json::Value> = parse(line)?;
+        if fields.contains_key("format") {
+            return Err(line.malformed(column_of(&line.text, "format"), LATE_HEADER));
+        }
         if let Some(name) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
             let message =
                 format!("unknown field {name:?} in a transaction, expected one of {}", FIELDS.join(", "));

@@ -13,25 +13,30 @@ use crate::value::Value;
 const UNSUPPORTED: &str = "isolation can be checked only for appends and reads of lists, or writes and reads of registers; \
                            omit --consistency to check this history for linearizability";
 
-pub(super) fn transactions(history: &AnyHistory) -> Result<transactions::History, Malformed> {
+pub(super) fn transactions(
+    history: &AnyHistory,
+    file_lines: &[usize],
+) -> Result<transactions::History, Malformed> {
     match history {
-        AnyHistory::List(_, history) => lift(history, None, |op, list| match op {
+        AnyHistory::List(_, history) => lift(history, None, file_lines, |op, list| match op {
             ListOp::Append { key, element } => Some(MicroOp::Append(key.clone(), element.clone())),
             ListOp::Read { key } => {
                 Some(MicroOp::ReadList(key.clone(), list.cloned().flatten().unwrap_or_default()))
             }
         }),
-        AnyHistory::Register(model, history) => lift(history, model.initial_value(), |op, ret| {
-            let named = |key: &Option<Value>| key.clone().unwrap_or_else(|| "register".into());
-            match (op, ret) {
-                (RegisterOp::Write { key, value }, _) => Some(MicroOp::Write(named(key), value.clone())),
-                (RegisterOp::Read { key }, Some(RegisterRet::Value(value))) => {
-                    Some(MicroOp::Read(named(key), value.clone()))
+        AnyHistory::Register(model, history) => {
+            lift(history, model.initial_value(), file_lines, |op, ret| {
+                let named = |key: &Option<Value>| key.clone().unwrap_or_else(|| "register".into());
+                match (op, ret) {
+                    (RegisterOp::Write { key, value }, _) => Some(MicroOp::Write(named(key), value.clone())),
+                    (RegisterOp::Read { key }, Some(RegisterRet::Value(value))) => {
+                        Some(MicroOp::Read(named(key), value.clone()))
+                    }
+                    (RegisterOp::Read { key }, _) => Some(MicroOp::Read(named(key), None)),
+                    _ => None,
                 }
-                (RegisterOp::Read { key }, _) => Some(MicroOp::Read(named(key), None)),
-                _ => None,
-            }
-        }),
+            })
+        }
         _ => Err(Malformed::new(1, 1, UNSUPPORTED)),
     }
 }
@@ -46,6 +51,7 @@ enum Event<'h, R> {
 fn lift<O, R>(
     history: &History<O, R>,
     initial: Option<&Value>,
+    file_lines: &[usize],
     convert: impl Fn(&O, Option<&R>) -> Option<MicroOp<Value>>,
 ) -> Result<transactions::History, Malformed> {
     let mut events: Vec<(Position, u64, &O, Event<'_, R>)> = Vec::new();
@@ -60,7 +66,7 @@ fn lift<O, R>(
         events.push((one.returned, one.process, &one.op, Event::Fail));
     }
     sorted::by_rank(&mut events, |(at, ..)| [at.event, 0]);
-    let mut builder = HistoryBuilder::new();
+    let mut builder = HistoryBuilder::citing(file_lines);
     for (Position { line, time_ns, .. }, process, op, event) in events {
         let ops = |ret| convert(op, ret).map(|op| [op]).ok_or_else(|| Malformed::new(line, 1, UNSUPPORTED));
         let added = match event {

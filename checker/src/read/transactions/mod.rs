@@ -32,15 +32,31 @@ impl Source {
     /// has exactly one.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn recognise_any(&self, reader: &mut dyn BufRead) -> Result<Recording, Malformed> {
-        self.read_recording(reader, false)
+        self.read_recording(reader, false, &[])
     }
 
     /// Reads a history of transactions. Each single operation on a list or a register counts as one transaction.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn read_transactions(&self, reader: &mut dyn BufRead) -> Result<History, Malformed> {
-        match self.read_recording(reader, true)? {
+        match self.read_recording(reader, true, &[])? {
             Recording::Transactions(history) => Ok(*history),
-            Recording::Operations(history, _) => lifted::transactions(&history),
+            Recording::Operations(history, _) => lifted::transactions(&history, &[]),
+        }
+    }
+
+    /// Reads a text that joins several files. `file_lines` has the number that each of its lines has in its file.
+    #[cfg(feature = "cli")]
+    pub(super) fn read_joined(
+        &self,
+        reader: &mut dyn BufRead,
+        as_transactions: bool,
+        file_lines: &[usize],
+    ) -> Result<Recording, Malformed> {
+        match self.read_recording(reader, as_transactions, file_lines)? {
+            Recording::Operations(history, _) if as_transactions => {
+                Ok(Recording::Transactions(Box::new(lifted::transactions(&history, file_lines)?)))
+            }
+            recording => Ok(recording),
         }
     }
 
@@ -49,19 +65,20 @@ impl Source {
         &self,
         reader: &mut dyn BufRead,
         prefers_transactions: bool,
+        file_lines: &[usize],
     ) -> Result<Recording, Malformed> {
         let operations = |(history, guess)| Recording::Operations(Box::new(history), guess);
         let mut lines = Lines::new(decoded(reader)?);
         let (text, line) = match self.format_of(&mut lines)? {
-            Format::Jsonl => return self.read_native(&mut lines),
+            Format::Jsonl => return self.read_native(&mut lines, file_lines),
             Format::JepsenEdn => lines.rest(TEXT_BYTES_MAX)?,
             format => return self.read_as(format, &mut lines).map(operations),
         };
         drop(lines);
         if starts_with_header(&text) {
-            return self.read_native(&mut Lines::given(json::objects(&text, line)?));
+            return self.read_native(&mut Lines::given(json::objects(&text, line)?), file_lines);
         }
-        let mut events = Events::default();
+        let mut events = Events::citing(file_lines);
         let read = events.read_text(&text, line);
         let longest = events.longest;
         let history = read.and_then(|()| events.finish(self.model, self.initial.clone()));
@@ -76,12 +93,16 @@ impl Source {
         }
     }
 
-    fn read_native<R: BufRead>(&self, lines: &mut Lines<R>) -> Result<Recording, Malformed> {
+    fn read_native<R: BufRead>(
+        &self,
+        lines: &mut Lines<R>,
+        file_lines: &[usize],
+    ) -> Result<Recording, Malformed> {
         let subject = read_header(lines, self)?;
         if first_transaction(lines)?.is_none() {
             return Ok(Recording::Operations(Box::new(Source::read_events(subject, lines)?), None));
         }
-        let mut events = Events::default();
+        let mut events = Events::citing(file_lines);
         while let Some(line) = lines.next()? {
             events.read_line(line)?;
         }

@@ -1,12 +1,13 @@
 //! Compares the checker with the brute-force definitions of the models. `ERAFT_CROSSCHECK=100000` sets the number of histories.
 
-use eraft_checker::Options;
 use eraft_checker::transactions::{Consistency, MicroOp, Verdict};
+use eraft_checker::{Options, Recording};
 
 use super::database::{Level, Transaction, history, is_write, key_of, run};
 use super::definitions::DEFINITIONS;
 use super::{check, written};
 use crate::common::{Rng, histories};
+use crate::order_by_time::split_and_merge;
 
 /// Changes the result of one operation, if it is a read.
 fn corrupt(rng: &mut Rng, transactions: &mut [Transaction]) {
@@ -134,4 +135,32 @@ fn database_satisfies_its_level_and_not_the_next() {
             );
         }
     }
+}
+
+/// With a clock error that hides all real-time order, each model is decided by the process order alone.
+#[test]
+fn merge_keeps_the_process_order_of_transactions() {
+    use Consistency::*;
+    let mut violations = 0;
+    for seed in 0..histories(150) {
+        let original = history(&generate(&mut Rng(seed), seed % 2 == 0));
+        let verdict = |clock_error, model| {
+            let merged = split_and_merge(&written(&original), clock_error, |_, position| position);
+            let Recording::Transactions(history) = merged.recording() else {
+                panic!("seed {seed}: no transactions")
+            };
+            check(history, model).verdict
+        };
+        for (model, without_real_time) in [
+            (StrictSerializable, StrongSessionSerializable),
+            (StrongSnapshotIsolation, StrongSessionSnapshotIsolation),
+            (StrongSessionReadAtomic, StrongSessionReadAtomic),
+        ] {
+            let [strict, relaxed] = [model, without_real_time].map(|model| check(&original, model).verdict);
+            assert_eq!(verdict(0, model), strict, "seed {seed}, {model}");
+            assert_eq!(verdict(100, model), relaxed, "seed {seed}, {model}");
+            violations += usize::from(strict != relaxed);
+        }
+    }
+    assert!(violations > 0, "no violation depends on real time");
 }
