@@ -74,6 +74,10 @@ impl DeletePrefix {
                     return Err(failed(&what(), &error, "run the command again"));
                 }
                 Some(Err(error)) => return Err(incomplete(&what(), error.message())),
+                None if self.dry_run => {
+                    let message = format!("{}: interrupted by a signal; nothing was deleted", what());
+                    return Err(Failure::new(Code::Unavailable, message));
+                }
                 None => return Err(incomplete(&what(), "interrupted by a signal")),
             }
             if store.clock().now().since(reported) >= PROGRESS_EVERY {

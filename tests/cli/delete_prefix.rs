@@ -1,12 +1,14 @@
 //! Tests of the deletion by prefix in the command line, the HTTP API and the typed gRPC API.
 
+use std::net::TcpListener;
+
 use eraft::proto::api::DeletePrefixRequest;
 use eraft::proto::api::prefixes_client::PrefixesClient;
 use serde_json::json;
 
 use crate::gateway::channel;
 use crate::http::call;
-use crate::support::{Single, run_with_input};
+use crate::support::{Server, Single, eraft, run_with_input, wait_for};
 
 /// The keys next to those with the prefix `a/`.
 const NEIGHBORS: &str = "a\na.\na0\n";
@@ -33,6 +35,25 @@ fn delete_prefix_counts_in_a_dry_run_is_repeatable_and_guards_the_empty_prefix()
     assert_eq!(node.run(&["delete-prefix", "a/"]).text(), "deleted 0 keys\n");
     node.run(&["scan", "--keys-only"]).printed(NEIGHBORS);
     assert_eq!(node.run(&["delete-prefix", "", "--allow-empty-prefix"]).text(), "deleted 3 keys\n");
+}
+
+#[test]
+fn delete_prefix_reports_an_unknown_outcome_after_a_signal_only_without_dry_run() {
+    for (flags, code, message) in
+        [(&["--dry-run"][..], 3, "nothing was deleted"), (&[], 4, "again to finish")]
+    {
+        let silent_node = TcpListener::bind("127.0.0.1:0").unwrap();
+        silent_node.set_nonblocking(true).unwrap();
+        let address = silent_node.local_addr().unwrap().to_string();
+        let arguments = ["delete-prefix", "a/", "--timeout", "60s", "--cluster", &address];
+        let mut command = Server::spawn(eraft().args(arguments).args(flags));
+        // The command handles signals before it connects.
+        let _connection = wait_for("the command connects", || silent_node.accept().ok());
+        command.signal(libc::SIGINT);
+        assert_eq!(command.wait().code(), Some(code), "{flags:?}");
+        let errors = command.rest_of_stderr();
+        assert!(errors.contains("interrupted") && errors.contains(message), "{errors}");
+    }
 }
 
 #[test]
