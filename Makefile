@@ -12,7 +12,7 @@ SIM ?= cargo sim-release
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 # The commit of the release from which `make test-all` upgrades a cluster.
-PREVIOUS_RELEASE := 6e7aadca
+PREVIOUS_RELEASE := ae153d3e
 # With huge pages in its allocator, rustc takes about an eighth less CPU time and a fifth more memory.
 demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
 

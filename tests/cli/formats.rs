@@ -1,4 +1,4 @@
-//! Tests that the features that releases 0.1.2 to 0.1.6 added to data directories and backups still load.
+//! Tests that the features that releases 0.1.2 to 0.1.7 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
@@ -63,6 +63,11 @@ fn lock_queue_of_6e7aadca_keeps_its_order() {
     assert_queue_keeps_its_order("6e7aadca");
 }
 
+#[test]
+fn lock_queue_of_ae153d3e_keeps_its_order() {
+    assert_queue_keeps_its_order("ae153d3e");
+}
+
 fn assert_queue_keeps_its_order(release: &str) {
     let (home, opened, restored) = open(release, "queues");
     let queue = saved(&home, "queue.json");
@@ -93,7 +98,7 @@ fn versions_leases_and_events_of_6d821b65_open_whole() {
 
 #[test]
 fn versions_leases_and_events_of_later_releases_open_whole() {
-    for release in ["458bd485", "48a585e0", "6e7aadca"] {
+    for release in ["458bd485", "48a585e0", "6e7aadca", "ae153d3e"] {
         let items = restored_from_versions(release);
         assert!(
             items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0),
