@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use libc::MSG_PEEK;
 
-use super::{Buffer, Fd, Memory, Plain, Result, Text};
+use super::{Buffer, Fd, Memory, Plain, Result, Text, capacity};
 
 /// A call that blocks is executed again with the same value.
 pub(crate) struct Call {
@@ -89,5 +89,17 @@ impl Call {
             (self.progress, skipped) = (self.progress + count, skipped.saturating_sub(*length));
         }
         self.progress - before
+    }
+
+    /// Like [`Self::receive_stream`], but it only counts the bytes. The buffers are not accessed, so their addresses may be null.
+    pub fn discard_stream(&mut self, stream: &mut VecDeque<u8>, buffers: &[Buffer], flags: i32) -> usize {
+        if flags & MSG_PEEK != 0 {
+            self.progress = stream.len().min(capacity(buffers));
+            return 0;
+        }
+        let count = stream.len().min(capacity(buffers).saturating_sub(self.progress));
+        stream.drain(..count);
+        self.progress += count;
+        count
     }
 }

@@ -246,7 +246,6 @@ impl Network {
         envelope: &mut Envelope,
     ) -> Result {
         let Socket { family, protocol, .. } = *self.socket(id);
-        check_message_flags(flags, when(protocol == IPPROTO_TCP, libc::MSG_TRUNC))?;
         match protocol {
             // No urgent data is ever sent, and no error is ever queued.
             _ if flags & (libc::MSG_OOB | libc::MSG_ERRQUEUE) != 0 => {

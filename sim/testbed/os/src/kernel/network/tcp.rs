@@ -181,7 +181,10 @@ impl Network {
 
     pub(super) fn receive_tcp(&mut self, id: Id, call: &mut Call, buffers: &[Buffer], flags: i32) -> Result {
         let tcp = self.tcp(id);
-        let consumed = call.receive_stream(&mut tcp.received, buffers, flags);
+        let consumed = match flags & libc::MSG_TRUNC {
+            0 => call.receive_stream(&mut tcp.received, buffers, flags),
+            _ => call.discard_stream(&mut tcp.received, buffers, flags),
+        };
         if let Some(peer) = tcp.peer.filter(|_| consumed > 0) {
             let sender = self.tcp(peer);
             sender.unread = sender.unread.saturating_sub(consumed);
