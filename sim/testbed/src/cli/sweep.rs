@@ -395,7 +395,7 @@ impl<'a, W: Write> Sweep<'a, W> {
         let checked = count(crashes, if is_crash { "state" } else { "disk error" });
         if second.complete == points && self.is_partial {
             return format!(
-                "{checked} of this execution, at {all}; a warning says which others were left out"
+                "{checked} of this execution, at {all}, but not those between consecutive stores to a mapped file"
             );
         } else if second.complete == points {
             return format!("all {checked} of this execution, at {all}");

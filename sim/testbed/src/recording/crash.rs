@@ -16,7 +16,7 @@ pub(crate) struct CrashReport {
     pub unsynced: Vec<String>,
     /// The losses that the same files could still have after those syncs.
     pub remaining: Vec<Loss>,
-    /// Whether a survey lacks states that no crash point shows. A warning says which.
+    /// Whether a survey lacks states between the stores to a mapped file, which no crash point shows.
     pub is_partial: bool,
     /// Whether the check has looked at what the command had printed, or at its status.
     pub has_read_progress: bool,
