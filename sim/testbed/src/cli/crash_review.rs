@@ -50,6 +50,8 @@ pub(super) struct Review {
     attention: Attention,
     /// A server has opened its files before the check began.
     has_server: bool,
+    /// Whether the command prints something without a fault, and the check reads it.
+    reads_acknowledgements: bool,
 }
 
 impl Review {
@@ -65,6 +67,7 @@ impl Review {
         if report.has_listed {
             self.unlisted.clone_from(&report.unlisted);
         }
+        self.reads_acknowledgements |= report.read_output.as_ref().is_some_and(|lines| !lines.is_empty());
         self.add_attention(report);
     }
 
@@ -84,7 +87,9 @@ impl Review {
                 "the check has passed although {file} was empty; the file has contents before and after the command, so the check should probably require them, as `test -s` does"
             )));
         }
-        if report.has_ignored_error && !report.has_read_status {
+        // A check can learn from the output, as well as from the status, that the command has claimed success.
+        let has_read_output = self.reads_acknowledgements && report.read_output.is_some();
+        if report.has_ignored_error && !report.has_read_status && !has_read_output {
             warnings.push(Id::IgnoredDiskError.with(
                 "the command has exited with status 0 after a disk error, and the check has not read /run/crash/status to require the new data then",
             ));
@@ -148,6 +153,24 @@ impl Review {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ignored_disk_error_is_reported_unless_the_check_reads_an_acknowledgement() {
+        let warns = |usual: Option<&[&str]>, after_error: Option<&[&str]>| {
+            let report = |lines: Option<&[&str]>| CrashReport {
+                read_output: lines.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect()),
+                ..CrashReport::default()
+            };
+            let mut review = Review::default();
+            review.add_baseline(&report(usual));
+            let warnings = review.add_pass(&CrashReport { has_ignored_error: true, ..report(after_error) });
+            warnings.iter().any(|it| it.id == Id::IgnoredDiskError)
+        };
+        assert!(!warns(Some(&["saved"]), Some(&[])));
+        assert!(warns(Some(&["saved"]), None));
+        assert!(warns(Some(&[]), Some(&["write error"])));
+        assert!(warns(None, None));
+    }
 
     #[test]
     fn unusual_output_is_a_warning_only_with_a_new_error_or_another_verdict() {
