@@ -111,9 +111,8 @@ impl Missing {
         Some(top.file_name()?.to_str()?.to_owned())
     }
 
-    /// Whether `output` has its name, perhaps without the extension as for a module.
+    /// Whether `output` has its name, perhaps without the extension as for a module. Ordinary words often match by chance.
     fn is_named_in(&self, output: &str) -> bool {
-        let words = output.split(|it| lookup::is_separator(it) || ":,[]/‘’".contains(it));
         // A program's directory in the home directory has its name after a dot.
         let program = self
             .real
@@ -121,8 +120,43 @@ impl Missing {
             .filter(|_| self.remedy == Remedy::MountInHome)
             .and_then(|name| name.to_str()?.strip_prefix('.'));
         let names = [self.real.file_name(), self.real.file_stem(), program.map(OsStr::new)];
-        words.map(|word| OsStr::new(word.trim_end_matches('.'))).any(|word| names.contains(&Some(word)))
+        path_parts(output).any(|word| names.contains(&Some(word)))
     }
+
+    /// Whether a failure with this `output` is probably due to its absence. The less relevant it is, the more evidence that takes.
+    fn explains(&self, output: &str, has_faults: bool) -> bool {
+        let name = self.real.file_name().unwrap_or_default();
+        match self.relevance {
+            Relevance::Wanted => self.is_named_in(output),
+            Relevance::Probed | Relevance::Optional => path_parts(output).any(|part| part == name),
+            // The commands have worked with their own file, and a report of its damage names it too.
+            Relevance::Created | Relevance::CreatedInHome => !has_faults && self.is_named_in(output),
+            // No program has asked for it. A path that ends in its name, as in a stack trace, belongs to another file.
+            Relevance::Listed => {
+                let is_named = self.real.extension().is_some() && words(output).any(|word| name == word);
+                (is_named && !has_faults) || self.is_module_missed_in(output)
+            }
+        }
+    }
+
+    /// Whether `output` has Python's error about the module or package that it would provide.
+    fn is_module_missed_in(&self, output: &str) -> bool {
+        let name = self.real.file_name().unwrap_or_default().to_string_lossy();
+        let (module, suffix) = name.split_once('.').unwrap_or((&name, ""));
+        let is_module = matches!(suffix.rsplit('.').next(), Some("" | "py" | "pyc" | "so"));
+        let errors = output.split("No module named").skip(1);
+        let mut missed = errors.filter_map(|rest| words(rest).next()?.rsplit('.').next());
+        is_module && missed.any(|it| it == module)
+    }
+}
+
+fn words(output: &str) -> impl Iterator<Item = &str> {
+    let words = output.split(|it| lookup::is_separator(it) || ":,[]‘’".contains(it));
+    words.map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty())
+}
+
+fn path_parts(output: &str) -> impl Iterator<Item = &OsStr> {
+    words(output).flat_map(|word| word.split('/')).map(OsStr::new)
 }
 
 /// Keeps the searches below `directory`, as if that were `/data`.
@@ -286,7 +320,7 @@ fn warnings(missing: &BTreeSet<Missing>, is_crash_test: bool) -> Vec<Warning> {
     warnings
 }
 
-/// Warns of the `missing` things, and adds a hint to a failure whose `output` names one.
+/// Warns of the `missing` things, and adds a hint to a failure that one of them explains.
 pub(super) fn report(
     missing: &BTreeSet<Missing>,
     output: &str,
@@ -312,10 +346,41 @@ pub(super) fn report(
         }
         observer.outcome.crash.missed_copies = copies;
     }
-    if let Some((violation, it)) =
-        observer.outcome.violation.as_mut().zip(missing.iter().find(|it| it.is_named_in(output)))
-    {
+    let has_faults = observer.outcome.hits.values().any(|hit| !hit.is_idle);
+    let cause = missing.iter().find(|it| it.explains(output, has_faults));
+    if let Some((violation, it)) = observer.outcome.violation.as_mut().zip(cause) {
         violation.message +=
             &format!("; if it needs the real {}, {}", it.real.display(), it.fix(is_crash_test));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_file_explains_a_failure_only_with_evidence_that_fits_its_relevance() {
+        use Relevance::{Created, Listed, Optional, Probed, Wanted};
+        for (relevance, name, output, without_faults, with_faults) in [
+            (Listed, "test.toml", "the test has found a wrong balance", false, false),
+            (Listed, "old.py", "AssertionError: 'old' != 'new'", false, false),
+            (Listed, "data", "data not found", false, false),
+            (Listed, "main.py", "File \"/usr/lib/python3/unittest/main.py\", line 3", false, false),
+            (Listed, "store.toml", "No module named 'store'", false, false),
+            (Listed, "store.py", "No module named 'yaml' | in store", false, false),
+            (Listed, "store.py", "ModuleNotFoundError: No module named 'store'", true, true),
+            (Listed, "store", "python3: No module named app.store", true, true),
+            (Listed, "fast.cpython-311.so", "No module named 'fast'", true, true),
+            (Listed, "seed.csv", "seed.csv is not in this directory", true, false),
+            (Probed, "package.json", "the package was lost", false, false),
+            (Optional, "mime.types", "cannot read /etc/mime.types.", true, true),
+            (Created, "ledger", "ledger is corrupt", true, false),
+            (Wanted, "helper.js", "Cannot find module './helper'", true, true),
+        ] {
+            let real = Path::new("/project").join(name);
+            let missing = Missing { relevance, remedy: Remedy::Copy(real.clone()), real };
+            let found = [false, true].map(|has_faults| missing.explains(output, has_faults));
+            assert_eq!(found, [without_faults, with_faults], "{name}: {output}");
+        }
     }
 }
