@@ -98,7 +98,7 @@ pub(super) fn print_run_with(
     outcome: &Outcome,
     has_notes: bool,
 ) -> Result<(), Failure> {
-    story::of(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
+    story::without_notes(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
     print_warnings(out, outcome, has_notes)?;
     if let (started @ 1.., succeeded) = outcome.operations {
         output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;

@@ -73,7 +73,8 @@ enum Relevance {
 enum Remedy {
     /// Copying this file or directory.
     Copy(PathBuf),
-    Mount,
+    /// Mounting this file or directory.
+    Mount(PathBuf),
     /// A mount has only its absolute path.
     MountAndRename,
     /// Mounting a program also adds it to the `PATH`.
@@ -93,6 +94,7 @@ impl Missing {
     fn fix(&self, is_crash_test: bool) -> String {
         let (path, option, key) = match &self.remedy {
             Remedy::Copy(top) => (top, "--copy", "copy"),
+            Remedy::Mount(top) => (top, "--mount", "mounts"),
             _ => (&self.real, "--mount", "mounts"),
         };
         let what = if *path == self.real { "that".to_owned() } else { path.display().to_string() };
@@ -157,6 +159,16 @@ fn words(output: &str) -> impl Iterator<Item = &str> {
 
 fn path_parts(output: &str) -> impl Iterator<Item = &OsStr> {
     words(output).flat_map(|word| word.split('/')).map(OsStr::new)
+}
+
+/// The path whose mount provides a missing `path`. A program's settings in `/etc` include and link to each other, so it needs their
+/// whole directory.
+fn mount_for(path: &Path) -> PathBuf {
+    let is_plain = path.components().all(|it| it != Component::ParentDir);
+    match path.ancestors().find(|it| it.parent() == Some("/etc".as_ref())) {
+        Some(top) if is_plain => top.to_owned(),
+        _ => path.to_owned(),
+    }
 }
 
 /// Keeps the searches below `directory`, as if that were `/data`.
@@ -242,7 +254,7 @@ impl Installation {
             let relevance = if is_optional { Relevance::Optional } else { Relevance::Wanted };
             return (!is_of_machine && lookup::can_mount(path)).then(|| Missing {
                 relevance,
-                remedy: Remedy::Mount,
+                remedy: Remedy::Mount(mount_for(path)),
                 real: path.to_owned(),
             });
         };
@@ -301,7 +313,9 @@ fn warnings(missing: &BTreeSet<Missing>, is_crash_test: bool) -> Vec<Warning> {
         (Relevance::Created, Id::CreatedFile),
     ] {
         let mut listed = Vec::from_iter(missing.iter().filter(|it| it.relevance == relevance));
-        listed.dedup_by(|next, last| matches!(last.remedy, Remedy::Copy(_)) && next.remedy == last.remedy);
+        listed.dedup_by(|next, last| {
+            matches!(last.remedy, Remedy::Copy(_) | Remedy::Mount(_)) && next.remedy == last.remedy
+        });
         warnings.extend(listed.into_iter().take(LISTED_MAX).map(|it| {
             let (real, fix) = (it.real.display(), it.fix(is_crash_test));
             match it.remedy {
@@ -357,6 +371,18 @@ pub(super) fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mount_for_settings_is_their_whole_directory() {
+        for (path, mount) in [
+            ("/etc/php/8.2/cli/conf.d", "/etc/php"),
+            ("/etc/gitconfig", "/etc/gitconfig"),
+            ("/etc/app/../other/a", "/etc/app/../other/a"),
+            ("/opt/etc/app/a", "/opt/etc/app/a"),
+        ] {
+            assert_eq!(mount_for(path.as_ref()), Path::new(mount));
+        }
+    }
 
     #[test]
     fn missing_file_explains_a_failure_only_with_evidence_that_fits_its_relevance() {

@@ -2,6 +2,7 @@
 
 use crate::plan::{Fault, FaultKind, NodeId, Plan};
 use crate::recording::outcome::{Entry, Outcome};
+use crate::warnings::{Id, Level};
 
 /// More operations, commands or switches than this are only counted.
 const LISTED_MAX: usize = 20;
@@ -61,8 +62,20 @@ pub(crate) fn outage(outcome: &Outcome) -> Option<String> {
     ))
 }
 
-/// Describes the setup, and then the events of the plan in the order of time.
+/// Describes a run for a report that hides notes. If it has failed although nothing has disturbed it, the cause may be a real file
+/// that the hosts lack, so the story ends with the notes about those.
 pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+    let mut story = without_notes(plan, outcome);
+    let is_undisturbed = outcome.hits.values().all(|hit| hit.is_idle) && outcome.switches.is_empty();
+    if outcome.violation.is_some() && is_undisturbed && outcome.levels.of(Id::OptionalFile) == Level::Note {
+        let notes = outcome.warnings.iter().filter(|it| it.id == Id::OptionalFile);
+        story.extend(notes.filter_map(|note| outcome.levels.line(note, true)));
+    }
+    story
+}
+
+/// Describes the setup, and then the events of the plan in the order of time.
+pub(crate) fn without_notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     let spares =
         if plan.spares.is_empty() { String::new() } else { format!("; spares {}", plan.names(&plan.spares)) };
     let settings = outcome.settings.iter().map(|(name, setting)| format!("; {name} = {}", setting.text));
