@@ -129,6 +129,8 @@ impl Launch {
                 && run.may_have_given_up(kernel::now(), status);
             let restarts = is_expected || is_child_killed || has_given_up;
             if !is_terminating && !restarts && !status.success() {
+                // The error quotes the program, which is no longer being restarted.
+                lock(&run.failed_starts).remove(&host);
                 run.has_died_after_lookup.fetch_or(has_missed_service, Ordering::Relaxed);
                 return Err(self.describe_exit(&run, status).into());
             }

@@ -6,6 +6,7 @@ use eraft_testbed_os::kernel::{self, Host};
 use eraft_testbed_os::process::renew_time_limit;
 
 use super::lines::Lines;
+use super::outages::RESTART_DELAY;
 use super::periods::{PAUSE_MAX, START_TIME};
 use super::run::{FailedStarts, Run};
 use super::supervisor::Programs;
@@ -83,6 +84,19 @@ impl FailedStarts {
     fn has_recovered(&self, now: u64) -> bool {
         now >= self.restart_at + (2 * self.longest_lifetime).clamp(RECOVERY.0, RECOVERY.1)
     }
+
+    /// The longest time from one failure to the next.
+    fn longest_period(&self) -> u64 {
+        self.times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or(0)
+    }
+
+    /// Whether the program may be the reason why something else has failed at `now`. A fault explains a few exits before `calm_from`,
+    /// and an attempt that has far outlived the earlier ones probably works.
+    pub(super) fn is_suspect(&self, now: u64, calm_from: u64) -> bool {
+        let is_unexplained = self.is_loop_since(0) || self.last_start >= calm_from;
+        let period = self.longest_period().max(self.longest_lifetime + RESTART_DELAY.as_nanos() as u64);
+        is_unexplained && now <= self.restart_at + 2 * period
+    }
 }
 
 impl Driver<'_, Programs<'_>> {
@@ -152,6 +166,7 @@ impl Driver<'_, Programs<'_>> {
                     }
                 );
                 self.violate(*host, "exit", "restart loop", &text);
+                self.supervisor.reported_loop = Some(*host);
             }
             if (now - began) % START_TIME < POLL {
                 renew_time_limit(seconds_max());
@@ -186,14 +201,15 @@ impl Driver<'_, Programs<'_>> {
         if lock(&run.inbox).restarts_awaited_since.is_some() {
             return;
         }
-        for (host, FailedStarts { times, exit, .. }) in
+        for (host, it @ FailedStarts { times, exit, quote, .. }) in
             lock(&run.failed_starts).iter().filter(|(_, it)| it.times.len() >= LOOP_FAILURES)
         {
             // A program that has outlived all of its earlier attempts has recovered.
             let last = times[times.len() - 1];
-            let longest = times.windows(2).map(|it| it[1] - it[0]).max().unwrap_or(0);
-            if last >= observer.fault_phase.end && observer.now - last <= 2 * longest {
-                self.shared.warn(observer, *host, Id::RestartLoop, &format!("restart loop: {exit}"));
+            if last >= observer.fault_phase.end && observer.now - last <= 2 * it.longest_period() {
+                // With `fail_on_warnings`, the digests of older plans include the text.
+                let quote = if self.plan.refines_programs { quote } else { "" };
+                self.shared.warn(observer, *host, Id::RestartLoop, &format!("restart loop: {exit}{quote}"));
             }
         }
     }

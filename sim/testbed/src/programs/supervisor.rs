@@ -34,8 +34,12 @@ pub(super) struct Programs<'a> {
     pub awaits_commands: bool,
     /// The times at which the run gets its time limit again, the next one last.
     renewals: Vec<u64>,
-    /// The containers without a health check that were stopped before they had ever listened on a port.
+    /// The hosts that a fault has stopped.
+    stopped: BTreeSet<Host>,
+    /// The containers without a health check that were stopped before they had ever failed or listened on a port.
     pub first_starts_hit: BTreeSet<Host>,
+    /// The host whose restart loop has failed the run.
+    pub reported_loop: Option<Host>,
 }
 
 impl<'a> Programs<'a> {
@@ -44,7 +48,15 @@ impl<'a> Programs<'a> {
         let settings = job.config.kind.programs();
         let settings = settings.filter(|it| !it.commands.is_empty() || run.installation.test.has_waits());
         let runner = settings.map(|settings| Runner::new(settings, run.clone(), is_preparation));
-        Self { run, runner, awaits_commands: false, renewals: Vec::new(), first_starts_hit: BTreeSet::new() }
+        Self {
+            run,
+            runner,
+            awaits_commands: false,
+            renewals: Vec::new(),
+            stopped: BTreeSet::new(),
+            first_starts_hit: BTreeSet::new(),
+            reported_loop: None,
+        }
     }
 
     pub fn begin_plan(&mut self, config: &Config, plan: &Plan) {
@@ -109,7 +121,9 @@ impl Supervisor for Programs<'_> {
         if self.run.shared.plan.refines_restarts && !self.run.has_completed(host) {
             lock(&self.run.inbox).registered.remove(&host);
         }
-        if self.run.lacks_health_check(host)
+        let is_first_start = self.stopped.insert(host) && !lock(&self.run.failed_starts).contains_key(&host);
+        if is_first_start
+            && self.run.lacks_health_check(host)
             && !self.run.has_completed(host)
             && kernel::listen_count(host) == 0
         {

@@ -1,5 +1,7 @@
 //! Describes a plan in sentences.
 
+use std::collections::BTreeMap;
+
 use crate::plan::{Fault, FaultKind, NodeId, Plan};
 use crate::recording::outcome::{Entry, Outcome};
 use crate::warnings::{Id, Level};
@@ -7,6 +9,8 @@ use crate::warnings::{Id, Level};
 /// More operations, commands or switches than this are only counted.
 const LISTED_MAX: usize = 20;
 const LAST_SWITCHES: usize = 5;
+/// A note that occurs this often between the beginnings of two faults gets one line.
+const FOLDED_MIN: usize = 3;
 
 /// Describes `fault` as it hits `nodes`. `source` is the node of the event that has triggered it.
 pub(crate) fn fault(plan: &Plan, fault: &Fault, nodes: &[NodeId], source: Option<NodeId>) -> String {
@@ -60,6 +64,26 @@ pub(crate) fn outage(outcome: &Outcome) -> Option<String> {
     Some(format!(
         "the run fails after an outage of {seconds} s; if the programs need not recover from that, set `max_outage` to a third of their timeout"
     ))
+}
+
+/// The notes of a run, in which a restart loop takes one line. Each fault begins a new count, so that its effects follow it.
+fn folded_notes(outcome: &Outcome) -> Vec<Entry> {
+    let key = |note: &Entry| {
+        let earlier = outcome.hits.values().filter(|hit| (hit.began, hit.order) < (note.at_us, note.order));
+        (earlier.count(), note.text.clone())
+    };
+    let mut repeats = BTreeMap::<_, Vec<usize>>::new();
+    for (place, note) in outcome.notes.iter().enumerate() {
+        repeats.entry(key(note)).or_default().push(place);
+    }
+    let fold = |(place, note): (usize, &Entry)| match &repeats[&key(note)][..] {
+        places @ [first, .., last] if places.len() >= FOLDED_MIN => (*first == place).then(|| {
+            let until = outcome.notes[*last].at_us as f64 / 1e6;
+            Entry { text: format!("{} ({} times until {until:.3} s)", note.text, places.len()), ..*note }
+        }),
+        _ => Some(note.clone()),
+    };
+    outcome.notes.iter().enumerate().filter_map(fold).collect()
 }
 
 /// Describes a run for a report that hides notes. If it has failed although nothing has disturbed it, the cause may be a real file
@@ -138,7 +162,7 @@ pub(crate) fn without_notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         events.push(last((planned.at_ms * 1_000, text)));
     }
     // A note that was added later has the order of the entry that follows it.
-    events.splice(..0, outcome.notes.iter().cloned());
+    events.splice(..0, folded_notes(outcome));
     events.extend(
         plan.actions
             .iter()
@@ -155,4 +179,32 @@ pub(crate) fn without_notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     );
     story.extend(outage(outcome));
     story
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::recording::outcome::Hit;
+
+    #[test]
+    fn folded_notes_count_repeats_between_two_faults() {
+        let note = |(second, text): (u64, &str)| Entry {
+            at_us: second * 1_000_000,
+            order: second,
+            text: text.to_owned(),
+        };
+        let notes = (1..).zip(["a", "b", "a", "b", "a", "a", "a", "a", "a"]).map(note).collect();
+        let kill = Hit {
+            kind: FaultKind::Kill,
+            is_idle: false,
+            nodes: Vec::new(),
+            text: String::new(),
+            began: 5_500_000,
+            order: 6,
+            ended: None,
+        };
+        let outcome = Outcome { notes, hits: [(0, kill)].into(), ..Outcome::default() };
+        let texts: Vec<_> = folded_notes(&outcome).into_iter().map(|it| it.text).collect();
+        assert_eq!(texts, ["a (3 times until 5.000 s)", "b", "b", "a (4 times until 9.000 s)"]);
+    }
 }
