@@ -315,6 +315,12 @@ impl<W: Write> Campaign<'_, W> {
             if let Some(advice) = failed.outage.as_ref().filter(|_| self.log.unshrunk.is_none()) {
                 output::line(self.out, format!("  {advice}"))?;
             }
+            // The story of a shrunk failure ends with these notes.
+            if self.log.unshrunk.is_none() {
+                story::missed_files(outcome)
+                    .iter()
+                    .try_for_each(|note| output::line(self.out, format!("  {note}")))?;
+            }
             if self.arguments.github {
                 failed.run().annotate(self.out, test, annotated_file(self.test))?;
             }

@@ -107,6 +107,8 @@ impl<'a> Corpus<'a> {
             ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, mut case)| {
                 // These plans have no digests to keep, and their continuations must not starve threads as release 0.1.5 did.
                 case.plan.refines_programs = self.test.config.kind.programs().is_some();
+                case.plan.limits_restarts = case.plan.refines_programs;
+                case.plan.has_php_settings = case.plan.refines_programs;
                 self.refine_restarts(&mut case.plan);
                 let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
                 (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })

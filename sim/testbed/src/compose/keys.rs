@@ -46,8 +46,8 @@ pub(super) const DEPLOY: Keys = Keys {
 
 pub(super) const RESTART_POLICY: Keys = Keys {
     prefix: "deploy.restart_policy.",
-    applied: "condition",
-    ignored: "delay max_attempts window",
+    applied: "condition max_attempts",
+    ignored: "delay window",
     refused: "",
 };
 

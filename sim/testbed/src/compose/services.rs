@@ -245,7 +245,8 @@ impl<'a> Translator<'a> {
     fn restart(&mut self, service: &Node) -> Result<Option<Node>, Error> {
         let deploy = service.get("deploy");
         deploy.map(|deploy| keys::DEPLOY.check(deploy, self.notes())).transpose()?;
-        let node = match (deploy.and_then(|it| it.get("restart_policy")), service.get("restart")) {
+        let section = deploy.and_then(|it| it.get("restart_policy"));
+        let node = match (section, service.get("restart")) {
             (Some(policy), _) => {
                 keys::RESTART_POLICY.check(policy, self.notes())?;
                 policy.get("condition").cloned().unwrap_or_else(|| policy.at.text("any"))
@@ -254,16 +255,20 @@ impl<'a> Translator<'a> {
             (None, None) => return Ok(None),
         };
         let policy = match node.text()? {
-            "" | "no" | "none" | "false" => "false",
+            "" | "no" | "none" | "false" => return Ok(Some(node.at.text("false"))),
             "always" | "unless-stopped" | "any" => "true",
             "on-failure" => "on-failure",
-            limited if limited.starts_with("on-failure:") => {
-                self.notes().add(Topic::Ignored, "the limit of restarts", &node.at);
-                "on-failure"
+            limited if limited.strip_prefix("on-failure:").is_some_and(|it| it.parse::<u64>().is_ok()) => {
+                return Ok(Some(node.clone()));
             }
-            _ => return Err(node.expected("no, always, on-failure or unless-stopped")),
+            _ => {
+                return Err(
+                    node.expected("no, always, unless-stopped, on-failure or a limit as in on-failure:3")
+                );
+            }
         };
-        Ok(Some(node.at.text(policy)))
+        let limit = section.and_then(|it| it.get("max_attempts")).map(Node::number).transpose()?;
+        Ok(Some(node.at.text(format!("{policy}:{}", limit.unwrap_or(0)))))
     }
 
     /// Collects the names that a service gives to itself and to others. Returns its fixed address.

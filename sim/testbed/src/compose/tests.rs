@@ -126,6 +126,23 @@ fn services_become_tables_in_their_order() {
 }
 
 #[test]
+fn restart_policy_keeps_its_limit() {
+    for (keys, expected) in [
+        ("restart: 'on-failure:3'", json!("on-failure:3")),
+        ("restart: 'on-failure:0'", json!("on-failure")),
+        ("deploy: {restart_policy: {condition: on-failure, max_attempts: 2}}", json!("on-failure:2")),
+        ("deploy: {restart_policy: {max_attempts: 2}}", json!("true:2")),
+        ("deploy: {restart_policy: {condition: none, max_attempts: 2}}", json!(false)),
+        ("restart: 'on-failure:3', x-eraft: {restart: true}", json!(true)),
+    ] {
+        let text = format!("services: {{app: {{image: app, {keys}}}}}");
+        let composed = read(&[("c.yaml", &text)], &["c.yaml"]).unwrap();
+        assert_keys(&composed, 0, json!({"restart": expected}));
+        assert_eq!(composed.warnings, [], "{keys}");
+    }
+}
+
+#[test]
 fn invalid_compose_file_is_reported_with_its_line_and_a_fix() {
     for (from, to, line, fix) in [
         ("ports", "devices", 17, "`devices` is not supported"),
@@ -142,6 +159,7 @@ fn invalid_compose_file_is_reported_with_its_line_and_a_fix() {
         ("${TAG:-1.0}", "${TAG:?choose one}", 3, "TAG is required (choose one)"),
         ("${TAG:-1.0}", "${TAG%.*}", 3, "write `$$`"),
         ("unless-stopped", "sometimes", 4, "on-failure"),
+        ("unless-stopped", "on-failure:-1", 4, "as in on-failure:3"),
         ("b\" $$", "b $$", 11, "open quote"),
         ("db:database", "dc", 18, "no service `dc`"),
         ("=10.5.0.2", "=10.5.0.3", 19, "use an alias"),

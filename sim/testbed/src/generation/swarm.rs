@@ -65,6 +65,8 @@ pub(crate) fn basic_plan(config: &Config, generate: Generate, seed: u64, delays:
         refines_restarts: programs.is_some_and(|it| it.crash_points.is_none()),
         narrows_excuses: programs.is_some(),
         overlap: Overlap::Always,
+        limits_restarts: programs.is_some(),
+        has_php_settings: programs.is_some(),
         date: programs.and_then(|it| it.date),
         crash: None,
         members,

@@ -131,6 +131,12 @@ pub(crate) struct Plan {
     pub narrows_excuses: bool,
     #[serde(default, skip_serializing_if = "Overlap::is_always")]
     pub overlap: Overlap,
+    /// Whether the limit of a restart policy applies. Plans from release 0.1.7 and earlier ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub limits_restarts: bool,
+    /// Whether hosts without an image see PHP's real settings. Plans from release 0.1.7 and earlier run without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_php_settings: bool,
     /// The wall clock at the start of the run, in seconds since 1970, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u64>,

@@ -105,7 +105,7 @@ pub(super) async fn run<M: Model>(client: Client<M>, run: Arc<Run>) -> Result<()
             if !run.may_have_given_up(kernel::now(), status) {
                 return violate(&run.shared, "exit", &launch.describe_exit(&run, status));
             }
-            launch.warn_of_giving_up(&run, host, status);
+            launch.warn_of_giving_up(&run, host, status, "");
             backoff.note_exit(started_at, true);
             std::thread::sleep(RESTART_DELAY);
             while backoff.is_pending(&run) {

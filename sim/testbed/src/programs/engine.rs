@@ -99,7 +99,10 @@ fn boot<'a>(
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
     let uses = run.volume_uses();
     for host in 0..run.shared.hosts() {
-        let mounts = installation.all_mounts(driver.plan.refines_programs).cloned().collect();
+        let mut mounts = Vec::from_iter(installation.all_mounts(driver.plan.refines_programs).cloned());
+        if driver.plan.has_php_settings {
+            mounts.extend(installation.php_settings.iter().cloned());
+        }
         driver.add_host(run.complete(host, driver.setup(host, mounts), &uses));
         if driver.plan.tests_applications {
             driver.kernel.add_report_file(host, statements::FILE.as_ref());

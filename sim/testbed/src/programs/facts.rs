@@ -4,11 +4,14 @@ use std::sync::atomic::Ordering;
 
 use eraft_testbed_os::kernel::{self, Host};
 
+use super::inbox::FIRST_LABEL;
 use super::run::Run;
 use super::supervisor::Programs;
 use crate::description::commands::Stage;
 use crate::description::programs::containers::Condition;
 use crate::hosts::Driver;
+use crate::lock::lock;
+use crate::plan::Invocation;
 use crate::recording::outcome::Outcome;
 use crate::recording::property::Claim;
 use crate::warnings::rules::{CrashPoint, HostFacts, Injection, RunFacts};
@@ -26,10 +29,12 @@ impl Driver<'_, Programs<'_>> {
             is_cut_short: outcome.lasted_ms(place) < Some(fault.duration_ms),
         });
         let is_baseline = plan.crash.is_some() && plan.faults.is_empty();
+        let has_begun =
+            |it: &Invocation| lock(&self.shared.command_names).contains_key(&(FIRST_LABEL + it.id));
         RunFacts {
             has_failed: outcome.violation.is_some(),
             has_faults: !outcome.hits.is_empty(),
-            has_workloads: !plan.invocations.is_empty(),
+            has_workloads: plan.invocations.iter().any(has_begun),
             has_checks: self.has_checks(outcome),
             has_images: run.installation.has_images(),
             has_traffic: run.has_traffic.load(Ordering::Relaxed) || run.shares_volumes(),

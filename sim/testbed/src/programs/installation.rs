@@ -47,6 +47,8 @@ pub(super) struct Installation {
     user_path: Vec<String>,
     /// For the programs of that `PATH` which the test mounts.
     mounted_programs: Needs,
+    /// All hosts see these paths too, except in the plans of release 0.1.7 and earlier.
+    pub php_settings: BTreeSet<PathBuf>,
     /// The commands of all tables, in the order of the test's settings.
     pub commands: Vec<Launch>,
     /// The real files from which the test was read: its own, and then the copied ones.
@@ -75,6 +77,7 @@ impl Installation {
             directories,
             user_path: lookup::directories().map(|it| it.display().to_string()).collect(),
             mounted_programs,
+            php_settings: lookup::php_settings("/etc".as_ref()),
             commands,
             inputs: vec![path.into()],
         };

@@ -32,10 +32,18 @@ pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/
 /// The mounts that every host has.
 pub(super) fn system_mounts() -> Vec<PathBuf> {
     // Debian's Java links to its settings.
-    let settings = Path::new("/etc").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let settings: BTreeSet<_> =
-        settings.filter(|path| path.to_string_lossy().starts_with("/etc/java-")).collect();
+    let settings = entries("/etc".as_ref(), |name| name.starts_with("java-"));
     SYSTEM.map(PathBuf::from).into_iter().chain(settings).collect()
+}
+
+/// The settings in `etc` through which PHP loads its extensions. Applications such as phpMyAdmin keep passwords beside them.
+pub(super) fn php_settings(etc: &Path) -> BTreeSet<PathBuf> {
+    entries(etc, |name| name.strip_prefix("php").is_some_and(|rest| !rest.starts_with(char::is_alphabetic)))
+}
+
+fn entries(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<PathBuf> {
+    let all = directory.read_dir().into_iter().flatten().flatten();
+    all.filter(|entry| is_wanted(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect()
 }
 
 pub(super) fn is_of_system(path: &Path) -> bool {
@@ -149,4 +157,18 @@ pub(super) fn helpers(program: &Path, arguments: &[String]) -> Vec<PathBuf> {
         |name: &&str| SYSTEM_PATH.split(':').any(|directory| Path::new(directory).join(name).exists());
     let names = line.split_whitespace().chain(names).filter(|it| it.starts_with('/') || !is_system(it));
     names.filter_map(|name| executable(name, Path::new("/"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn php_settings_are_those_of_the_interpreter_and_not_of_applications() {
+        let etc = tempfile::tempdir().unwrap();
+        let names = ["php", "php.d", "php.ini", "php83", "phpmyadmin", "perl"];
+        let paths = names.map(|name| etc.path().join(name));
+        paths.iter().for_each(|path| std::fs::write(path, "").unwrap());
+        assert_eq!(Vec::from_iter(php_settings(etc.path())), paths[..4]);
+    }
 }

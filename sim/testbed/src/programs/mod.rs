@@ -23,6 +23,7 @@ mod outages;
 mod periods;
 mod processes;
 mod properties;
+mod restart_limit;
 mod restart_loops;
 mod run;
 mod runner;

@@ -11,6 +11,7 @@ use super::contents::SDK_ENVIRONMENT;
 use super::launch::{Execution, Launch};
 use super::outages::{Backoff, RESTART_DELAY};
 use super::periods::{PAUSE_MAX, START_TIME};
+use super::restart_limit::RestartLimit;
 use super::restart_loops::LOOP_FAILURES;
 use super::run::Run;
 use crate::description::programs::Signal;
@@ -93,6 +94,8 @@ impl Launch {
             lock(&run.inbox).unchecked_restart = Some(kernel::now());
         }
         let (mut instant_successes, mut backoff) = (0, Backoff::default());
+        let mut limit =
+            RestartLimit::new(if run.shared.plan.limits_restarts { self.restart.limit() } else { None });
         loop {
             let earlier_listens = run.note_listens(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
@@ -113,8 +116,12 @@ impl Launch {
             kernel::set_registered(host, false);
             run.note_listens(host);
             let is_terminating = node.shared.is_terminating(host);
-            let has_policy =
-                self.restart == Restart::Always || (self.restart == Restart::OnFailure && !status.success());
+            let is_covered = match self.restart {
+                Restart::Never => false,
+                Restart::OnFailure(_) => !status.success(),
+                Restart::Always(_) => true,
+            };
+            let has_policy = is_covered && limit.allows_restart(started_at, kernel::now());
             let fails_at_restart =
                 node.identity.restarts > 0 && !status.success() && kernel::now() - started_at < START_TIME;
             let has_missed_service = kernel::has_missed_service(host);
@@ -131,14 +138,14 @@ impl Launch {
             if !is_terminating && !restarts && !status.success() {
                 // The error quotes the program, which is no longer being restarted.
                 lock(&run.failed_starts).remove(&host);
-                run.has_died_after_lookup.fetch_or(has_missed_service, Ordering::Relaxed);
-                return Err(self.describe_exit(&run, status).into());
+                run.has_died_after_lookup.fetch_or(has_missed_service && !is_covered, Ordering::Relaxed);
+                return Err((self.describe_exit(&run, status) + &limit.remark()).into());
             }
             // A program that has succeeded may have left a daemon, or have been a step of the setup.
             let text = format!("has run {}, which {}", self.arguments[0], processes::describe(status));
             node.shared.observe(|observer| observer.note(node.id(), "note", &text));
             if has_given_up {
-                self.warn_of_giving_up(&run, host, status);
+                self.warn_of_giving_up(&run, host, status, &limit.remark());
             } else {
                 let excuse = if is_expected { Excuse::Restart } else { Excuse::ChildKilled };
                 self.excuse(&run, host, status, Some(if is_terminating { Excuse::Shutdown } else { excuse }));
@@ -148,6 +155,9 @@ impl Launch {
             }
             if is_terminating || !restarts {
                 return Ok(());
+            }
+            if !has_policy {
+                limit.reset();
             }
             let is_instant = kernel::now() - started_at < RESTART_DELAY.as_nanos() as u64;
             instant_successes = if is_instant && status.success() { instant_successes + 1 } else { 0 };
@@ -166,7 +176,8 @@ impl Launch {
             let failure = has_failed.then_some(status);
             backoff.note_exit(started_at, has_failed);
             tokio::time::sleep(self.count_failure(&run, host, failure, started_at)).await;
-            while backoff.is_pending(&run) {
+            let is_pausing = || run.shared.observe(|it| limit.is_pausing(kernel::now(), &it.fault_phase));
+            while backoff.is_pending(&run) || is_pausing() {
                 tokio::time::sleep(RESTART_DELAY).await;
                 lock(&run.failed_starts).entry(host).and_modify(|it| it.restart_at = kernel::now());
             }
@@ -174,10 +185,10 @@ impl Launch {
     }
 
     /// Reports that the main program of `host` has exited during a long outage, and is started again.
-    pub fn warn_of_giving_up(&self, run: &Run, host: Host, status: ExitStatus) {
+    pub fn warn_of_giving_up(&self, run: &Run, host: Host, status: ExitStatus, remark: &str) {
         let (program, how) = (&self.arguments[0], processes::describe(status));
         let text = format!(
-            "{program} {how} during a long outage, and stays down unless something restarts it{}",
+            "{program} {how} during a long outage, and stays down unless something restarts it{}{remark}",
             run.quote_last_attempt(host)
         );
         run.shared.observe(|observer| {

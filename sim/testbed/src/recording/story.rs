@@ -86,16 +86,19 @@ fn folded_notes(outcome: &Outcome) -> Vec<Entry> {
     outcome.notes.iter().enumerate().filter_map(fold).collect()
 }
 
-/// Describes a run for a report that hides notes. If it has failed although nothing has disturbed it, the cause may be a real file
-/// that the hosts lack, so the story ends with the notes about those.
+/// Describes a run for a report that hides notes.
 pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
-    let mut story = without_notes(plan, outcome);
+    [without_notes(plan, outcome), missed_files(outcome)].concat()
+}
+
+/// The notes about real files that the hosts lack, if the run has failed although nothing has disturbed it.
+pub(crate) fn missed_files(outcome: &Outcome) -> Vec<String> {
     let is_undisturbed = outcome.hits.values().all(|hit| hit.is_idle) && outcome.switches.is_empty();
-    if outcome.violation.is_some() && is_undisturbed && outcome.levels.of(Id::OptionalFile) == Level::Note {
-        let notes = outcome.warnings.iter().filter(|it| it.id == Id::OptionalFile);
-        story.extend(notes.filter_map(|note| outcome.levels.line(note, true)));
+    if outcome.violation.is_none() || !is_undisturbed || outcome.levels.of(Id::OptionalFile) != Level::Note {
+        return Vec::new();
     }
-    story
+    let notes = outcome.warnings.iter().filter(|it| it.id == Id::OptionalFile);
+    notes.filter_map(|note| outcome.levels.line(note, true)).collect()
 }
 
 /// Describes the setup, and then the events of the plan in the order of time.

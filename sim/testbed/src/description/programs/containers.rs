@@ -1,6 +1,7 @@
 //! The values of the keys that hosts with an image have, and the rules for those keys.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -83,32 +84,57 @@ pub(crate) enum Condition {
     Completed,
 }
 
-/// When a main program that has exited is started again.
+/// When a main program that has exited is started again, and how often at most.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) enum Restart {
     #[default]
     Never,
-    OnFailure,
-    Always,
+    OnFailure(Option<NonZeroU64>),
+    Always(Option<NonZeroU64>),
+}
+
+impl Restart {
+    pub fn limit(self) -> Option<NonZeroU64> {
+        match self {
+            Self::Never => None,
+            Self::OnFailure(limit) | Self::Always(limit) => limit,
+        }
+    }
+
+    /// As in Docker, the limit 0 means none.
+    fn parse(text: &str) -> Option<Self> {
+        let (condition, limit) = text.split_once(':').unwrap_or((text, "0"));
+        let limit = NonZeroU64::new(limit.parse().ok()?);
+        match condition {
+            "false" if limit.is_none() => Some(Self::Never),
+            "on-failure" => Some(Self::OnFailure(limit)),
+            "true" => Some(Self::Always(limit)),
+            _ => None,
+        }
+    }
 }
 
 impl<'de> Deserialize<'de> for Restart {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Value::deserialize(deserializer)? {
+        let policy = match Value::deserialize(deserializer)? {
             // The scalars of a Compose file are all strings.
-            value if value == true || value == "true" => Ok(Self::Always),
-            value if value == false || value == "false" => Ok(Self::Never),
-            value if value == "on-failure" => Ok(Self::OnFailure),
-            _ => Err(D::Error::custom(r#"expected true, false or "on-failure""#)),
-        }
+            Value::String(text) => Self::parse(&text),
+            other => Self::parse(&other.to_string()),
+        };
+        policy.ok_or_else(|| {
+            D::Error::custom(r#"expected true, false or "on-failure", or a limit as in "on-failure:3""#)
+        })
     }
 }
 
 impl Serialize for Restart {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::OnFailure => serializer.serialize_str("on-failure"),
-            _ => serializer.serialize_bool(*self == Self::Always),
+            Self::Never => serializer.serialize_bool(false),
+            Self::OnFailure(None) => serializer.serialize_str("on-failure"),
+            Self::OnFailure(Some(limit)) => serializer.collect_str(&format_args!("on-failure:{limit}")),
+            Self::Always(None) => serializer.serialize_bool(true),
+            Self::Always(Some(limit)) => serializer.collect_str(&format_args!("true:{limit}")),
         }
     }
 }
