@@ -17,7 +17,8 @@ use super::warn;
 use crate::description::commands::Stage;
 use crate::description::config::Config;
 use crate::execution::test::Test;
-use crate::plan::{DURATION_MAX, Fault, Overlap, Plan};
+use crate::generation::outage;
+use crate::plan::{DURATION_MAX, Fault, Plan};
 use crate::recording::artifact::Artifact;
 use crate::search::shrink;
 
@@ -82,9 +83,10 @@ impl<'a> Corpus<'a> {
             let Artifact { found_by, mut case, violation, .. } =
                 Artifact::read(&file).map_err(|it| it.to_string())?;
             self.check(&case.plan).map_err(|why| format!("{}: {why}", file.display()))?;
-            // An earlier release may have kept a run in which a program has only given up.
+            // An earlier release may have kept a run in which a program has only given up, and `in_flight` may have changed.
             if case.plan.outage().is_some() {
                 self.refine_restarts(&mut case.plan);
+                outage::choose_overlap(&self.test.config, &mut case.plan);
             }
             let origin =
                 if file.to_string_lossy().ends_with(SHRUNK) { Origin::Shrunk } else { Origin::Corpus };
@@ -107,8 +109,7 @@ impl<'a> Corpus<'a> {
             ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, mut case)| {
                 // These plans have no digests to keep, and their continuations must not starve threads as release 0.1.5 did.
                 case.plan.refines_programs = self.test.config.kind.programs().is_some();
-                case.plan.limits_restarts = case.plan.refines_programs;
-                case.plan.has_php_settings = case.plan.refines_programs;
+                case.plan.refines_verdicts = case.plan.refines_programs;
                 self.refine_restarts(&mut case.plan);
                 let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
                 (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })
@@ -179,15 +180,10 @@ fn misfit(config: &Config, plan: &Plan) -> Option<&'static str> {
         it.invocations_max + u64::from(it.commands.iter().any(|command| command.stage == Stage::Singleton))
     });
     let longest_fault = settings.map_or(DURATION_MAX, |it| it.outage_max.max(config.fault_phase));
-    let forbids_overlap = settings.is_some_and(|it| it.in_flight == Some(false));
     let misfits = [
         (
             random().any(|it| u128::from(it.duration_ms) > longest_fault.as_millis()),
             "an outage beyond `max_outage`",
-        ),
-        (
-            plan.outage().is_some() && plan.overlap != Overlap::Never && forbids_overlap,
-            "workloads during an outage, which `in_flight` forbids",
         ),
         (!config.nodes.admits(plan), "other hosts"),
         (plan.date != settings.and_then(|it| it.date), "another date"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::aim::{self, Aim};
 use super::{start_up, swarm};
 use crate::description::commands::Stage;
-use crate::description::config::{Config, ProgramSettings};
+use crate::description::config::Config;
 use crate::plan::{DURATION_MAX, Fault, FaultKind, Invocation, Overlap, Plan};
 use crate::rng::Rng;
 
@@ -55,48 +55,58 @@ pub(crate) fn length_ms(timeout_seconds: u64) -> u64 {
     timeout_seconds * 1_100 + 1_000
 }
 
-/// Extends the fault phase by an outage, which must be [enabled](is_enabled). All that was planned for later follows its end.
+/// Extends the fault phase by an outage, which must be [enabled](is_enabled), and moves operations and commands close to it.
 pub(crate) fn add(config: &Config, plan: &mut Plan, outage: Outage, rng: &mut Rng) {
-    let Outage { number, timeout_seconds, command_latencies } = outage;
-    let kinds = kinds(config);
-    let targets = swarm::targets(config, plan);
-    let Some(settings) = config.distributed().filter(|_| !targets.is_empty()) else { return };
-    let longest =
-        settings.outage_max.min(DURATION_MAX.saturating_sub(Duration::from_millis(plan.fault_phase_ms)));
-    let duration_ms = length_ms(timeout_seconds).min(longest.as_millis() as u64);
     let at_ms = plan.fault_phase_ms / 4 + rng.below(plan.fault_phase_ms / 2);
-    let drawn = swarm::fault(config, kinds[number as usize % kinds.len()], plan, &targets, rng);
-    let outage = Fault { at_ms, duration_ms, is_outage: true, ..drawn };
-
+    let Some(fault) = draw(config, plan, &outage, at_ms, rng) else { return };
     // The outage should interrupt a system that works.
     plan.faults.retain(|fault| fault.at_ms > at_ms || fault.at_ms + fault.duration_ms < at_ms * 3 / 4);
+    insert(plan, &fault);
+    plan.timer_tick_us = timer_tick_us(config);
+    let aim = Aim { percent: AIMED_PERCENT, command_latencies: outage.command_latencies };
+    aim::at_faults(config, plan, &[fault], aim, rng);
+    choose_overlap(config, plan);
+}
+
+/// Like [`add`], but the outage begins at `at_ms`, and the run is unchanged until then.
+pub(crate) fn add_at(config: &Config, plan: &mut Plan, outage: Outage, at_ms: u64, rng: &mut Rng) {
+    let Some(fault) = draw(config, plan, &outage, at_ms, rng) else { return };
+    insert(plan, &fault);
+    choose_overlap(config, plan);
+}
+
+/// The timer tick of a run with an outage. With the longest one, idle runtimes poll less often.
+pub(crate) fn timer_tick_us(config: &Config) -> u64 {
+    if config.kind.programs().is_some_and(|it| it.has_precise_timers) { 0 } else { start_up::LONGEST_TICK_US }
+}
+
+fn draw(config: &Config, plan: &Plan, outage: &Outage, at_ms: u64, rng: &mut Rng) -> Option<Fault> {
+    let kinds = kinds(config);
+    let targets = swarm::targets(config, plan);
+    let settings = config.distributed().filter(|_| !targets.is_empty())?;
+    let longest =
+        settings.outage_max.min(DURATION_MAX.saturating_sub(Duration::from_millis(plan.fault_phase_ms)));
+    let duration_ms = length_ms(outage.timeout_seconds).min(longest.as_millis() as u64);
+    let drawn = swarm::fault(config, kinds[outage.number as usize % kinds.len()], plan, &targets, rng);
+    Some(Fault { at_ms, duration_ms, is_outage: true, ..drawn })
+}
+
+/// Extends the fault phase by `outage`. All that was planned for later follows its end.
+fn insert(plan: &mut Plan, outage: &Fault) {
+    let Fault { at_ms, duration_ms, .. } = *outage;
     let faults = plan.faults.iter_mut().map(|fault| &mut fault.at_ms);
     for start_ms in faults.chain(plan.actions.iter_mut().map(|action| &mut action.at_ms)) {
         *start_ms += if *start_ms > at_ms { duration_ms } else { 0 };
     }
     plan.starts_us().filter(|us| **us > at_ms * 1_000).for_each(|us| *us += duration_ms * 1_000);
     plan.fault_phase_ms += duration_ms;
-    if !settings.has_precise_timers {
-        // Idle runtimes poll less often.
-        plan.timer_tick_us = start_up::LONGEST_TICK_US;
-    }
-    aim::at_faults(
-        config,
-        plan,
-        std::slice::from_ref(&outage),
-        Aim { percent: AIMED_PERCENT, command_latencies },
-        rng,
-    );
-    plan.faults.push(outage);
+    plan.faults.push(outage.clone());
     plan.faults.sort_by_key(|fault| fault.at_ms);
-    match overlap(config, settings, plan) {
-        Overlap::Never => move_after_workloads(config, plan),
-        overlap => plan.overlap = overlap,
-    }
 }
 
-/// Keeps the workloads in flight wherever the test can check their unknown outcomes.
-fn overlap(config: &Config, settings: &ProgramSettings, plan: &Plan) -> Overlap {
+/// Keeps the workloads of a plan with an outage in flight wherever the test can check their unknown outcomes.
+pub(crate) fn choose_overlap(config: &Config, plan: &mut Plan) {
+    let Some(settings) = config.kind.programs() else { return };
     let has = |stage| settings.commands.iter().any(|it| it.stage == stage);
     // An `eventually_` command follows drivers that were killed, so the final commands of its test expect unknown outcomes.
     let has_final_check = (has(Stage::Check) || has(Stage::Finally)) && !has(Stage::Eventually);
@@ -106,10 +116,11 @@ fn overlap(config: &Config, settings: &ProgramSettings, plan: &Plan) -> Overlap 
     let is_safe =
         settings.must_outlast_outages || !has_final_check || plan.invocations.iter().all(can_be_killed);
     match settings.in_flight {
-        Some(true) => Overlap::Always,
-        Some(false) => Overlap::Never,
-        None if is_safe => Overlap::Always,
-        None => Overlap::UnlessGivingUp,
+        // A stored plan whose outage has been moved is right for any test.
+        _ if plan.overlap == Overlap::Never => {}
+        Some(false) => move_after_workloads(config, plan),
+        None if !is_safe => plan.overlap = Overlap::UnlessGivingUp,
+        Some(true) | None => plan.overlap = Overlap::Always,
     }
 }
 

@@ -8,7 +8,7 @@ use eraft_testbed_core::Case;
 use crate::description::config::{Config, ProgramSettings};
 use crate::generation::swarm;
 use crate::generation::switches::{HOLDING_PERCENT, WORKERS};
-use crate::plan::{Plan, StartUp};
+use crate::plan::{Overlap, Plan, StartUp};
 use crate::rng::Rng;
 
 /// This many consecutive seeds share a start-up, except that one in every `OWN_PERIOD` has its own.
@@ -53,6 +53,7 @@ pub(crate) fn case(case: &Case<Plan>) -> Option<Case<Plan>> {
         holding: None,
         tcp_backs_off: false,
         switches: Vec::new(),
+        overlap: Overlap::Always,
         crash: None,
         ..case.plan.clone()
     };

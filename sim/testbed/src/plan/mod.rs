@@ -125,18 +125,12 @@ pub(crate) struct Plan {
     /// during an outage. Plans from release 0.1.6 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refines_restarts: bool,
-    /// Whether a command is excused only by a disk error or a killed child during its own run, and may give up during an outage
-    /// only after it has waited. Plans from release 0.1.7 and earlier run without these.
+    /// Whether limits on restarts apply, hosts see PHP's settings, a disk error or a killed child excuses only what has run at that
+    /// time, and a command may give up only after it has waited. Plans from release 0.1.7 and earlier run without these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub narrows_excuses: bool,
+    pub refines_verdicts: bool,
     #[serde(default, skip_serializing_if = "Overlap::is_always")]
     pub overlap: Overlap,
-    /// Whether the limit of a restart policy applies. Plans from release 0.1.7 and earlier ignore it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub limits_restarts: bool,
-    /// Whether hosts without an image see PHP's real settings. Plans from release 0.1.7 and earlier run without them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_php_settings: bool,
     /// The wall clock at the start of the run, in seconds since 1970, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u64>,

@@ -100,7 +100,7 @@ fn boot<'a>(
     let uses = run.volume_uses();
     for host in 0..run.shared.hosts() {
         let mut mounts = Vec::from_iter(installation.all_mounts(driver.plan.refines_programs).cloned());
-        if driver.plan.has_php_settings {
+        if driver.plan.refines_verdicts {
             mounts.extend(installation.php_settings.iter().cloned());
         }
         driver.add_host(run.complete(host, driver.setup(host, mounts), &uses));

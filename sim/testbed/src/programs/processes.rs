@@ -95,7 +95,7 @@ impl Launch {
         }
         let (mut instant_successes, mut backoff) = (0, Backoff::default());
         let mut limit =
-            RestartLimit::new(if run.shared.plan.limits_restarts { self.restart.limit() } else { None });
+            RestartLimit::new(if run.shared.plan.refines_verdicts { self.restart.limit() } else { None });
         loop {
             let earlier_listens = run.note_listens(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;

@@ -219,7 +219,7 @@ impl Run {
     }
 
     fn has_struck_since(&self, last_strike: Option<&u64>, began: u64) -> bool {
-        last_strike.is_some_and(|at| *at >= began || !self.shared.plan.narrows_excuses)
+        last_strike.is_some_and(|at| *at >= began || !self.shared.plan.refines_verdicts)
     }
 
     /// Finds labels in the output of a program, and keeps its last line.

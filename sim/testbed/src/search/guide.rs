@@ -20,6 +20,8 @@ const RANDOM_PERCENT: u64 = 20;
 const DENSE_PERCENT: u64 = 50;
 /// On several hosts, the share of the plain runs that derive from an earlier one grows by a point with each run, within these bounds.
 const DERIVED_PERCENT: (u64, u64) = (20, 70);
+/// The share of the outages that begin at an event of an earlier run.
+const INTERRUPTED_PERCENT: u64 = 50;
 /// The rarest of this many random states is continued.
 const CANDIDATES: u64 = 32;
 /// Further states are ignored, which limits the memory for plans.
@@ -129,6 +131,15 @@ impl Guide {
         let derived_percent = self.proposals.clamp(DERIVED_PERCENT.0, DERIVED_PERCENT.1);
         if run_type == RunType::Plain && !self.states.is_empty() && rng.percent(derived_percent) {
             return self.derive(test, seed, rng);
+        }
+        if run_type == RunType::Outage && !self.states.is_empty() && rng.percent(INTERRUPTED_PERCENT) {
+            let mut interrupt = |_| {
+                let state = &self.states[rng.below(self.states.len() as u64) as usize];
+                tailor.interrupt(&test.config, &state.parent, &mut rng)
+            };
+            if let Some(case) = (0..CANDIDATES).find_map(&mut interrupt) {
+                return Some(case);
+            }
         }
         Some(Case { seed, plan: tailor.plan(&test.config, test.generate, run_type, seed) })
     }

@@ -1,5 +1,8 @@
 //! Fits plans to the [`Profile`] of a test. A run of several programs takes seconds, so a campaign cannot wait for lucky seeds.
 
+use eraft_testbed_core::Case;
+
+use super::mutation::Parent;
 use super::profile::{Profile, RunType};
 use crate::description::config::Config;
 use crate::description::workload::Generate;
@@ -7,7 +10,9 @@ use crate::generation::aim::{self, Aim};
 use crate::generation::outage::{self, Outage};
 use crate::generation::swarm;
 use crate::generation::switches::Delays;
+use crate::plan::events::Class;
 use crate::plan::{ABRUPT, Fault, Plan};
+use crate::recording::coverage::Occurrences;
 use crate::rng::Rng;
 
 /// One of this many plain runs may have switches after calls.
@@ -26,6 +31,8 @@ pub(super) struct Tailor {
     pub profile: Profile,
     /// The number of plans so far, by [`RunType`].
     plans: [u64; 3],
+    /// The number of outages that were added to earlier runs.
+    interruptions: u64,
 }
 
 impl Tailor {
@@ -67,6 +74,34 @@ impl Tailor {
         }
         swarm::add_scripted(config, &mut plan);
         plan
+    }
+
+    /// Returns the case of `parent` with an outage that begins at one of its messages or disk operations, if it can have one.
+    ///
+    /// Commands that merely start close to an outage seldom meet it between two steps of the work that they cause in the background,
+    /// such as a worker's. Each kind of event is as likely here, however rare it is.
+    pub fn interrupt(&mut self, config: &Config, parent: &Parent, rng: &mut Rng) -> Option<Case<Plan>> {
+        let mut case = parent.case.clone();
+        // Thread delays and short timer ticks make an outage expensive, and scripted faults must keep their times.
+        let is_cheap = !case.plan.has_switches() && case.plan.timer_tick_us == outage::timer_tick_us(config);
+        if !is_cheap || !config.scripted_faults.is_empty() {
+            return None;
+        }
+        let is_step =
+            |it: &&Occurrences| matches!(it.event.class, Class::Send | Class::Receive | Class::Disk);
+        let steps: Vec<_> = parent.events.iter().filter(is_step).collect();
+        let step = steps.get(rng.below(steps.len() as u64) as usize)?;
+        let (event_ms, _) = rng.pick(&step.samples);
+        // The time is rounded down, so the outage begins just before or just after the event.
+        let at_ms = (event_ms + rng.below(2)).min(case.plan.fault_phase_ms);
+        let outage = Outage {
+            number: self.interruptions,
+            timeout_seconds: self.profile.outage_timeout(config, rng),
+            command_latencies: self.profile.command_latencies(),
+        };
+        self.interruptions += 1;
+        outage::add_at(config, &mut case.plan, outage, at_ms, rng);
+        Some(case)
     }
 }
 
@@ -135,9 +170,12 @@ pub(super) fn replace_idle_faults(
 
 #[cfg(all(test, feature = "programs"))]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::description::test_file;
     use crate::plan::FaultKind;
+    use crate::plan::events::Event;
     use crate::recording::behavior::{Activity, Behavior};
     use crate::recording::outcome::Outcome;
 
@@ -231,6 +269,33 @@ mod tests {
         let random: usize =
             (0..300).map(|seed| in_flight(swarm::basic_plan(&config, GENERATE, seed, Delays::None))).sum();
         assert!(tailored > 4 * random, "{tailored} {random}");
+    }
+
+    #[test]
+    fn interrupt_begins_an_outage_at_an_event_and_keeps_the_run_before_it() {
+        let config = config("switches = false\nprecise_timers = true");
+        let case = Case { seed: 7, plan: swarm::basic_plan(&config, GENERATE, 7, Delays::None) };
+        let events = vec![
+            Occurrences { event: Event::send("GET"), count: 9_000, samples: vec![(100, 1)] },
+            Occurrences { event: Event::send("HSET"), count: 1, samples: vec![(900, 2)] },
+        ];
+        let parent = Parent { case, events };
+        let mut tailor = Tailor::default();
+        let mut starts_ms = BTreeSet::new();
+        for seed in 0..40 {
+            let Case { seed, plan } =
+                tailor.interrupt(&config, &parent, &mut Rng::new(seed, "test")).unwrap();
+            let at_ms = plan.outage().unwrap().at_ms;
+            let prefix = |plan: &Plan| {
+                let faults = plan.faults.iter().filter(|it| it.at_ms < at_ms).cloned();
+                let operations = plan.operations.iter().filter(|it| it.at_us < at_ms * 1_000).cloned();
+                (Vec::from_iter(faults), Vec::from_iter(operations))
+            };
+            assert_eq!((seed, plan.validate()), (7, Ok(())));
+            assert_eq!(prefix(&plan), prefix(&parent.case.plan));
+            starts_ms.insert(at_ms);
+        }
+        assert_eq!(starts_ms, [100, 101, 900, 901].into());
     }
 
     #[test]
