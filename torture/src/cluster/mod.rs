@@ -64,6 +64,8 @@ struct Slot {
     control: Option<Arc<Control>>,
     /// An injected disk fault allows the process to exit on its own.
     may_fail: bool,
+    /// Its disk is full or returns errors now.
+    has_failing_disk: bool,
     /// It has lost what it had on its disk, or a part of it.
     has_lost_data: bool,
     /// It belongs to no group any more.
@@ -75,6 +77,16 @@ struct Slot {
 }
 
 impl Slot {
+    fn set_failing_disk(&mut self, is_failing: bool) {
+        self.has_failing_disk = is_failing;
+        self.may_fail |= is_failing;
+    }
+
+    /// Prepares for a new process, which a disk fault that has ended does not allow to exit.
+    fn forget_past_disk_faults(&mut self) {
+        self.may_fail = self.has_failing_disk || self.is_rotten;
+    }
+
     /// Kills the process, and waits for its end. Returns false if there is none.
     fn kill(&mut self, owner: Option<&str>) -> bool {
         let Some(process) = self.process.take() else { return false };
@@ -171,10 +183,17 @@ impl Cluster {
         }
     }
 
-    /// Records that an injected fault allows the node to exit on its own from now on.
+    /// Records that the node's disk fails from now on, so that its processes may exit on their own.
     pub fn let_fail(&self, id: NodeId) {
         if let Some(slot) = self.slots().get_mut(&id) {
-            slot.may_fail = true;
+            slot.set_failing_disk(true);
+        }
+    }
+
+    /// Records that the node's disk works. Its running process may still exit because of an earlier error.
+    pub(crate) fn disk_works(&self, id: NodeId) {
+        if let Some(slot) = self.slots().get_mut(&id) {
+            slot.set_failing_disk(false);
         }
     }
 
@@ -273,6 +292,7 @@ impl Cluster {
             return Ok(false);
         }
         slot.owner = None;
+        slot.forget_past_disk_faults();
         slot.process = Some(Process::start(self.command(id, slot.joins.as_deref()), &self.log(id))?);
         Ok(true)
     }
@@ -450,4 +470,21 @@ fn last_lines(path: &Path, count: usize) -> Vec<String> {
     let text = String::from_utf8_lossy(&text[text.len().saturating_sub(8 << 10)..]).into_owned();
     let lines: Vec<String> = text.lines().map(str::to_owned).collect();
     lines[lines.len().saturating_sub(count)..].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slot_excuses_only_the_processes_that_have_met_a_failing_disk() {
+        let mut slot = Slot::default();
+        slot.set_failing_disk(true);
+        slot.forget_past_disk_faults();
+        assert!(slot.may_fail, "the process has started during the fault");
+        slot.set_failing_disk(false);
+        assert!(slot.may_fail, "it may not have noticed the error yet");
+        slot.forget_past_disk_faults();
+        assert!(!slot.may_fail, "the next process has a working disk");
+    }
 }

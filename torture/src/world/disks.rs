@@ -99,7 +99,8 @@ impl World {
             let Some(control) = self.cluster.control(*id) else { continue };
             let own = active.values().filter(|active| active.hit.contains(&Party::Node(*id)));
             let state = Condition::of(own.map(|active| &active.action));
-            if state.full | state.failing != 0 {
+            let is_failing = state.full | state.failing != 0;
+            if is_failing {
                 self.cluster.let_fail(*id);
             }
             let orders = [
@@ -109,6 +110,9 @@ impl World {
                 (Order::Stalled, i64::from(state.is_stalled)),
             ];
             orders.into_iter().try_for_each(|(order, value)| control.order(order, value)).map_err(words)?;
+            if !is_failing {
+                self.cluster.disk_works(*id);
+            }
             control.run_at(state.speed).and_then(|()| control.set_back(state.back_ms)).map_err(words)?;
         }
         Ok(())
