@@ -116,7 +116,7 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
-    &["digest", "trace", "cpu", "coverage", "outcome"],
+    &["digest", "trace", "cpu", "coverage", "outcome", "exemptions"],
     &["statement", "diagnosis", "scope"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eraft_sim_pure::exemptions::Exemption;
 use serde::Serialize;
 
 use super::layer_totals::LayerTotals;
@@ -25,6 +26,9 @@ pub(super) struct Statistics {
     runs: u64,
     /// The runs whose transactions showed no anomaly, but were not proved serializable.
     unproved: u64,
+    /// The runs that have used any exemption, and the number of runs that have used each.
+    exempted: u64,
+    exemptions: BTreeMap<&'static str, u64>,
     /// Each enabled oracle, with the number of runs in which it checked something.
     exercised: BTreeMap<String, u64>,
     /// Each enabled kind of fault, with the kinds that had an effect in a run in which it had one.
@@ -54,6 +58,11 @@ impl Statistics {
         }
         self.runs += 1;
         self.unproved += u64::from(run.judged.contains_key(TXN_UNPROVED));
+        let used: Vec<_> = Exemption::ALL.iter().filter(|it| run.judged.contains_key(&it.key())).collect();
+        self.exempted += u64::from(!used.is_empty());
+        for exemption in used {
+            *self.exemptions.entry(exemption.id()).or_default() += 1;
+        }
         let conditional = run.judged.keys().filter(|id| oracles::ids().any(|oracle| oracle == *id));
         for oracle in run.checks.iter().chain(conditional).collect::<BTreeSet<_>>() {
             *self.exercised.entry(oracle.clone()).or_default() +=
@@ -91,6 +100,7 @@ impl Statistics {
             pairs_never_combined: Vec<[&'a str; 2]>,
             runs_by_oracle: &'a BTreeMap<String, u64>,
             runs_unproved: u64,
+            runs_by_exemption: &'a BTreeMap<&'static str, u64>,
             #[serde(skip_serializing_if = "Option::is_none")]
             layers: Option<&'a LayerTotals>,
         }
@@ -99,8 +109,21 @@ impl Statistics {
             pairs_never_combined: self.uncombined(),
             runs_by_oracle: &self.exercised,
             runs_unproved: self.unproved,
+            runs_by_exemption: &self.exemptions,
             layers: self.layers.as_ref(),
         }
+    }
+
+    /// Says how many of the simulated clusters' runs have used each exemption, the most frequent first.
+    fn exemptions(&self, details: bool) -> String {
+        let Self { exempted, runs, .. } = self;
+        if *exempted == 0 {
+            return "none".to_owned();
+        }
+        let mut used = Vec::from_iter(&self.exemptions);
+        used.sort_by_key(|(_, runs)| std::cmp::Reverse(**runs));
+        let used: Vec<String> = used.iter().map(|(id, runs)| format!("{id} {runs}")).collect();
+        shortened(&format!("in {exempted} of {runs} runs: "), &used, details)
     }
 
     fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
@@ -171,6 +194,7 @@ pub(super) fn facts(
     ]);
     facts.extend(memory_bytes_max.map(|bytes| ("memory", format!("{} MiB peak", bytes >> 20))));
     facts.push(("faults", top_counts(&summary.faults, details)));
+    facts.push(("exemptions", statistics.exemptions(details)));
     // These lines would not fit on one screen with the layers.
     if details || statistics.layers.is_none() {
         if !summary.buggify.is_empty() {
@@ -270,5 +294,21 @@ mod tests {
             (&json["pairs_never_combined"], &json["runs"]),
             (&serde_json::json!([["a", "c"]]), &0.into())
         );
+    }
+
+    #[test]
+    fn summary_counts_the_runs_that_used_each_exemption() {
+        let using =
+            |used: &[Exemption]| Run { judged: used.iter().map(|it| (it.key(), 1)).collect(), ..run(&[], 0) };
+        let line = |runs: &[Run]| {
+            let facts = facts(&Summary::default(), &statistics_of(runs), None, false);
+            facts.into_iter().find(|(label, _)| *label == "exemptions").unwrap().1
+        };
+        let runs =
+            [using(&[]), using(&[Exemption::LostCalls]), using(&[Exemption::DiskExit, Exemption::LostCalls])];
+        assert_eq!(line(&runs[..1]), "none");
+        assert_eq!(line(&runs), "in 2 of 3 runs: loss.calls 2, disk.exit 1");
+        let json = serde_json::to_value(statistics_of(&runs).with(&Summary::default())).unwrap();
+        assert_eq!(json["runs_by_exemption"], serde_json::json!({"disk.exit": 1, "loss.calls": 2}));
     }
 }

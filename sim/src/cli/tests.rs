@@ -405,6 +405,18 @@ fn a_fault_that_did_not_come_about_fails_a_campaign_and_not_a_run() {
 }
 
 #[test]
+fn run_forgives_an_undelivered_fault_but_no_violation_beside_it() {
+    fn failing(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+        let violation = Some(crate::outcome::Violation::new("raft.vote_once", "n1 voted twice"));
+        Ok(Outcome { verdict: Verdict::Fail, violation, hits: Vec::new(), ..fake(request, options)? })
+    }
+    let place = Place::new();
+    let fault = "[[faults]]\nafter = \"snapshot\"\naction = \"node.crash\"\ntarget = \"there\"\n";
+    std::fs::write(place.path("first.toml"), fault).unwrap();
+    assert_eq!(place.run("run @first.toml --out @out", failing, &mut Vec::new()).unwrap(), 1);
+}
+
+#[test]
 fn what_there_is_is_listed_before_a_scenario_is_refused() {
     let place = Place::new();
     std::fs::write(place.path("typo.toml"), "[clutser]\n").unwrap();

@@ -9,6 +9,7 @@ use eraft_sim_pure::statement;
 
 use super::Remains;
 use super::hints::resolve;
+use super::lost::Histories;
 use crate::artifact::RunRequest;
 use crate::diagnosis;
 use crate::digest::Digest;
@@ -51,10 +52,8 @@ pub(crate) fn judge(
     }
     history.flush().map_err(|error| RunError::Internal(error.to_string()))?;
     let mut clients = history.clients();
-    let mut history = resolve(history.memory().unwrap_or_default(), seen.effects);
-    for loss in watcher.losses() {
-        history = super::lost::excuse(&history, &mut clients, &loss, epoch);
-    }
+    let history = resolve(history.memory().unwrap_or_default(), seen.effects);
+    let mut histories = Histories::new(history, &mut clients, &watcher.losses(), epoch);
     if let Some(stage) = &options.stage {
         stage.lock().clients.clone_from(&clients);
     }
@@ -74,13 +73,13 @@ pub(crate) fn judge(
     if violation.is_none() && is_complete {
         let mut searched = None;
         if checks("kv.linearizable") {
-            let (count, found) = linearizable(&history, &clients, options.check_steps_max)?;
+            let (count, found) = all_linearizable(&mut histories, &clients, options.check_steps_max)?;
             judged.insert("kv.linearizable".to_owned(), count);
             searched = found;
         }
         let mut lost = None;
         if checks("kv.durability") {
-            let (count, found) = durable(&history, &clients)?;
+            let (count, found) = durable(&histories.whole, &clients)?;
             judged.insert("kv.durability".to_owned(), count);
             lost = found;
         }
@@ -115,7 +114,7 @@ pub(crate) fn judge(
         checkpoints: digest.checkpoints().to_vec(),
         trail: digest.trail().clone(),
         trace_tail: seen.tail,
-        history,
+        history: histories.whole,
         sim_seconds: elapsed.as_secs_f64(),
         wall_seconds: started.elapsed().as_secs_f64(),
         // Each run has a thread of its own, so the thread's time is the run's.
@@ -164,6 +163,26 @@ fn vacuous(
         missing.extend(request.plan.silent(judged).map(str::to_owned));
     }
     missing
+}
+
+/// Checks all `histories`. If only one from before a loss fails, it replaces the whole history, which does not
+/// show the violation.
+fn all_linearizable(
+    histories: &mut Histories,
+    clients: &[u64],
+    steps_max: Option<u64>,
+) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
+    let (count, found) = linearizable(&histories.whole, clients, steps_max)?;
+    if found.is_some() {
+        return Ok((count, found));
+    }
+    for history in std::mem::take(&mut histories.before_losses) {
+        if let (_, Some(found)) = linearizable(&history, clients, steps_max)? {
+            histories.whole = history;
+            return Ok((count, Some(found)));
+        }
+    }
+    Ok((count, None))
 }
 
 /// Checks the history for linearizability. `clients` has the number of the client for each process of the history.
@@ -381,5 +400,38 @@ mod tests {
             assert_eq!(durable(&history(&lines), &[]).unwrap(), (0, None));
             assert_eq!(linearizable(&history(&lines), &[], None).unwrap().1, None);
         }
+    }
+
+    /// Checks an append from 11 to 12 ns, and a read at `read_ns` that misses it. The entries that wrote `key`
+    /// since `since_ns` are lost at 20 ns.
+    fn misses_append(key: &'static str, since_ns: u64, read_ns: u64) -> Option<Verdict> {
+        use std::time::Duration;
+
+        use crate::observer::Loss;
+
+        let lines = [
+            r#"{"process":0,"type":"invoke","f":"append","key":"k1","value":"a,","time":11}"#,
+            r#"{"process":0,"type":"ok","f":"append","time":12}"#,
+            &format!(r#"{{"process":1,"type":"invoke","f":"get","key":"k1","time":{read_ns}}}"#),
+            &format!(r#"{{"process":1,"type":"ok","f":"get","value":null,"time":{read_ns}}}"#),
+        ];
+        let kept = eraft::types::Index(1);
+        let mut loss =
+            Loss::new(places::Place::Alone, kept, Duration::from_nanos(since_ns), Duration::from_nanos(20));
+        loss.keys.insert(key.into());
+        let mut clients = vec![1, 2];
+        let mut histories = Histories::new(history(&lines), &mut clients, &[loss], Duration::ZERO);
+        let (_, found) = all_linearizable(&mut histories, &clients, None).unwrap();
+        found.map(|(verdict, _)| verdict)
+    }
+
+    #[test]
+    fn all_linearizable_excuses_only_a_lost_write_that_is_missed_after_the_loss() {
+        use eraft_sim_pure::exemptions::Exemption;
+
+        assert!(Exemption::LostCalls.is_used_by(|| assert_eq!(misses_append("k1", 12, 21), None)));
+        assert_eq!(misses_append("k1", 12, 19), Some(Verdict::Fail), "the read precedes the loss");
+        assert_eq!(misses_append("k1", 13, 21), Some(Verdict::Fail), "the append precedes the lost entries");
+        assert_eq!(misses_append("k2", 12, 21), Some(Verdict::Fail), "the lost entries wrote another key");
     }
 }

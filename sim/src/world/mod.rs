@@ -25,6 +25,7 @@ pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
 use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::exemptions;
 use eraft_sim_workloads::Clients;
 #[doc(inline)]
 pub use eraft_sim_workloads::workload;
@@ -72,6 +73,13 @@ pub(crate) struct Remains {
 
 /// Runs a plan: in a runtime of its own, on this thread.
 pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+    let (outcome, used) = exemptions::record(|| execute(request, options));
+    let mut outcome = outcome?;
+    outcome.judged.extend(used.into_iter().map(|exemption| (exemption.key(), 1)));
+    Ok(outcome)
+}
+
+fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
     let started = Instant::now();
     let sink = options.trace.as_ref().map(|path| open_trace(path)).transpose()?;
     let mutants = match &request.mutant {

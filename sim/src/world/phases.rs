@@ -8,6 +8,7 @@ use eraft::env::buggify::Point;
 use eraft::env::link::Party;
 use eraft::types::{Index, NodeId};
 use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
@@ -19,6 +20,7 @@ use super::script;
 use crate::net::{LinkConfig, Partition};
 use crate::observer::Watcher;
 use crate::observer::wording;
+use crate::scenario::oracles::SHARD_PREMISES;
 use crate::scenario::places::{self, Place};
 use crate::scenario::{FaultKind, Heal};
 use crate::timing::Spread;
@@ -61,6 +63,8 @@ pub(crate) async fn drive(
     }
     if !DESTRUCTIVE_FAULTS.into_iter().any(|kind| world.plans(kind)) {
         world.watcher.track_shard_premises(world.mutants);
+    } else if world.watcher.checks(SHARD_PREMISES) {
+        Exemption::ShardPremises.apply();
     }
     world.prepare_api_clients();
     world.start_nodes();
@@ -173,7 +177,7 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         && world.points.forced().contains_key(Point::BootstrapWithoutId.id());
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
-        Heal::Majority if !needs_all && !changes => majority,
+        Heal::Majority if !changes && !Exemption::EarlierRelease.applies(needs_all) => majority,
         Heal::All | Heal::Majority => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),
     };
     let broken = nodes.split_off(healthy);

@@ -10,6 +10,7 @@ mod default_campaign;
 mod determinism;
 mod disk;
 mod drills;
+mod exemptions;
 mod explain;
 mod findings;
 mod health;

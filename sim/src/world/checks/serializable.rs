@@ -3,6 +3,7 @@
 use eraft_checker::Options;
 use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Report, Verdict};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use eraft_sim_workloads::{ListCall, ListOp};
 
@@ -20,12 +21,17 @@ impl Checks<'_> {
             let report = check(calls);
             if report.verdict == Verdict::Violation {
                 self.world.watcher.report(wording::breach(TXN_SERIALIZABLE, describe(&report, name)));
-            } else if !report.unproved.is_empty() {
+            } else if is_unproved(&report) {
                 // If few transactions commit, none depends on another. Such a run passes, and the summary counts it.
                 self.world.judged(TXN_UNPROVED, 1);
             }
         }
     }
+}
+
+/// Whether the checker has found no anomaly, but no proof either.
+fn is_unproved(report: &Report) -> bool {
+    Exemption::Unproved.applies(report.verdict != Verdict::Violation && !report.unproved.is_empty())
 }
 
 /// The number of calls that a message names, and of the lines of the checker's explanation that it keeps.
@@ -103,5 +109,21 @@ mod tests {
         assert_eq!(outcome(&[append()]), (Verdict::Undecided, false));
         assert_eq!(outcome(&[append(), read(2)]), (Verdict::Valid, true));
         assert_eq!(outcome(&[append(), read(4)]), (Verdict::Violation, true));
+    }
+
+    #[test]
+    fn check_finds_an_anomaly_beside_an_append_that_stays_unproved() {
+        let call = |operation, second| ListCall {
+            operations: vec![operation],
+            begun: Duration::from_secs(second),
+            end: Some((Duration::from_secs(second + 1), true)),
+        };
+        let mut calls = vec![
+            call(ListOp::Append("unread".into(), "1".into()), 1),
+            call(ListOp::Append("x".into(), "2".into()), 3),
+        ];
+        assert!(Exemption::Unproved.is_used_by(|| assert!(is_unproved(&check(&calls)))));
+        calls.push(call(ListOp::Read("x".into(), Vec::new()), 5));
+        assert_eq!(check(&calls).verdict, Verdict::Violation);
     }
 }

@@ -12,6 +12,7 @@ use eraft_env::buggify::Point;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::Config;
 use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 
@@ -84,7 +85,7 @@ impl Operators {
         // A group of an earlier release needs all of its members to finish the upgrade.
         let may_be_old = world.points.forced().contains_key(Point::BootstrapWithoutId.id());
         while world.plans(FaultKind::OpsMembers)
-            && !may_be_old
+            && !Exemption::EarlierRelease.applies(may_be_old)
             && let Some(config) = world.watcher.latest_config()
         {
             let is_complete = |group, listed: &[String]| {

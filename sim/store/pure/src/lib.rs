@@ -18,6 +18,8 @@ pub mod coverage;
 pub mod cpu;
 #[doc(hidden)] // shared with the other crates of the simulator
 pub mod diagnosis;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod exemptions;
 pub mod invariants;
 pub mod model;
 pub mod outcome;

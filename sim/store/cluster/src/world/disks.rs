@@ -1,6 +1,7 @@
 //! The rules for faults that destroy data.
 
 use eraft_base::types::NodeId;
+use eraft_sim_pure::exemptions::Exemption;
 
 use super::{End, Phase, World, lock};
 use crate::scenario::FaultKind;
@@ -49,6 +50,7 @@ impl World {
             .iter()
             .any(|fault| !matches!(fault.kind(), DiskReplaced | OpsMembers | OpsTransfer))
         {
+            Exemption::SoleFounder.apply();
             self.phases.reached(Phase::Liveness).await;
         }
     }

@@ -16,6 +16,7 @@ use eraft_node::replica::Identity;
 use eraft_node::replica::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_raft::Input;
 use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
 use futures_util::StreamExt as _;
@@ -125,8 +126,8 @@ impl World {
 
     /// Whether `id` has started without its disk, and a leader has then proposed the empty directory in its place.
     pub fn may_have_retired_disk(&self, id: NodeId) -> bool {
-        lock(&self.nodes).get(&id).is_some_and(|node| node.has_missed_its_disk)
-            && self.watcher.was_replaced(id)
+        let has_missed_its_disk = lock(&self.nodes).get(&id).is_some_and(|node| node.has_missed_its_disk);
+        Exemption::RetiredDisk.applies(has_missed_its_disk && self.watcher.was_replaced(id))
     }
 
     /// Restarts the running members among `hit` with `mistake`. Returns the nodes that were restarted.

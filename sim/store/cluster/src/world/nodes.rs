@@ -25,6 +25,7 @@ use eraft_node::service::recovery::force_new_group;
 use eraft_node::service::shardkv::{self, GroupOptions, LiveMigration, MigrationOptions};
 use eraft_proto::admin::Status;
 use eraft_raft as raft;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use tokio::sync::{mpsc, oneshot};
 
@@ -486,7 +487,7 @@ impl World {
         let failures = |counters: &DiskCounters| {
             counters.write_errors + counters.read_errors + counters.full + counters.rotten
         };
-        if failures(&now) == failures(&met) {
+        if !Exemption::DiskExit.applies(failures(&now) != failures(&met)) {
             let message = statement!(
                 "{node} exits although its disk has not failed: {why}",
                 node = exit.node,

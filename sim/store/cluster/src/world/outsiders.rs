@@ -18,6 +18,7 @@ use eraft_proto::shardkv::Command;
 use eraft_proto::shardkv::command::Operation;
 use eraft_raft::{Input, Payload};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
 use futures_util::StreamExt as _;
@@ -57,6 +58,7 @@ impl OutsiderNet {
             .map(move |frame| {
                 frame.and_then(|frame| match world.upgrade() {
                     Some(world) if is_for_keys(&frame) && !world.can_reject_old_members(peer) => {
+                        Exemption::OldMembers.apply();
                         Err("this node is not reachable for gateways".to_owned())
                     }
                     _ => Ok(frame),
@@ -108,6 +110,7 @@ impl Hook for OutsiderNet {
 
     fn inbound(&self, route: Route, frames: Frames) -> Frames {
         if matches!(route.from, Party::Client(_)) {
+            Exemption::OldMembers.applies(matches!(self.outsider, Outsider::Superseded { .. }));
             let refused = Err("this node is not reachable for clients".to_owned());
             return futures_util::stream::iter([refused]).boxed();
         }

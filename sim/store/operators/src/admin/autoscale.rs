@@ -21,6 +21,7 @@ use eraft_ops::rebalance::{
 };
 use eraft_proto::shardkv::tenure::Stage;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
 use madsim::task::JoinHandle;
@@ -280,7 +281,7 @@ impl Admin {
             )
         });
         // After a loss, the operator and the oracles may know different configs and shards.
-        if !self.has_recovered_a_group() && !self.has_lost_a_group() {
+        if !Exemption::AutoscaleAfterLoss.applies(self.has_recovered_a_group() || self.has_lost_a_group()) {
             let arrived = lock(checked).clone().filter(|(config, _)| *config == planned);
             result = result.and(arrived.map_or(Ok(()), |(_, arrived)| arrived)).and_then(|()| own());
         }

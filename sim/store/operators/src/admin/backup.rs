@@ -16,6 +16,7 @@ use eraft_env::timers::Clock;
 use eraft_ops::backup::{self, PruneOptions, SaveOptions, Saved};
 use eraft_ops::{Error, ErrorKind, Event, Reporter};
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};
 use serde::Deserialize;
@@ -179,6 +180,7 @@ impl Admin {
     async fn save_and_restore(&self, path: &Path, options: &SaveOptions, draw: &mut Draw) -> Attempt {
         let mut written = self.journal.write_count();
         let (begun, mut saved) = (self.world.time.elapsed(), None);
+        let first_config = self.world.watcher.latest_config().map_or(ConfigNum(0), |config| config.num);
         if draw.chance(INTERRUPTED_FRACTION) {
             saved = self
                 .save_partly(path, options, draw.below(self.world.plan.configuration.workload.keys))
@@ -191,12 +193,21 @@ impl Admin {
                 backup::save(&self.connect_to_cluster(), path, options, &Reporter::default()).await
             }
         };
+        if Exemption::BackupDuringLoss.applies(self.world.has_lost_history(begun)) {
+            return Ok(saved);
+        }
+        let configs = (1..).map_while(|num| self.world.watcher.config(ConfigNum(num)));
+        let last_without_groups =
+            configs.filter(|config| config.groups.is_empty()).map(|config| config.num).max();
         let saved = match saved {
-            Ok(saved) if self.world.has_lost_history(begun) || self.is_foreign(&saved, begun) => {
+            Ok(saved) if Exemption::ForeignBackup.applies(self.is_foreign(&saved, begun)) => {
                 return Ok(Ok(saved));
             }
             Ok(saved) => saved,
-            Err(error) if self.is_excusable(&error) || self.world.had_other_history(begun) => {
+            Err(error)
+                if is_excusable(error.kind, first_config, last_without_groups)
+                    || Exemption::ForeignBackup.applies(self.world.had_other_history(begun)) =>
+            {
                 return Ok(Err(error));
             }
             Err(error) => {
@@ -267,16 +278,6 @@ impl Admin {
         self.had_other_history_at(place, begun) && !ids.any(|own| own.has_id(cluster))
     }
 
-    /// Whether faults can explain that a save failed with `error`.
-    fn is_excusable(&self, error: &Error) -> bool {
-        let mut configs = (1..).map_while(|num| self.world.watcher.config(ConfigNum(num)));
-        match error.kind {
-            ErrorKind::Unavailable | ErrorKind::OutcomeUnknown => true,
-            ErrorKind::Refused => configs.any(|config| config.groups.is_empty()),
-            _ => false,
-        }
-    }
-
     /// Returns the keys at the log indexes and the lease clocks in the manifest. `written` writes had been applied before the save.
     fn expected_contents(&self, saved: &Saved, written: usize) -> Result<Pairs, Statement> {
         let parts =
@@ -313,6 +314,15 @@ impl Admin {
         }
         Ok(expected)
     }
+}
+
+/// Whether faults can explain an error of this `kind`, in a save that began under `first_config`.
+fn is_excusable(kind: ErrorKind, first_config: ConfigNum, last_without_groups: Option<ConfigNum>) -> bool {
+    Exemption::BackupUnavailable.applies(match kind {
+        ErrorKind::Unavailable | ErrorKind::OutcomeUnknown => true,
+        ErrorKind::Refused => last_without_groups >= Some(first_config),
+        _ => false,
+    })
 }
 
 /// Returns the contents of `shard` after the first `included` writes. Fails if that omits any of the first `required`.
@@ -420,5 +430,13 @@ mod tests {
         assert!(
             !is_copy(expiring(8, 900, 10)) && !is_copy(expiring(8, 0, 10)) && !is_copy(expiring(7, 510, 10))
         );
+    }
+
+    #[test]
+    fn is_excusable_accepts_a_refusal_only_if_no_group_was_joined_during_the_save() {
+        let is_excused = |kind, first_config| is_excusable(kind, ConfigNum(first_config), Some(ConfigNum(3)));
+        assert!(Exemption::BackupUnavailable.is_used_by(|| assert!(is_excused(ErrorKind::Refused, 3))));
+        assert!(is_excused(ErrorKind::Unavailable, 4));
+        assert!(!is_excused(ErrorKind::Refused, 4), "a group had joined again before the save");
     }
 }

@@ -10,6 +10,7 @@ use eraft_base::types::{Index, NodeId};
 use eraft_proto::admin::compare_reply::Outcome;
 use eraft_proto::admin::{CompareRequest, Compared};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
@@ -51,7 +52,7 @@ impl Admin {
     /// Returns the latest complete checksum of a node, after checking it against the journal.
     async fn checked_checksum(self: &Arc<Self>, id: NodeId) -> Option<Compared> {
         let compared = self.world.status(id).await?.compared.filter(|compared| !compared.under_way)?;
-        if !self.is_outside(id) {
+        if !Exemption::Outsiders.applies(self.is_outside(id)) {
             let expected = self.journal.applied(Place::of(id), compared.index);
             let may_be_corrupt = lock(&self.world.rotten).contains(&id);
             let result =

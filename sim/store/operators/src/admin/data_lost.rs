@@ -13,6 +13,7 @@ use eraft_env::link::Party;
 use eraft_env::timers::Clock;
 use eraft_proto::shardkv::{Tenure, tenure::Stage};
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::Admin;
@@ -115,10 +116,8 @@ impl Admin {
         let group = loss.group;
         // The ID of a group that has left may be reused by a new group.
         let mut configs = (loss.config..).map_while(|num| self.world.watcher.config(ConfigNum(num)));
-        if !loss.had_left
-            && configs.all(|config| config.groups.contains_key(&group))
-            && self.world.watcher.checks(ADMIN_DATA_LOST)
-        {
+        let may_be_new = loss.had_left || configs.any(|config| !config.groups.contains_key(&group));
+        if !Exemption::NewGroup.applies(may_be_new) && self.world.watcher.checks(ADMIN_DATA_LOST) {
             self.world.judged(ADMIN_DATA_LOST, 1);
             let adopted = self.world.watcher.shards().get(&group).map_or(0, |known| known.adopted.0);
             if let Err(message) = check_waited(adopted) {

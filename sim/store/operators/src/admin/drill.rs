@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::Admin;
@@ -106,7 +107,7 @@ impl Admin {
                 let mut failure = None;
                 for _ in 0..ATTEMPTS {
                     failure = self.drill(kind, &members).await.err();
-                    if failure.is_none() {
+                    if !Exemption::Attempts.applies(failure.is_some()) {
                         break;
                     }
                 }

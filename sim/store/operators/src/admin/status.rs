@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::{Index, NodeId};
-use eraft_ops::inspect::{Finding, Inspection, Severity, inspect};
+use eraft_ops::inspect::{Inspection, Severity, inspect};
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{ErrorKind, Reporter};
 use eraft_proto::admin::{
@@ -16,6 +16,7 @@ use eraft_proto::admin::{
 };
 use eraft_proto::raft::GroupIdentity;
 use eraft_sim_pure::diagnosis::Statement;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::Admin;
@@ -43,7 +44,9 @@ impl Admin {
     async fn checked_inspection(self: &Arc<Self>, patience: Duration) -> Inspection {
         let begun = self.world.time.elapsed();
         let inspection = inspect(&self.connect_to_cluster(), patience).await;
-        let is_checked = |id: NodeId| !self.is_outside(id) && !self.world.ran_other_history(id, begun);
+        let is_checked = |id: NodeId| {
+            !Exemption::Outsiders.applies(self.is_outside(id) || self.world.ran_other_history(id, begun))
+        };
         for node in &inspection.status.nodes {
             if let Some(status) =
                 node.status().filter(|status| status.role != "waiting" && is_checked(NodeId(status.node_id)))
@@ -51,8 +54,14 @@ impl Admin {
                 self.world.verify(ADMIN_STATUS, self.check_status(&node.address, status, begun).err());
             }
         }
+        let past = |(place, _)| Past {
+            place,
+            is_recovered: self.world.is_recovered(place),
+            had_other_history: self.had_other_history_at(place, begun),
+        };
+        let groups: Vec<Past> = self.world.places().into_iter().map(past).collect();
         let mut findings = inspection.verdict.findings.iter();
-        let impossible = findings.find(|finding| !self.is_possible(finding, begun));
+        let impossible = findings.find(|it| !is_possible(it.check, &it.what, &groups, self.first_contact()));
         self.world.verify(
             ADMIN_STATUS,
             impossible.map(|finding| {
@@ -63,20 +72,6 @@ impl Admin {
             }),
         );
         inspection
-    }
-
-    /// Whether the faults of the group that `finding` names can explain it, in an inspection since `begun`.
-    fn is_possible(&self, finding: &Finding, begun: Duration) -> bool {
-        let is_explained = |place: Place| match finding.check {
-            "diverged" => self.had_other_history_at(place, begun),
-            "fenced" => self.world.is_recovered(place),
-            _ => self.world.is_recovered(place) || self.had_other_history_at(place, begun),
-        };
-        let mut places = self.world.places().into_iter().map(|(place, _)| place);
-        !IMPOSSIBLE_FINDINGS.contains(&finding.check)
-            || places.any(|place| is_about(&finding.what, place) && is_explained(place))
-            // After a first contact with a foreign cluster, every group refuses the command.
-            || (finding.check == "refused" && self.had_other_history_at(self.first_contact(), begun))
     }
 
     fn check_status(&self, address: &str, status: &Status, begun: Duration) -> Result<(), Statement> {
@@ -243,6 +238,29 @@ impl Admin {
     }
 }
 
+/// What has happened to a group that an inspection may report.
+struct Past {
+    place: Place,
+    is_recovered: bool,
+    /// Whether a node may have answered from a foreign or a lost history during the inspection.
+    had_other_history: bool,
+}
+
+/// Whether the past of the group that a finding names can explain it. `what` is the finding's text.
+fn is_possible(check: &str, what: &str, groups: &[Past], first_contact: Place) -> bool {
+    let explains = |group: &Past| match check {
+        "diverged" => group.had_other_history,
+        "fenced" => group.is_recovered,
+        _ => group.is_recovered || group.had_other_history,
+    };
+    // After a first contact with a foreign cluster, every group refuses the command.
+    let misleads =
+        |group: &Past| check == "refused" && group.place == first_contact && group.had_other_history;
+    let is_explained =
+        groups.iter().any(|group| (is_about(what, group.place) && explains(group)) || misleads(group));
+    !IMPOSSIBLE_FINDINGS.contains(&check) || Exemption::Findings.applies(is_explained)
+}
+
 /// Whether the text of a finding names the group at `place`.
 fn is_about(what: &str, place: Place) -> bool {
     match place {
@@ -316,5 +334,21 @@ mod tests {
         let check =
             |(commit, applied)| check_reported(&Status { commit, applied, ..Status::default() }, &states);
         assert_eq!([(3, 2), (5, 4), (5, 2)].map(check).map(|result| result.is_ok()), [true, true, false]);
+    }
+
+    #[test]
+    fn is_possible_excuses_only_the_findings_that_a_recovery_causes_in_its_group() {
+        let past = |number, is_recovered| Past {
+            place: Place::Group(places::group(number)),
+            is_recovered,
+            had_other_history: false,
+        };
+        let groups = [past(0, true), past(1, false)];
+        let is_excused = |check, what| is_possible(check, what, &groups, Place::Ctrlers);
+        assert!(
+            Exemption::Findings.is_used_by(|| assert!(is_excused("fenced", "n1 of group 100 is fenced")))
+        );
+        assert!(!is_excused("fenced", "n1 of group 101 is fenced"));
+        assert!(!is_excused("diverged", "the replicas of group 100 differ"));
     }
 }

@@ -9,6 +9,7 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv;
 use eraft_raft::Entry;
 use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::health::command_in;
@@ -75,7 +76,10 @@ impl Writes {
     pub(super) fn rewind(&mut self, loss: &Loss) {
         self.seen.insert(loss.place, loss.kept);
         loss.under(USER_PREFIX).for_each(|(_, key, value)| self.write(key, value.as_deref()));
-        for pair in loss.under(RECORD_PREFIX).filter_map(|(_, name, _)| self.records.remove(&name)) {
+        // A record that the lost entries have only changed or deleted is back, and still answers retries.
+        let lost = loss.under(RECORD_PREFIX).filter(|(.., restored)| restored.is_none());
+        for pair in lost.filter_map(|(_, name, _)| self.records.remove(&name)) {
+            Exemption::LostRecords.apply();
             self.first.remove(&pair);
         }
     }
@@ -101,6 +105,10 @@ impl Writes {
             index
         );
         Err(Breach::new(GATEWAY_IDEMPOTENCY, message))
+    }
+
+    fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
+        Exemption::CorruptValue.applies(self.corrupted.contains(&(key.clone(), state)))
     }
 
     fn versions(&self, key: &[u8]) -> &[Option<ETag>] {
@@ -149,7 +157,7 @@ impl Watcher {
     /// Whether [`Self::value_is_corrupt`] has named this `state` of `key`.
     #[doc(hidden)]
     pub fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
-        self.lock().writes.as_ref().is_some_and(|writes| writes.corrupted.contains(&(key.clone(), state)))
+        self.lock().writes.as_ref().is_some_and(|writes| writes.is_corrupt(key, state))
     }
 
     /// Returns the first version of `key` from `oldest` on that has `state`.
@@ -194,5 +202,33 @@ mod tests {
         assert!(apply("a", 1, false) && apply("b", 2, true) && apply("b", 3, false));
         assert!(apply("a", 4, true), "the first attempt was rejected");
         assert!(!apply("a", 5, true));
+    }
+
+    #[test]
+    fn writes_accept_a_second_execution_only_if_its_record_is_lost() {
+        let mut writes = Writes::default();
+        let mut loss = Loss::new(Place::Alone, Index(1), Default::default(), Default::default());
+        // The lost entries have deleted the record of the first write, and stored that of the second.
+        for (index, id, restored) in [(1, "kept", Some(Bytes::new())), (2, "lost", None)] {
+            writes.attempt("a".into(), id.into(), Index(index), true).unwrap();
+            writes.records.insert(id.into(), ("a".into(), id.into()));
+            loss.restored.insert((0, [RECORD_PREFIX, id.as_bytes()].concat().into()), restored);
+        }
+        assert!(Exemption::LostRecords.is_used_by(|| writes.rewind(&loss)));
+        writes.attempt("a".into(), "lost".into(), Index(2), true).unwrap();
+        let repeated = writes.attempt("a".into(), "kept".into(), Index(3), true);
+        assert_eq!(repeated.unwrap_err().violation.oracle, GATEWAY_IDEMPOTENCY);
+    }
+
+    #[test]
+    fn writes_excuse_only_the_corrupted_value_of_the_corrupted_key() {
+        let tag = |value: &str| Some(ETag::of(value.as_bytes()));
+        let writes = Writes { corrupted: vec![("a".into(), tag("flipped"))], ..Writes::default() };
+        let is_accepted = |key: &'static str, value| {
+            writes.is_corrupt(&key.into(), tag(value))
+                || find(writes.versions(key.as_bytes()), tag(value), 0).is_ok()
+        };
+        assert!(Exemption::CorruptValue.is_used_by(|| assert!(is_accepted("a", "flipped"))));
+        assert!(!is_accepted("a", "invented") && !is_accepted("b", "flipped"));
     }
 }

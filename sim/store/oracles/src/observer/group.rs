@@ -11,8 +11,8 @@ pub(super) struct Group {
     pub exactly_once: ExactlyOnce,
     /// The states that its nodes have reached. A state is relative to its group, so each group has a map.
     pub map: Map,
-    /// The group has been recovered from one member, so `suite` no longer applies.
-    pub is_recovered: bool,
+    /// The numbers of checks of the suite from before a forced recovery.
+    judged_earlier: Vec<(&'static str, u64)>,
 }
 
 impl Group {
@@ -22,13 +22,19 @@ impl Group {
             replicas: Replicas::default(),
             exactly_once: ExactlyOnce::default(),
             map: Map::default(),
-            is_recovered: false,
+            judged_earlier: Vec::new(),
         }
+    }
+
+    /// Replaces the Raft invariants with new ones, which know nothing about the group's past.
+    pub fn restart_suite(&mut self, checks: &[&str]) {
+        self.judged_earlier.extend(self.suite.judged());
+        self.suite = eraft_sim_pure::core::suite_of(checks);
     }
 
     pub fn judged(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let own =
             [("kv.replicas_equal", self.replicas.judged), ("kv.exactly_once", self.exactly_once.judged)];
-        self.suite.judged().chain(own)
+        self.suite.judged().chain(self.judged_earlier.iter().copied()).chain(own)
     }
 }

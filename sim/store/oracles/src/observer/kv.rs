@@ -7,6 +7,7 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{Command, Mutation, command};
 use eraft_raft::{Entry, Payload, Position};
 use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
@@ -86,7 +87,7 @@ pub(super) struct ExactlyOnce {
 impl ExactlyOnce {
     pub(super) fn rewind(&mut self, kept: Index) {
         self.seen = kept;
-        self.executed.retain(|_, index| *index <= kept);
+        self.executed.retain(|_, index| !Exemption::LostRecords.applies(*index > kept));
         self.effects.retain(|(index, _)| *index <= kept);
     }
 
@@ -180,6 +181,19 @@ mod tests {
         assert_eq!(
             replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().violation.oracle,
             "kv.replicas_equal"
+        );
+    }
+
+    #[test]
+    fn exactly_once_accepts_a_second_execution_only_of_a_lost_request() {
+        let mut once = ExactlyOnce::default();
+        once.applied(&entry(1, 7), &writes("k/a")).unwrap();
+        once.applied(&entry(2, 8), &writes("k/a")).unwrap();
+        assert!(Exemption::LostRecords.is_used_by(|| once.rewind(Index(1))));
+        once.applied(&entry(2, 8), &writes("k/a")).unwrap();
+        assert_eq!(
+            once.applied(&entry(3, 7), &writes("k/a")).unwrap_err().violation.oracle,
+            "kv.exactly_once"
         );
     }
 }

@@ -11,6 +11,7 @@ use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_pure::exemptions::Exemption;
 use prost::Message as _;
 
 use super::group::Group;
@@ -36,6 +37,11 @@ pub struct Loss {
 }
 
 impl Loss {
+    /// Creates a loss that has restored no key yet.
+    pub fn new(place: Place, kept: Index, since: Duration, at: Duration) -> Self {
+        Self { place, kept, since, at, restored: BTreeMap::new(), keys: BTreeSet::new() }
+    }
+
     /// Returns the shard, the rest of the name and the restored value of each key under `prefix`.
     pub fn under(&self, prefix: &[u8]) -> impl Iterator<Item = (u64, Bytes, Option<Bytes>)> {
         let found = self.restored.iter().filter(move |((_, key), _)| key.starts_with(prefix));
@@ -96,6 +102,7 @@ impl Logs {
 
     /// Removes the entries after `kept`. Returns the writes that undo them, and the hash of the resulting state.
     fn truncate(&mut self, place: Place, kept: Index) -> (Batch, u64) {
+        Exemption::LostEntries.apply();
         let log = self.0.entry(place).or_default();
         let lost = log.split_off(&kept.next()).into_values().flat_map(|entry| entry.batch.writes);
         let mut undone: BTreeMap<_, _> = lost.map(|(key, _)| (key, None)).collect();
@@ -129,7 +136,7 @@ impl State {
             };
             Some(((shard, Bytes::copy_from_slice(key)), value.clone().map(Bytes::from)))
         });
-        let mut loss = Loss { place, kept, since, at, restored: restored.collect(), keys: BTreeSet::new() };
+        let mut loss = Loss { restored: restored.collect(), ..Loss::new(place, kept, since, at) };
         loss.keys = loss.under(USER_PREFIX).map(|(_, key, _)| key).collect();
         if let Some(group) = self.groups.get_mut(&place) {
             group.replicas.rewind(kept);

@@ -44,6 +44,7 @@ use eraft_env::observe::{Event, Observer};
 use eraft_machine::ctrler::Config;
 use eraft_raft::{Membership, Raft};
 use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::shards::Mirror;
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, oneshot};
@@ -259,25 +260,32 @@ impl Watcher {
 
     /// Notes that the scenario has damaged a node's state.
     pub fn state_is_bad(&self, node: NodeId) {
-        if let Some(group) = self.lock().groups.get_mut(&Place::of(node)) {
+        Exemption::CorruptState.apply();
+        let mut state = self.lock();
+        if let Some(group) = state.groups.get_mut(&Place::of(node)) {
             group.suite.state_is_bad(node);
+        }
+        if let Some(reference) = &mut state.reference {
+            reference.state_is_bad(node);
         }
     }
 
     /// Notes that a node's disk was replaced by an empty one.
     pub fn disk_is_new(&self, node: NodeId) {
+        Exemption::ReplacedDisk.apply();
         if let Some(group) = self.lock().groups.get_mut(&Place::of(node)) {
             group.suite.disk_is_new(node);
         }
     }
 
     /// Notes that the group of `survivor` continues with that node alone. Forced recovery breaks Raft's rules on purpose,
-    /// so they are not checked for this group any more. The invariants of the state and of the shards still are.
+    /// so their invariants start again, from the log that the survivor opens.
     #[doc(hidden)]
     pub fn recovered(&self, survivor: NodeId) {
         let (mut state, place) = (self.lock(), Place::of(survivor));
-        if let Some(group) = state.groups.get_mut(&place) {
-            group.is_recovered = true;
+        let State { groups, checks, .. } = &mut *state;
+        if let Some(group) = groups.get_mut(&place) {
+            group.restart_suite(&checks.iter().map(String::as_str).collect::<Vec<_>>());
         }
         state.members.get_or_insert_default().insert(place, (Term(0), Membership::of([survivor])));
     }
@@ -558,9 +566,7 @@ impl State {
 
     fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
         let Some(group) = self.groups.get_mut(&Place::of(node)) else { return Ok(()) };
-        if !group.is_recovered {
-            group.suite.check_event(node, at_ns, event)?;
-        }
+        group.suite.check_event(node, at_ns, event)?;
         if self.compares_replicas {
             match event {
                 Event::Applied { entry, replica_hash, .. } => {
@@ -625,5 +631,35 @@ impl State {
             Some(health) => health.observe(Duration::from_nanos(at_ns), node, event, &self.checks),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watcher_checks_the_raft_invariants_again_after_a_forced_recovery() {
+        use eraft_raft::{Base, HardState, Input, Log, Position, Timer};
+
+        let survivor = Place::Alone.node(1);
+        let checks = ["raft.monotonic".to_owned()];
+        let watcher = madsim::runtime::Runtime::new()
+            .block_on(async { Watcher::new(Recorder::new(None), &Cluster::default(), &checks, None) });
+        let restart_in_term = |term| {
+            let applied = Position::default();
+            let log = Log::new(Base { position: applied, membership: Membership::of([1, 2, 3].map(NodeId)) });
+            let hard = HardState { term: Term(term), vote: None };
+            let raft =
+                Raft::new(eraft_raft::Config::new(survivor), hard, log, applied.index, &mut Vec::new());
+            watcher.observe(survivor, &Event::Opened { raft: &raft, applied, replica_hash: 0 });
+            let input = Input::Timeout(Timer::Heartbeat);
+            watcher.observe(survivor, &Event::Stepped { input: Some(&input), effects: &[], raft: &raft });
+            watcher.breach().map(|breach| breach.violation.oracle)
+        };
+        assert_eq!(restart_in_term(5), None);
+        watcher.recovered(survivor);
+        assert_eq!(restart_in_term(3), None, "the recovery may break any rule");
+        assert_eq!(restart_in_term(2).as_deref(), Some("raft.monotonic"));
     }
 }

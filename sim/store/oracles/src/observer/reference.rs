@@ -18,6 +18,7 @@ use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
 use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
@@ -83,6 +84,8 @@ struct GroupState {
     sizes: Sizes,
     applied: Index,
     hash: u64,
+    /// Whether the simulator has corrupted the state of a member.
+    may_be_corrupt: bool,
     /// Set once the group has continued from a state that the simulator has corrupted. It is not checked from then on.
     is_detached: bool,
 }
@@ -92,6 +95,10 @@ impl Reference {
         let copy = self.groups.entry(loss.place).or_default();
         (copy.applied, copy.hash) = (loss.kept, hash);
         copy.write(loss.place, undo);
+    }
+
+    pub(super) fn state_is_bad(&mut self, node: NodeId) {
+        self.groups.entry(Place::of(node)).or_default().may_be_corrupt = true;
     }
 
     /// Checks `event` if it is the first application of an entry, and returns what the entry did.
@@ -109,8 +116,17 @@ impl Reference {
             return Ok(None);
         }
         if hash_before != Some(copy.hash) {
-            copy.is_detached = true;
-            return Ok(None);
+            copy.is_detached = Exemption::CorruptModel.applies(copy.may_be_corrupt);
+            if copy.is_detached {
+                return Ok(None);
+            }
+            let message = statement!(
+                "{node} applies entry {index} to another state than the earlier entries have produced, \
+                 although no fault has corrupted a state of its group",
+                node,
+                index = entry.index
+            );
+            return Err(wording::breach(KV_MODEL, message));
         }
         let served = copy.check(place, entry, batch).map_err(|difference| {
             let Payload::Command(bytes) = &entry.payload else { unreachable!("only commands are checked") };
@@ -230,7 +246,7 @@ impl GroupState {
         let actual: Changes = batch.writes.iter().filter_map(own).collect();
         // The deletion of a lock hands it to the next waiter. The model has no queues; `Applied` of transactions checks them.
         let is_deletion = expected.iter().any(|(key, new)| new.is_none() && client_key(key).is_some());
-        if is_deletion && actual.keys().any(|key| key.starts_with(WAITERS)) {
+        if Exemption::LockHandover.applies(is_deletion && actual.keys().any(|key| key.starts_with(WAITERS))) {
             return Ok(None);
         }
         // The client's key is compared first, because a difference there is the easiest to understand.
@@ -386,5 +402,23 @@ mod tests {
         assert!(forgotten.unwrap_err().text().contains("session"));
         apply(&mut copy, put, |_| {}).unwrap();
         assert_eq!((copy.sizes.keys, copy.sizes.sessions), (1, 1));
+    }
+
+    #[test]
+    fn reference_accepts_an_unknown_state_only_in_a_group_with_a_corrupted_member() {
+        let [corrupted, intact] =
+            [0, 1].map(|number| Place::Group(crate::scenario::places::group(number)).node(1));
+        let mut reference = Reference::default();
+        reference.state_is_bad(corrupted);
+        let mut continues_from_unknown_state = |node| {
+            let entry =
+                Entry { index: Index(1), term: Term(1), payload: Payload::Command(Default::default()) };
+            reference.hashes.insert(node, 7);
+            reference
+                .observe(node, &Event::Applied { entry: &entry, batch: &Batch::new(), replica_hash: 7 })
+                .map(drop)
+        };
+        assert!(Exemption::CorruptModel.is_used_by(|| continues_from_unknown_state(corrupted).unwrap()));
+        assert_eq!(continues_from_unknown_state(intact).unwrap_err().violation.oracle, KV_MODEL);
     }
 }

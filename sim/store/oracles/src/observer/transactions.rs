@@ -14,6 +14,7 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, command, mutation};
 use eraft_proto::txn::{self as pb, Decision, step::Kind};
 use eraft_raft::{Entry, Payload};
+use eraft_sim_pure::exemptions::Exemption;
 use prost::Message;
 
 use super::health::command_in;
@@ -288,7 +289,7 @@ impl Applied {
     }
 
     /// Restores the keys, leases and locks of `loss`, and adds the transactions that it may have split.
-    pub(super) fn rewind(&mut self, loss: &mut Loss) {
+    pub fn rewind(&mut self, loss: &mut Loss) {
         self.seen.insert(loss.place, loss.kept);
         self.records.rewind(loss);
         self.waiters.clear();
@@ -365,17 +366,17 @@ impl Applied {
 
     /// Whether a loss has changed the record of the lease, so that it may end at any time.
     pub fn is_lease_lost(&self, id: u64) -> bool {
-        self.lost_leases.contains_key(&id)
+        Exemption::LostLeases.applies(self.lost_leases.contains_key(&id))
     }
 
     /// Whether that had happened by the time `at`.
     pub fn was_lease_lost(&self, id: u64, at: Duration) -> bool {
-        self.lost_leases.get(&id).is_some_and(|since| *since <= at)
+        Exemption::LostLeaseKeys.applies(self.lost_leases.get(&id).is_some_and(|since| *since <= at))
     }
 
     /// Whether a loss may have separated the lease from one of its keys, which then outlives it until an audit.
     pub fn is_lease_detached(&self, id: u64) -> bool {
-        self.is_lease_lost(id) || self.detached_leases.contains(&id)
+        Exemption::LostLeaseKeys.applies(self.is_lease_lost(id) || self.detached_leases.contains(&id))
     }
 
     /// Returns the loss that has put `key` into the state with this `number`, if no write has.
@@ -490,7 +491,7 @@ pub fn check_whole_after_losses(pairs: &BTreeMap<Bytes, Bytes>, applied: &Applie
         };
         let has_call = |list: &String| {
             calls.get(list.as_bytes()).is_some_and(|calls| calls.contains(&call))
-                || applied.has_lost_append(list.as_bytes(), call)
+                || Exemption::LostAppends.applies(applied.has_lost_append(list.as_bytes(), call))
         };
         if let Some(list) = lists.chars().map(|digit| format!("{LISTS}{digit}")).find(|list| !has_call(list))
         {
@@ -527,5 +528,22 @@ mod tests {
         assert!(check_whole(&pairs).unwrap_err().ends_with("not its append to t/l1"));
         pairs.insert("t/l1".into(), element(7, 1, "01"));
         assert_eq!(check_whole(&pairs), Ok(()));
+    }
+
+    #[test]
+    fn check_whole_excuses_only_an_append_that_the_cluster_has_lost() {
+        let backup = BTreeMap::from([("t/l0".into(), element(7, 0, "01"))]);
+        let check = |lost_list: &'static str, in_cluster: Option<Bytes>| {
+            let mut applied = Applied::default();
+            let mut loss = Loss::new(Place::Alone, Index(1), Duration::ZERO, Duration::ZERO);
+            loss.keys.insert(lost_list.into());
+            applied.rewind(&mut loss);
+            let written = KeyState { value: in_cluster, ..KeyState::default() };
+            applied.keys.insert("t/l1".into(), vec![Change { written, ..Change::default() }]);
+            check_whole_after_losses(&backup, &applied)
+        };
+        assert!(Exemption::LostAppends.is_used_by(|| check("t/l1", None).unwrap()));
+        assert!(check("t/l1", Some(element(7, 1, "01"))).is_err(), "the cluster has the append");
+        assert!(check("t/l2", None).is_err(), "the loss concerns another list");
     }
 }

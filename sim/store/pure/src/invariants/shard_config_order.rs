@@ -14,6 +14,7 @@ use prost::Message as _;
 use super::shards::{Known, Step, is_deleting};
 use crate::diagnosis::Statement;
 use crate::diagnosis::configs as words;
+use crate::exemptions::Exemption;
 use crate::statement;
 
 /// The invariant.
@@ -60,7 +61,7 @@ impl ConfigOrder {
             .and_then(Config::try_from)
             .map_err(|why| statement!("{group} adopts an invalid config {after}: {why}", group, after))?;
         let has_lost_disks = self.finished.is_some_and(|(lost, _)| lost == group);
-        if has_lost_disks && after.0 < adopt.oldest {
+        if Exemption::LostHandovers.applies(has_lost_disks && after.0 < adopt.oldest) {
             let home = |shard| step.kept.get(&after)?.placement(shard)?.home();
             return match config.shards_of(group).find(|shard| home(*shard) != Some(group)) {
                 Some(shard) => Err(statement!(
@@ -78,7 +79,7 @@ impl ConfigOrder {
         let has_left = step.kept.get(&after).is_some_and(|config| !config.groups.contains_key(&group));
         let finished = self.finished.filter(|(lost, _)| *lost == group && has_left && !holds);
         let missed = skipped
-            .filter(|num| finished.is_none_or(|(_, last)| num.0 > last))
+            .filter(|num| !Exemption::NewGroup.applies(finished.is_some_and(|(_, last)| num.0 <= last)))
             .filter_map(|num| step.kept.get(&num))
             .find(|config| holds || config.shards.iter().any(|placement| placement.owner == Some(group)));
         if let Some(missed) = missed {

@@ -19,6 +19,7 @@ use super::shard_no_loss::NoLoss;
 use super::shard_single_owner::SingleOwner;
 use crate::coverage::Placement;
 use crate::diagnosis::{Breach, Key, Statement};
+use crate::exemptions::Exemption;
 use crate::statement;
 
 const ADOPTED_KEY: &[u8] = b"n";
@@ -197,7 +198,8 @@ pub(super) struct LostEpochs(Option<(GroupId, ConfigNum)>);
 impl LostEpochs {
     /// Whether one of `groups` has lost its part in a handover of config `epoch`.
     pub(super) fn contains(self, groups: &[u64], epoch: u64) -> bool {
-        self.0.is_some_and(|(group, config)| groups.contains(&group.0) && epoch <= config.0)
+        let is_lost = self.0.is_some_and(|(group, config)| groups.contains(&group.0) && epoch <= config.0);
+        Exemption::LostHandovers.applies(is_lost)
     }
 }
 
@@ -335,7 +337,7 @@ impl Shards {
         let known = self.groups.entry(group).or_default();
         known.seen = kept;
         known.write(undo);
-        self.executed.retain(|_, (by, index)| *by != group || *index <= kept);
+        self.executed.retain(|_, (by, index)| !Exemption::LostRecords.applies(*by == group && *index > kept));
     }
 
     /// What each group knows.

@@ -284,7 +284,36 @@ fn config_order_lets_a_lost_group_skip_only_a_membership_that_it_had_finished() 
         }
         let adopt =
             pb::Adopt { config: config_of(&world.kept, 3).encode_to_vec().into(), ..pb::Adopt::default() };
-        let skipped = world.apply(FROM, Operation::Adopt(adopt), Writes::default().adopted(3));
+        let (skipped, used) = crate::exemptions::record(|| {
+            world.apply(FROM, Operation::Adopt(adopt), Writes::default().adopted(3))
+        });
         assert_eq!(skipped.is_ok(), may_skip, "{is_lost} {had_handed_over}: {skipped:?}");
+        assert_eq!(used.contains(&Exemption::NewGroup), may_skip);
     }
+}
+
+#[test]
+fn no_loss_excuses_only_the_handovers_of_the_lost_group_up_to_its_loss() {
+    let arrives_empty = |lost: GroupId, during: u64| {
+        let mut world = World::moving();
+        let source = world.shards.groups[&FROM].clone();
+        world.shards.lose(lost, ConfigNum(during));
+        // The source has replayed its configs.
+        world.shards.groups.insert(FROM, source);
+        world.arrives(pb::Tenure { content: Some(pb::Content::default()), ..arrived() })
+    };
+    assert!(Exemption::LostHandovers.is_used_by(|| arrives_empty(FROM, 2).unwrap()));
+    assert_eq!(oracle(arrives_empty(FROM, 1)), "shard.no_loss", "the handover began after the loss");
+    assert_eq!(oracle(arrives_empty(GroupId(102), 2)), "shard.no_loss", "another group was lost");
+}
+
+#[test]
+fn shards_accept_a_second_execution_only_of_a_lost_request() {
+    let mut world = World::new();
+    world.adopts(FROM, 1, vec![here(1)]).unwrap();
+    world.writes(FROM, 1, 7).unwrap();
+    world.writes(FROM, 1, 8).unwrap();
+    assert!(Exemption::LostRecords.is_used_by(|| world.shards.rewind(FROM, Index(2), &Batch::new())));
+    world.writes(FROM, 1, 8).unwrap();
+    assert_eq!(oracle(world.writes(FROM, 1, 7)), "kv.exactly_once");
 }

@@ -412,3 +412,18 @@ pub(super) fn all() -> Vec<Beginning> {
         },
     ]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_stops_counting_a_group_only_once_its_last_directory_is_gone() {
+        let record =
+            |id| (NodeId(id), eraft_raft::MemberRecord { store: StoreId(id), address: String::new() });
+        let membership = Membership::founded([1, 2, 3].map(record).into());
+        let counts = |exists: [bool; 3]| State::works(&membership, &(1..).map(StoreId).zip(exists).collect());
+        assert!(!counts([false, false, false]));
+        assert!(counts([false, false, true]), "a second group beside this one is a split brain");
+    }
+}

@@ -133,3 +133,7 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "refusals_tests.rs"]
+mod exemption_tests;

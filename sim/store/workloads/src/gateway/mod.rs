@@ -14,6 +14,7 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_client::history::Operation;
 use eraft_env::link::Party;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 use tokio::sync::Notify;
@@ -93,7 +94,7 @@ impl Clients {
         for node in healthy {
             let place = Place::of(*node);
             if self.world.watcher.voters(place).is_none_or(|voters| voters.contains(node))
-                && self.has_joined(place)
+                && !Exemption::UnjoinedGateway.applies(!self.has_joined(place))
             {
                 self.check_forwarding(*node, limit).await;
             }

@@ -12,6 +12,7 @@ use eraft_client::store::{CallOptions, LeaseId, Op, Transaction};
 use eraft_client::{Error, ErrorCode};
 use eraft_env::random::Draw;
 use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::future::{join_all, try_join, try_join_all};
 use madsim::time::{sleep, timeout};
@@ -236,7 +237,8 @@ fn overtaken(applied: &Applied) -> Option<Statement> {
         let mut later = joins[place + 1..].iter().filter(|(_, it)| it.key == early.key && is_later(it.lease));
         let (_, late) = later.find(|(_, it)| held(&it.key, it.lease).is_some_and(|at| at < alive))?;
         let (key, early, late) = (Key(&early.key), early.lease, late.lease);
-        applied.losses.iter().all(|loss| !loss.overlaps(*joined, alive)).then(|| {
+        let may_have_lost_its_place = applied.losses.iter().any(|loss| loss.overlaps(*joined, alive));
+        (!Exemption::LostQueue.applies(may_have_lost_its_place)).then(|| {
             statement!(
                 "the waiter with lease {late:016x} got the lock {key} before the one with lease \
                  {early:016x}, which had joined the queue earlier",
@@ -272,5 +274,26 @@ mod tests {
         };
         assert!(is_fair(&[1, 2, 3], &[1, 2, 3]) && is_fair(&[1, 2, 3], &[1, 3]));
         assert!(!is_fair(&[1, 2], &[2, 1]) && !is_fair(&[1, 2, 1], &[2, 1]));
+    }
+
+    #[test]
+    fn overtaken_excuses_only_a_waiter_that_has_waited_during_a_loss() {
+        let is_fair = |loss_second| {
+            let mut applied = Applied::default();
+            let mut holders = Vec::new();
+            for (lease, joined, served) in [(1, 2, 5), (2, 3, 4)] {
+                let request = Acquire { key: QUEUE.into(), lease, ..Default::default() };
+                applied.records.joins.push((Duration::from_secs(joined), request));
+                let written = KeyState { lease, ..KeyState::default() };
+                holders.insert(0, Change { written, at: Duration::from_secs(served), ..Change::default() });
+            }
+            applied.keys.insert(QUEUE.into(), holders);
+            let at = Duration::from_secs(loss_second);
+            let place = crate::scenario::places::Place::Alone;
+            applied.losses.push(crate::observer::Loss::new(place, eraft_base::types::Index(1), at, at));
+            overtaken(&applied).is_none()
+        };
+        assert!(Exemption::LostQueue.is_used_by(|| assert!(is_fair(2))));
+        assert!(!is_fair(1) && !is_fair(6));
     }
 }

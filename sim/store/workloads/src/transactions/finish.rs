@@ -9,6 +9,7 @@ use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_proto::txn::{Action, compare::Expected};
 use eraft_sim_pure::diagnosis::{Key, Statement};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use madsim::time::{sleep, timeout};
 
@@ -97,7 +98,9 @@ impl Caller {
         let ttl = Duration::from_millis(TTL_MS_MAX);
         let audited = self.now() + AUDIT_MAX;
         let expiring = || {
-            if let Some(key) = self.world.watcher.applied(without_lease).filter(|_| self.now() >= audited) {
+            if let Some(key) = self.world.watcher.applied(without_lease)
+                && !Exemption::LostLeaseKeys.applies(self.now() < audited)
+            {
                 let message = statement!(
                     "{key}, and still exists after {time} without faults",
                     key,
@@ -190,7 +193,7 @@ impl Caller {
             self.world.judged(oracle, 1);
             let Some((violated, message)) = delay else { return };
             self.note("client.result", &format!("attempt {number}: {message}"));
-            if number == ATTEMPTS {
+            if !Exemption::Attempts.applies(number < ATTEMPTS) {
                 self.report((
                     violated,
                     statement!("{message}, in each of {ATTEMPTS} attempts without faults", message),

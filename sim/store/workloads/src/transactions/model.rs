@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 use eraft_sim_pure::diagnosis::{At, Key, Statement};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::calls::LEASE_OF_LOCK;
@@ -39,7 +40,9 @@ impl Call {
         // The idempotency record of a call that has written no key can be lost too.
         let has_lost_record = !self.repeated_until.is_zero() && self.has_lost_record(applied);
         let mut losses = applied.losses.iter().filter(|loss| loss.overlaps(self.begun, ended));
-        losses.any(|loss| has_lost_record || keys.clone().any(|key| loss.keys.contains(key)))
+        let is_affected =
+            losses.any(|loss| has_lost_record || keys.clone().any(|key| loss.keys.contains(key)));
+        Exemption::LostTransactions.applies(is_affected)
     }
 
     pub(super) fn has_lost_record(&self, applied: &Applied) -> bool {
@@ -242,8 +245,13 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
             return Err((TXN_SERIALIZABLE, message));
         }
     }
+    check_tokens(calls, applied)
+}
+
+/// Checks that the fencing tokens of the guarded writes rise.
+fn check_tokens(calls: &[Call], applied: &Applied) -> Result<(), Failure> {
     let token = |change| {
-        let call = calls.get(last_writer(change).filter(|call| !is_affected(*call))?)?;
+        let call = calls.get(last_writer(change)?).filter(|call| !call.is_affected_by_loss(applied))?;
         let Some(Expected::Created(token)) = call.transaction.compares.first()?.expected else { return None };
         // A loss can bring back an earlier holder of the lock.
         let losses =
@@ -254,6 +262,7 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
     let written = changes.filter(|(number, _)| applied.restored_by(&GUARDED.into(), *number).is_none());
     let tokens: Vec<_> = written.filter_map(|(_, change)| token(change)).collect();
     if tokens.is_sorted() {
+        Exemption::LostToken.applies(!tokens.is_sorted_by_key(|(_, token)| *token));
         return Ok(());
     }
     let descent = tokens.windows(2).find(|pair| pair[0] > pair[1]).expect("the tokens are not sorted");
@@ -288,9 +297,11 @@ pub(super) fn check_versions(applied: &Applied, had_wrong_clock: bool) -> Result
         for (number, version) in changes.iter().map(|it| it.state().version).enumerate() {
             match applied.restored_by(key, number) {
                 // The version floor covers only clocks that are less than its margin ahead.
-                Some(loss) if loss.kept.0 == 0 && had_wrong_clock => highest = 0,
+                Some(loss) if Exemption::LostVersions.applies(loss.kept.0 == 0 && had_wrong_clock) => {
+                    highest = 0
+                }
                 // A prepared transaction has reserved its version. If its commit was lost, it writes the same state again.
-                None if is_redone(applied, key, number) => {}
+                None if Exemption::RedoneWrite.applies(is_redone(applied, key, number)) => {}
                 None if (1..=highest).contains(&version) => {
                     let at = changes[number].at;
                     let has_lost = applied.losses.iter().any(|loss| loss.at <= at);
@@ -343,3 +354,7 @@ mod tests {
         assert!(!check(None, [1, 0]) && !check(None, [2, 2]) && !check(Some(Outcome::NotExecuted), [1, 1]));
     }
 }
+
+#[cfg(test)]
+#[path = "model_loss_tests.rs"]
+mod loss_tests;

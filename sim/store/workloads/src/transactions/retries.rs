@@ -9,6 +9,7 @@ use eraft_client::ErrorCode;
 use eraft_env::random::Draw;
 use eraft_machine::txn::{is_read_only, keys_of};
 use eraft_proto::txn::{self as pb, Action};
+use eraft_sim_pure::exemptions::Exemption;
 use futures_util::future::{join, join_all};
 use madsim::time::sleep;
 
@@ -22,6 +23,12 @@ const DELAY_MS_MAX: u64 = 20;
 const GATEWAY_SHARE: f64 = 0.5;
 /// The number of calls that are repeated at the end.
 const OLD_CALLS: usize = 3;
+
+/// Whether two attempts of `transaction` with one idempotency key may have these outcomes. A transaction that
+/// only reads has no idempotency record.
+fn may_both_return(transaction: &pb::Transaction, first: &Outcome, second: &Outcome) -> bool {
+    first == second || Exemption::RepeatedRead.applies(is_read_only(transaction))
+}
 
 impl Caller {
     pub(super) fn give_idempotency_key(&self, call: usize) -> Bytes {
@@ -63,7 +70,7 @@ impl Caller {
                     record.calls[call].repeated_until = self.now();
                     self.world.watcher.applied(|applied| record.calls[call].is_affected_by_loss(applied))
                 });
-                if first != second && !is_affected && !is_read_only(&transaction) {
+                if !is_affected && !may_both_return(&transaction, &first, &second) {
                     let message =
                         words::repeated(self.call_name(call), "a concurrent repetition", &first, &Ok(second));
                     self.report((TXN_SERIALIZABLE, message));
@@ -126,5 +133,26 @@ impl Caller {
             }
         };
         join_all(old.into_iter().take(OLD_CALLS).enumerate().map(repeat)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn may_both_return_excuses_other_results_only_if_no_branch_writes() {
+        let [first, second] =
+            [true, false].map(|succeeded| Outcome::Executed { succeeded, results: Vec::new() });
+        let mut transaction = inputs::only([inputs::operation(Action::Get, "t/r0")]);
+        assert!(Exemption::RepeatedRead.is_used_by(|| assert!(may_both_return(
+            &transaction,
+            &first,
+            &second
+        ))));
+        transaction.otherwise.push(inputs::operation(Action::Put, "t/r0"));
+        assert!(
+            may_both_return(&transaction, &first, &first) && !may_both_return(&transaction, &first, &second)
+        );
     }
 }

@@ -10,6 +10,7 @@ use eraft_client::store::{self, Cursor};
 use eraft_client::{Error, ErrorCode};
 use eraft_proto::txn::Event;
 use eraft_sim_pure::diagnosis::{Key, Statement, Value};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
@@ -152,6 +153,13 @@ fn describes(event: &Event, applied: &Applied, number: usize) -> bool {
                 })
         }
     }
+}
+
+/// Whether the events of a watch that has `begun` may be gone, once its history is `behind` events ahead of its cursor.
+fn may_be_gone(begun: Duration, behind: u64, events_max: u64, applied: &Applied) -> bool {
+    let last_loss = applied.recovered.max(applied.losses.last().map(|loss| loss.at));
+    Exemption::LostEvents.applies(last_loss >= Some(begun))
+        || Exemption::WatchOverflow.applies((1..behind).contains(&events_max))
 }
 
 impl Caller {
@@ -301,8 +309,7 @@ impl Caller {
         let is_explained = |Position { begun, cursor, .. }: &Position| {
             self.world.watcher.applied(|applied| {
                 let behind = applied.records.events_after(&cursor.to_string());
-                applied.recovered.max(applied.losses.last().map(|loss| loss.at)) >= Some(*begun)
-                    || (1..behind).contains(&self.events_max())
+                may_be_gone(*begun, behind, self.events_max(), applied)
             })
         };
         if error.code() == ErrorCode::EventsGone && !position.is_some_and(is_explained) {
@@ -311,5 +318,26 @@ impl Caller {
                 "failed because its events are gone, although no event history has overflowed".into(),
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn may_be_gone_holds_only_for_a_watch_from_before_a_recovery() {
+        let mut applied = Applied::default();
+        applied.recovered = Some(Duration::from_millis(10));
+        let is_excused = |begun_ms| may_be_gone(Duration::from_millis(begun_ms), 0, 8, &applied);
+        assert!(Exemption::LostEvents.is_used_by(|| assert!(is_excused(10))));
+        assert!(!is_excused(11));
+    }
+
+    #[test]
+    fn may_be_gone_holds_only_once_the_history_has_overflowed() {
+        let is_excused = |behind| may_be_gone(Duration::ZERO, behind, 8, &Applied::default());
+        assert!(Exemption::WatchOverflow.is_used_by(|| assert!(is_excused(9))));
+        assert!(!is_excused(8));
     }
 }

@@ -14,6 +14,7 @@ use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft_raft::{Entry, Input, Timer};
 use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::Watcher;
@@ -88,7 +89,8 @@ impl Calls {
     /// Whether every machine of some group has served another group or cluster since `begun`.
     #[doc(hidden)]
     pub fn had_foreign_group(&self, begun: Moment) -> bool {
-        self.groups.iter().any(|nodes| nodes.iter().all(|node| self.foreign_until.get(node) >= Some(&begun)))
+        let was_foreign = |node| self.foreign_until.get(node) >= Some(&begun);
+        Exemption::ForeignGroup.applies(self.groups.iter().any(|nodes| nodes.iter().all(was_foreign)))
     }
 
     /// Returns a moment after all earlier ones.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
+use eraft_sim_pure::exemptions::Exemption;
 
 use super::Moment;
 use crate::scenario::places::Place;
@@ -79,7 +80,9 @@ impl Quota {
     /// Whether some leader was allowed to reject a write since `begun`.
     #[doc(hidden)]
     pub fn may_reject_since(&self, begun: Moment) -> bool {
-        self.allowed_until >= begun || self.low_on_space > 0 || self.nodes.values().any(Node::may_reject)
+        Exemption::FullGroup.applies(self.low_on_space > 0)
+            || self.allowed_until >= begun
+            || self.nodes.values().any(Node::may_reject)
     }
 
     /// Returns the leader of `term` at `place` if it has had to reject writes ever since `begun`.

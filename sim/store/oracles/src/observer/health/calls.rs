@@ -8,6 +8,7 @@ use eraft_client::Outcome;
 use eraft_env::link::Party;
 use eraft_machine::kv::change_hash;
 use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::clients::{Group, Ticket, Via};
@@ -65,10 +66,14 @@ impl State {
         {
             let (writes, is_primary) = (held.claim.written.contains(&hash), held.claim.primary == held.shard);
             match call.access {
-                Access::Transaction => allowance += held.until.min(now) - held.since.max(ticket.started),
+                Access::Transaction => {
+                    Exemption::LockWait.apply();
+                    allowance += held.until.min(now) - held.since.max(ticket.started);
+                }
                 Access::Read if is_primary || !writes => {}
                 Access::Write if !writes && !held.claim.read.contains(&hash) => {}
                 Access::Read | Access::Write => {
+                    Exemption::LockWait.apply();
                     let group =
                         health.groups.get(&self.route_to(Some(ShardId(held.claim.primary)))?.place)?;
                     let primary = group.protected_leader(ticket.started, now, &health.disturbances)?;

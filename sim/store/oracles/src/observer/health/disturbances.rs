@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{GroupId, NodeId};
 use eraft_env::link::Party;
+use eraft_sim_pure::exemptions::Exemption;
+
+use crate::scenario::places::Place;
 
 /// The end of a disturbance that has no duration.
 pub(super) const NEVER: Duration = Duration::MAX;
@@ -124,6 +127,24 @@ impl Disturbances {
         now >= self.excused_from || spans.any(|(_, span)| span.is_fault && span.until >= begun)
     }
 
+    /// Like [`Self::had_fault`], for `gateway`, the controllers and the groups that are `owners` of its key.
+    pub(super) fn had_fault_on_route(
+        &self,
+        gateway: NodeId,
+        owners: &BTreeSet<GroupId>,
+        begun: Duration,
+        now: Duration,
+    ) -> bool {
+        let matters = |party| match party {
+            Party::Node(node) => match Place::of(node) {
+                Place::Group(group) => node == gateway || owners.contains(&group),
+                _ => true,
+            },
+            Party::Client(_) => false,
+        };
+        Exemption::WatchUnavailable.applies(self.had_fault(begun, now, matters))
+    }
+
     pub(super) fn is_fault_phase(&self) -> bool {
         self.is_fault_phase
     }
@@ -177,5 +198,19 @@ mod tests {
         let since = |other, now| disturbances.healthy_since(one, other, at(now));
         assert_eq!([since(two, 11), since(two, 12), since(two, 100)], [None, Some(at(12)), None]);
         assert_eq!([since(three, 50), since(Party::Node(NodeId(1)), 50)], [None, None]);
+    }
+
+    #[test]
+    fn had_fault_on_route_excuses_only_watches_that_need_the_faulty_group_during_the_fault() {
+        let at = Duration::from_secs;
+        let [faulty, healthy] = [0, 1].map(crate::scenario::places::group);
+        let mut disturbances = Disturbances::new(NEVER);
+        disturbances.add(Subject::Party(Party::Node(Place::Group(faulty).node(1))), at(15), at(0));
+        let gateway = Place::Group(healthy).node(1);
+        let is_excused =
+            |owner, begun| disturbances.had_fault_on_route(gateway, &[owner].into(), at(begun), at(30));
+        assert!(Exemption::WatchUnavailable.is_used_by(|| assert!(is_excused(faulty, 15))));
+        assert!(!is_excused(faulty, 16), "the watch began after the fault");
+        assert!(!is_excused(healthy, 15), "another group owns its key");
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use eraft_base::limits::Limit;
 use eraft_env::buggify::Point;
 use eraft_env::link::Party;
+use eraft_sim_pure::exemptions::Exemption;
 
 use super::bounds::Bounds;
 use super::disturbances::{Disturbances, NEVER, Subject};
@@ -126,7 +127,7 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
 pub fn applies_to(plan: &Plan, oracle: &str) -> bool {
     let compares = plan.configuration.buggify.contains_key(Limit::CompareInterval.id());
     let is_invalidated = plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle));
-    !(is_invalidated || (compares && oracle == RESOURCE_IDLE))
+    !Exemption::Resources.applies(is_invalidated || (compares && oracle == RESOURCE_IDLE))
 }
 
 /// Whether a node's wall clock may be ahead of the true time.
@@ -158,10 +159,11 @@ pub(super) fn initial_disturbances(plan: &Plan) -> Disturbances {
     let first_ms = plan.faults.iter().filter(excuses_all).map(|fault| fault.at_ms).min();
     // A script's steps change the network and the nodes directly, so their impact is not known.
     let first_ms = if plan.steps.is_empty() { first_ms } else { Some(0) };
+    Exemption::WholeCluster.applies(first_ms.is_some());
     let mut disturbances = Disturbances::new(first_ms.map_or(NEVER, Duration::from_millis));
     for id in plan.configuration.buggify.keys() {
         let is_in = |points: &[Point]| points.iter().any(|point| point.id() == id);
-        if !is_in(HARMLESS_POINTS) {
+        if Exemption::WholeCluster.applies(!is_in(HARMLESS_POINTS)) {
             let subject = if is_in(CLIENT_POINTS) { Subject::Clients } else { Subject::Cluster };
             disturbances.add(subject, NEVER, Duration::ZERO);
         }
@@ -192,7 +194,10 @@ pub(super) fn record(
             _ => Duration::ZERO,
         };
     let targets = hit.iter().copied().map(Subject::Party);
-    match impact_of(fault.kind()) {
+    let impact = impact_of(fault.kind());
+    Exemption::FaultTargets
+        .applies(!matches!(impact, Impact::Nobody | Impact::ClusterPermanently | Impact::Unknown));
+    match impact {
         Impact::Targets => targets.for_each(|target| disturbances.add(target, end, aftermath)),
         Impact::Links => {
             cut()

@@ -88,6 +88,7 @@ impl Health {
         let configuration = &plan.configuration;
         let groups = places::of(&configuration.cluster);
         let true_epoch = (!impact::has_clock_faults(plan)).then_some(epoch);
+        let may_recover = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsRecover);
         Self {
             bounds: Bounds::new(configuration),
             disturbances: impact::initial_disturbances(plan),
@@ -102,7 +103,7 @@ impl Health {
             reserves: Reserves::new(plan),
             compaction: applies_to(plan, RESOURCE_LOG).then(|| Compaction::new(configuration)),
             sessions: applies_to(plan, RESOURCE_SESSIONS)
-                .then(|| Sessions::new(&configuration.cluster, true_epoch)),
+                .then(|| Sessions::new(&configuration.cluster, true_epoch, may_recover)),
             usage: BTreeMap::new(),
         }
     }
@@ -318,14 +319,8 @@ impl Watcher {
     pub fn had_fault_on_route(&self, gateway: NodeId, key: &[u8], begun: Duration) -> bool {
         let configs = (1..).map_while(|num| self.config(ConfigNum(num)));
         let owners: BTreeSet<_> = configs.filter_map(|it| it.placement(it.shard_of(key))?.owner).collect();
-        let matters = |party| match party {
-            Party::Node(node) => match Place::of(node) {
-                Place::Group(group) => node == gateway || owners.contains(&group),
-                _ => true,
-            },
-            Party::Client(_) => false,
-        };
-        self.with_health(|health, now| health.disturbances.had_fault(begun, now, matters)).unwrap_or(true)
+        self.with_health(|health, now| health.disturbances.had_fault_on_route(gateway, &owners, begun, now))
+            .unwrap_or(true)
     }
 
     /// Returns the resources that the running process of `node` uses.

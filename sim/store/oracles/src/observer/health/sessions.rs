@@ -17,6 +17,7 @@ use eraft_proto::kv::{self, ClientId, command::Operation};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
 use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
@@ -56,12 +57,21 @@ struct Activity {
 /// The writes of one command to session records, by session ID. `None` deletes the record.
 type Records<'a> = Vec<(u128, Option<&'a [u8]>)>;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Table {
     time_ms: u64,
     sessions: BTreeMap<u128, Activity>,
-    /// Whether it has lost entries. Only kv.model checks it from then on.
+    /// Whether its group has lost its disks. Only kv.model checks it from then on.
     is_lost: bool,
+}
+
+/// A table as it was before an entry.
+#[derive(Debug)]
+struct Earlier {
+    place: Place,
+    index: Index,
+    shard: Option<u64>,
+    table: Table,
 }
 
 /// The session tables of a run.
@@ -74,23 +84,33 @@ pub(super) struct Sessions {
     seen: BTreeMap<Place, Index>,
     /// The table of each shard, and with `None` that of the controllers or the standalone group.
     tables: BTreeMap<Option<u64>, Table>,
+    /// The earlier tables, oldest first; only in a run that may lose entries in a forced recovery.
+    earlier: Option<Vec<Earlier>>,
     pub judged: u64,
 }
 
 impl Sessions {
-    pub(super) fn new(cluster: &Cluster, epoch: Option<Duration>) -> Self {
+    pub(super) fn new(cluster: &Cluster, epoch: Option<Duration>, may_recover: bool) -> Self {
         let limits = Limits {
             sessions_max: cluster.sessions_max,
             idle_ms: cluster.session_idle_ms,
             idle_entries: cluster.session_idle_entries,
         };
-        Self { limits, epoch, seen: BTreeMap::new(), tables: BTreeMap::new(), judged: 0 }
+        let earlier = may_recover.then(Vec::new);
+        Self { limits, epoch, seen: BTreeMap::new(), tables: BTreeMap::new(), earlier, judged: 0 }
     }
 
     pub(super) fn rewind(&mut self, loss: &Loss) {
         self.seen.insert(loss.place, loss.kept);
+        let is_undone = |it: &mut Earlier| it.place == loss.place && it.index > loss.kept;
+        let undone: Vec<_> = self.earlier.iter_mut().flat_map(|all| all.extract_if(.., is_undone)).collect();
+        if loss.kept > Index(0) {
+            self.tables.extend(undone.into_iter().rev().map(|it| (it.shard, it.table)));
+            return;
+        }
+        // The next owner of a shard may have copied any part of its table.
         for (shard, table) in &mut self.tables {
-            table.is_lost |= loss.place == Place::Alone || shard.is_some_and(|shard| loss.has_shard(shard));
+            table.is_lost |= shard.is_some_and(|shard| loss.has_shard(shard));
         }
     }
 
@@ -123,12 +143,16 @@ impl Sessions {
         self.judged += 1;
         let at = Position { period: (place, born), index: entry.index };
         let true_ms = self.epoch.and_then(|epoch| u64::try_from((epoch + now).as_millis()).ok());
+        let table = self.tables.entry(shard).or_default();
+        if let Some(earlier) = &mut self.earlier {
+            earlier.push(Earlier { place, index: entry.index, shard, table: table.clone() });
+        }
         let result = match true_ms.and_then(|true_ms| command.time_ms.checked_sub(true_ms + ROUNDING_MS)) {
             Some(ahead_ms) => {
                 Err(format!("has a timestamp that is {ahead_ms} ms ahead of every clock").into())
             }
-            None if self.tables.get(&shard).is_some_and(|table| table.is_lost) => Ok(()),
-            None => self.tables.entry(shard).or_default().apply(at, &command, &records, self.limits),
+            None if Exemption::LostSessions.applies(table.is_lost) => Ok(()),
+            None => table.apply(at, &command, &records, self.limits),
         };
         result.map_err(|what| {
             let message = statement!(
@@ -300,5 +324,54 @@ mod tests {
         assert_eq!(open(2, 1, 2, &Vec::new(), full), Ok(()));
         assert!(open(2, 1, 2, &vec![(2, Some(&[]))], full).unwrap_err().text().starts_with("accepted"));
         assert!(open(2, 1, 2, &Vec::new(), LIMITS).unwrap_err().text().starts_with("rejected"));
+    }
+
+    const GROUP: Place = Place::Group(eraft_base::types::GroupId(100));
+
+    /// Returns tables that hold one session each, after entry 1 has opened one in shard 0 and entry 2 one in shard 1.
+    fn full_tables() -> Sessions {
+        let mut sessions = Sessions::new(&Cluster { sessions_max: 1, ..Cluster::default() }, None, true);
+        accept(&mut sessions, 1, 0).unwrap();
+        accept(&mut sessions, 2, 1).unwrap();
+        sessions
+    }
+
+    /// Applies entry `index`, which opens a new session in `shard`.
+    fn accept(sessions: &mut Sessions, index: u64, shard: u16) -> Result<(), Breach> {
+        let low = sessions.judged + 1;
+        let operation = Operation::OpenSession(kv::OpenSession { client: Some(ClientId { high: 0, low }) });
+        let command =
+            kv::Command { time_ms: 0, limits: None, operation: Some(operation) }.encode_to_vec().into();
+        let operation = shardkv::command::Operation::Client(shardkv::Client { shard: shard.into(), command });
+        let payload =
+            Payload::Command(shardkv::Command { operation: Some(operation) }.encode_to_vec().into());
+        let mut batch = Batch::new();
+        let id = u128::from(low).to_be_bytes();
+        batch.put([&b"d/"[..], &shard.to_be_bytes(), &[0; 8], SESSION_PREFIX, &id].concat(), Vec::new());
+        let entry = Entry { index: Index(index), term: eraft_base::types::Term(1), payload };
+        sessions.applied(Duration::ZERO, GROUP, &entry, &batch)
+    }
+
+    /// Returns the loss of the entries after `kept`, which have written to shard 1.
+    fn loss_after(kept: u64) -> Loss {
+        let mut loss = Loss::new(GROUP, Index(kept), Duration::ZERO, Duration::ZERO);
+        loss.restored.insert((1, SESSION_PREFIX.into()), None);
+        loss
+    }
+
+    #[test]
+    fn sessions_stay_checked_after_a_forced_recovery() {
+        let mut sessions = full_tables();
+        sessions.rewind(&loss_after(1));
+        accept(&mut sessions, 2, 1).expect("the lost session has left room");
+        assert_eq!(accept(&mut sessions, 3, 1).unwrap_err().violation.oracle, RESOURCE_SESSIONS);
+    }
+
+    #[test]
+    fn sessions_skip_only_the_tables_on_lost_disks() {
+        let mut sessions = full_tables();
+        sessions.rewind(&loss_after(0));
+        assert!(Exemption::LostSessions.is_used_by(|| accept(&mut sessions, 1, 1).unwrap()));
+        assert_eq!(accept(&mut sessions, 2, 0).unwrap_err().violation.oracle, RESOURCE_SESSIONS);
     }
 }

@@ -17,6 +17,7 @@ use super::controllers::{check_change, check_sources};
 use super::migration::{Applied, ClusterView};
 use super::{READABLE, breaks};
 use crate::diagnosis::Breach;
+use crate::exemptions::Exemption;
 use crate::invariants::configs::{Kept, change_of};
 use crate::shards::Broken;
 use crate::shards::clients::Clients;
@@ -102,7 +103,7 @@ impl Mirror {
         if let Some(ShardReply::Adopted(num)) = reply {
             seen.adopted = num;
         }
-        self.has_journal_overflow |= trims_journal(batch);
+        self.has_journal_overflow |= Exemption::JournalOverflow.applies(trims_journal(batch));
 
         let (Some(operation), Some(reply)) = (&operation, &reply) else { return Ok(()) };
         let wrote = !batch.is_empty();
