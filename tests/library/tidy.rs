@@ -154,7 +154,7 @@ const CHECKER_LAYERS: Layers = &[
     &["check"],
     &["verify", "online", "picture", "recorder", "transactions"],
     &["read", "generate"],
-    &["args", "output", "main"],
+    &["args", "times", "output", "main"],
 ];
 
 /// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines

@@ -37,6 +37,8 @@ pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
 const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
 /// The CPU time after which a run counts as stuck.
 const RUN_SECONDS_MAX: u32 = 60;
+const REDRAWN: &str = "a workload has given up during a long outage, so the run was drawn again without requests in flight; \
+     if the checks accept writes that were not acknowledged, set `in_flight = true` to find more bugs";
 
 /// Says who is running in a run that is stuck, and where. It gets the backtrace of this process.
 type Running = fn(&str) -> Option<String>;
@@ -181,6 +183,7 @@ impl Test {
         outcome.core_seconds += first.core_seconds;
         outcome.behavior.calls += first.behavior.calls;
         outcome.warnings.extend(first.warnings);
+        outcome.warnings.insert(Id::UnknownOutcome.with(REDRAWN));
         for (excuse, uses) in first.excuses {
             *outcome.excuses.entry(excuse).or_default() += uses;
         }

@@ -20,6 +20,7 @@ mod missing;
 mod models;
 mod objects;
 mod outages;
+mod overlap;
 mod periods;
 mod processes;
 mod properties;

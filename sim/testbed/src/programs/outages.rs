@@ -7,24 +7,12 @@ use eraft_testbed_os::kernel::{self, Host};
 
 use super::periods::{START_TIME, WAIT_MIN};
 use super::run::Run;
-use super::runner::Runner;
-use super::supervisor::Programs;
-use crate::description::commands::Stage;
-use crate::description::workload::Workload;
-use crate::hosts::{Driver, Excuse, Sessions, is_crash};
+use crate::hosts::{Excuse, is_crash};
 use crate::lock::lock;
-use crate::plan::{MS, Overlap};
-use crate::recording::observer::Observer;
 use crate::warnings::Id;
 
 /// The shortest pause before a restart. A longer one is checked at this interval.
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(200);
-/// The interval at which a waiting outage looks whether the workloads have ended.
-const WORKLOAD_POLL: u64 = 20 * MS;
-const REDRAWN: &str = "a workload has given up during a long outage, so the checks have followed an outage without requests in flight; \
-     if they accept writes that were not acknowledged, set `in_flight = true` to find more bugs";
-const UNKNOWN_OUTCOME_HINT: &str = "; a workload has given up during a long outage, so its write may exist without an \
-     acknowledgement; if the check cannot allow for that, set `in_flight = false`";
 
 impl Run {
     /// Whether `status` may only mean that work has given up on a long outage. A main program's work has `began` now.
@@ -50,62 +38,6 @@ impl Run {
         let when = if id == Id::GaveUp { "during" } else { "during or soon after" };
         let text = format!("{failure} {when} a long outage{tail}");
         self.shared.observe(|observer| self.shared.warn_of_excuse(observer, host, id, Excuse::GaveUp, &text));
-    }
-}
-
-impl Driver<'_, Programs<'_>> {
-    /// Runs the plan. If its outage waits for the workloads, all that follows the outage is later by that wait.
-    pub(super) fn run_plan_with_outage<W: Workload>(
-        &mut self,
-        sessions: &mut Sessions<W>,
-    ) -> Result<(), String> {
-        let origin = self.start_plan(sessions);
-        let Some(place) = self.plan.waiting_outage() else { return self.complete_plan(sessions, origin) };
-        lock(&self.supervisor.run.inbox).periods.await_outage();
-        let due = origin + self.plan.faults[place].at_ms.min(self.plan.fault_phase_ms) * MS;
-        let mut wait = 0;
-        // This ends, because a workload fails the run after `command_timeout`.
-        while self.run_until(due + wait)?
-            && self.supervisor.runner.as_ref().is_some_and(Runner::has_workloads)
-        {
-            wait += WORKLOAD_POLL;
-            lock(&sessions.clients).postpone(WORKLOAD_POLL);
-        }
-        self.faults.schedule_outage(place, due + wait, wait);
-        self.supervisor.set_origin(self.config, self.plan, origin + wait);
-        self.supervisor.runner.iter_mut().for_each(|runner| runner.postpone(wait));
-        self.shared.observe(|observer| {
-            observer.fault_phase.end += wait;
-            observer.outcome.outage_wait_ms = wait / MS;
-        });
-        self.complete_plan(sessions, origin + wait)
-    }
-
-    fn has_given_up(&self) -> bool {
-        self.supervisor.runner.as_ref().is_some_and(Runner::has_given_up)
-    }
-
-    /// Whether the checks must not start, because a workload has left an unknown outcome for which they may not allow.
-    /// [`Test::execute`](crate::Test::execute) then draws the plan again, and the checks of that run decide.
-    pub(super) fn defers_checks(&self) -> bool {
-        let is_deferred = self.plan.overlap == Overlap::UnlessGivingUp && self.has_given_up();
-        if is_deferred {
-            self.shared.observe(|observer| {
-                observer.warn(Id::UnknownOutcome.with(REDRAWN));
-                observer.excuse(Excuse::UnknownOutcome);
-            });
-        }
-        is_deferred
-    }
-
-    /// Says that a failed check may have met an unknown outcome. This does not enter the digest.
-    pub(super) fn add_unknown_outcome_hint(&self, observer: &mut Observer) {
-        if let Some(violation) = &mut observer.outcome.violation
-            && violation.oracle == Stage::Check.word()
-            && self.has_given_up()
-        {
-            violation.message += UNKNOWN_OUTCOME_HINT;
-        }
     }
 }
 

@@ -96,7 +96,8 @@ impl Tailor {
         let at_ms = (event_ms + rng.below(2)).min(case.plan.fault_phase_ms);
         let outage = Outage {
             number: self.interruptions,
-            timeout_seconds: self.profile.outage_timeout(config, rng),
+            // A longer outage would often make a workload give up, and the run would be drawn again without its requests in flight.
+            timeout_seconds: outage::USUAL_TIMEOUT_SECONDS[0],
             command_latencies: self.profile.command_latencies(),
         };
         self.interruptions += 1;
