@@ -47,6 +47,7 @@ mod imports;
 mod lists;
 mod members;
 mod operator;
+mod promise;
 mod recovery;
 mod security;
 mod setup;

@@ -20,23 +20,10 @@ use eraft_testbed::{
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
+use crate::promise::{Position, Promise, Write};
 use crate::{PORT, command, endpoints, lock, setup};
 
 const NEW_NAME: &str = "eraft~2";
-
-/// A term and a log index.
-type Position = (u64, u64);
-
-/// The reason why an acknowledged write may have to survive a recovery.
-#[derive(Clone, Copy, Debug)]
-enum Write {
-    /// It was committed before the recovery began, in this term and at this index or earlier.
-    Before(Position),
-    /// The recovered group acknowledged it, or any node did after the old members had had time to learn of the recovery.
-    After,
-    /// It ran during the recovery, or on the old members.
-    Unprotected,
-}
 
 struct Recovery {
     survivor: NodeId,
@@ -175,15 +162,15 @@ async fn operate(call: Call<Writes>) -> Result<(), Error> {
     for (id, write) in acknowledged {
         let exists =
             found.get(id.to_string().as_bytes()).is_some_and(|value| *value == format!("value {id}"));
-        match (last, write) {
-            (None, _) => always!(exists, "without a recovery, no acknowledged write is lost"),
-            (Some(last), Write::Before((term, index))) if term <= last.0 && index <= last.1 => {
+        match write.promise(last) {
+            Some(Promise::NoRecovery) => always!(exists, "without a recovery, no acknowledged write is lost"),
+            Some(Promise::DeclaredEntries) => {
                 always!(exists, "a recovery keeps the writes up to the entry that it declares")
             }
-            (Some(_), Write::After) => {
+            Some(Promise::SingleGroup) => {
                 always!(exists, "after a recovery, only one group acknowledges writes")
             }
-            _ => sometimes!(!exists, "a recovery loses a write that it has not promised to keep"),
+            None => sometimes!(!exists, "a recovery loses a write that it has not promised to keep"),
         }
     }
     Ok(())

@@ -1,5 +1,8 @@
 //! Replays a shrunk failure of each mutant. `make fuzz` runs the scenarios without mutants.
 
+#[path = "../src/promise.rs"]
+mod promise;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -22,6 +25,38 @@ fn production_oracles_detect_each_mutant_in_its_recorded_run() {
             "{mutant}: {output}"
         );
     }
+}
+
+#[test]
+fn promise_excuses_only_the_writes_beyond_the_declared_entry_and_on_the_old_members() {
+    use promise::{Promise, Write};
+
+    let declared = Some((3, 40));
+    for write in [Write::Before((3, 41)), Write::Before((4, 40)), Write::Unprotected] {
+        assert_eq!(write.promise(declared), None, "{write:?}");
+        assert_eq!(write.promise(None), Some(Promise::NoRecovery), "{write:?}");
+    }
+    assert_eq!(Write::Before((3, 40)).promise(declared), Some(Promise::DeclaredEntries));
+    assert_eq!(Write::After.promise(declared), Some(Promise::SingleGroup));
+}
+
+/// The operator adds a node of another cluster by mistake. The action may fail, but it must not change that cluster.
+#[test]
+#[ignore = "slow"]
+fn operator_action_may_fail_but_must_do_no_damage() {
+    let mutant = "operator.group_not_pinned";
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("mutants/{mutant}.json"));
+    let correct = Path::new(env!("CARGO_TARGET_TMPDIR")).join("action_without_its_mutant.json");
+    std::fs::write(&correct, std::fs::read_to_string(&recorded).unwrap().replace(mutant, "members")).unwrap();
+    let replay = |artifact: &Path| {
+        let mut replay = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
+        String::from_utf8(replay.args(["replay", "--trace"]).arg(artifact).output().unwrap().stdout).unwrap()
+    };
+
+    let excused = replay(&correct);
+    assert!(excused.contains("replace_by_other_cluster: exit code 1"), "{excused}");
+    assert!(excused.contains("\nthe run passes"), "{excused}");
+    assert!(replay(&recorded).contains("\nforeign_cluster: "));
 }
 
 /// The leader waited ten seconds for the answer to its offer, although the receiver had restarted and reconnected.
