@@ -23,7 +23,7 @@ use same_file::Handle;
 
 use crate::args::{Args, Command, Generate};
 use crate::output::{Checked, Counts, Outcome, Refused, print};
-use crate::times::{Backwards, Ordered};
+use crate::times::{Backwards, Ordered, excessive_allowance};
 
 /// Exit codes, shared with the project's other commands.
 mod exit {
@@ -153,9 +153,14 @@ fn check_history(
             Some(report) => with_remedy(report, args),
             None => check_recording(merged.recording(), name, args).map_err(refused)?,
         };
-        let ordered = Ordered::new(&merged, files, args.clock_error.unwrap_or_default(), outcome.processes());
+        let clock_error = args.clock_error.unwrap_or_default();
+        let ordered = Ordered::new(&merged, files, clock_error, outcome.processes());
         let mut checked = finish(outcome, Some(merged.recording()))?;
         checked.ordered = Some(ordered);
+        if let Some(warning) = merged.length().and_then(|length| excessive_allowance(length, clock_error)) {
+            note(&format!("{name}: warning: {warning}"));
+            checked.warnings.push(warning);
+        }
         let extras = write_any_extras(merged.recording(), Some(&merged), &checked, args);
         return Ok((checked, extras));
     }

@@ -54,6 +54,16 @@ impl Backwards {
     }
 }
 
+/// The warning for an allowance that covers the whole history, as it does if the times are in another unit than nanoseconds.
+pub fn excessive_allowance(length: Duration, clock_error: Duration) -> Option<String> {
+    (!clock_error.is_zero() && clock_error >= length).then(|| {
+        format!(
+            "the whole history lasts {length:?}, which is within --clock-error, so the times order nothing and any stale \
+             read can pass. Times must be in nanoseconds; convert them if they are in another unit"
+        )
+    })
+}
+
 /// How a history was ordered by time.
 #[derive(Debug)]
 pub struct Ordered {

@@ -272,6 +272,20 @@ fn clock_error_hides_no_stale_read_beyond_it() {
 }
 
 #[test]
+fn clock_error_that_covers_the_whole_history_is_a_warning() {
+    // These times are in milliseconds, and the read is a minute late.
+    let logs = Logs::new(&[&[HEADER, &write(0, "on", [0, 10])].concat(), &read(0, None, [60_000, 60_010])]);
+    assert_has(stderr(&logs.expect(0, "--order-by-time --clock-error 2ms a b")), "must be in nanoseconds");
+    assert_eq!(stderr(&logs.expect(0, "--order-by-time --clock-error 60us a b")), "");
+}
+
+#[test]
+fn merge_accepts_a_byte_order_mark_where_files_were_joined() {
+    let joined = [HEADER, &write(0, "on", [0, 10]), "\u{feff}", HEADER, &read(0, None, [20, 30])].concat();
+    Logs::new(&[&joined]).expect(1, "--order-by-time a");
+}
+
+#[test]
 fn clock_error_hides_no_stale_read_within_a_process() {
     let equal = [HEADER, &write(0, "on", [5, 5]), &read(0, None, [5, 5])].concat();
     let set_back = [HEADER, &write(0, "on", [50, 60]), &read(0, None, [10, 20])].concat();

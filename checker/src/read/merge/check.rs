@@ -78,6 +78,17 @@ impl Merged {
         &self.recording
     }
 
+    /// The time from the first event to the last one, if any event has a time.
+    pub fn length(&mut self) -> Option<std::time::Duration> {
+        let mut earliest_ns = u64::MAX;
+        let mut latest_ns = 0;
+        self.recording.each_time(&mut |_, time_ns| {
+            earliest_ns = earliest_ns.min(time_ns);
+            latest_ns = latest_ns.max(time_ns);
+        });
+        latest_ns.checked_sub(earliest_ns).map(std::time::Duration::from_nanos)
+    }
+
     /// The file that has `process`. `None` if the events have no process numbers.
     pub fn origin(&self, process: u64) -> Option<&Origin> {
         self.origins.get(&process)

@@ -76,6 +76,8 @@ struct Joined {
     file_lines: Vec<usize>,
 }
 
+const JOINED_MARK: &str = "\n\u{feff}";
+
 const UNKNOWN_BALANCES: &str = "with --clock-error, the first read may follow a transfer, so the initial balances are unknown; \
                                 specify them, for example with --initial '{\"0\":10,\"1\":0}'";
 
@@ -106,7 +108,11 @@ impl Merge {
                 "this format has no times; check the file without --order-by-time",
             ));
         }
-        let (text, line) = lines.rest(TEXT_BYTES_MAX)?;
+        let (mut text, line) = lines.rest(TEXT_BYTES_MAX)?;
+        // Each of the files that `cat` has joined may begin with a byte order mark.
+        if text.contains(JOINED_MARK) {
+            text = text.replace(JOINED_MARK, "\n");
+        }
         let syntax = if json::recognises(&text) { Syntax::Json } else { Syntax::Edn };
         let entries = entries::split(&text, line, syntax)?;
         if !entries.is_empty() && *self.syntax.get_or_insert(syntax) != syntax {

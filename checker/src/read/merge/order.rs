@@ -40,8 +40,7 @@ struct Latest {
     pending: Option<usize>,
 }
 
-const NO_TIME: &str =
-    "the event has no time in nanoseconds; --order-by-time needs one in every invoke and ok event";
+const NO_TIME: &str = "the event has no time in nanoseconds; --order-by-time needs one in every invoke and ok event, as a number without quotes";
 
 const NO_PROCESS: &str =
     "the invocation has no process; to merge several logs, add a process number to every event";
