@@ -14,6 +14,7 @@ use eraft_testbed_core::trace::Reader;
 use eraft_testbed_core::{RunResult, files, output};
 use eraft_testbed_os::interrupt;
 
+use super::excused;
 use super::parallel::unless_interrupted;
 use super::progress::Progress;
 use super::{crash_advice, paths};
@@ -100,6 +101,7 @@ pub(super) fn print_run_with(
 ) -> Result<(), Failure> {
     story::without_notes(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
     print_warnings(out, outcome, has_notes)?;
+    excused::of_run(&outcome.excuses).into_iter().try_for_each(|line| output::line(out, line))?;
     if let (started @ 1.., succeeded) = outcome.operations {
         output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;
     }

@@ -51,6 +51,12 @@ impl Excused {
     }
 }
 
+/// The line that counts the excused failures of one run, if it has any.
+pub(super) fn of_run(uses: &BTreeMap<Excuse, u64>) -> Option<String> {
+    let failures: Vec<_> = uses.iter().filter(|(excuse, _)| !excuse.is_routine()).collect();
+    (!failures.is_empty()).then(|| format!("excused: {}", list(&failures)))
+}
+
 fn list(uses: &[(&Excuse, &u64)]) -> String {
     uses.iter().map(|(excuse, uses)| format!("{} {uses}", excuse.name())).collect::<Vec<_>>().join(", ")
 }

@@ -77,7 +77,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "SECONDS")]
     shrink_seconds: Option<u64>,
     /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
-    /// program crashed or a failure was excused.
+    /// program crashed, or exited after a disk error or SIGTERM.
     #[arg(long, conflicts_with = "shard")]
     fail_unreached: bool,
     /// The share of seeds that run twice, to check that they repeat.

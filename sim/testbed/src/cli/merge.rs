@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
     /// Fail if a property was never reached or never true, if a command or a kind of operation never succeeded, or if a
-    /// program crashed or a failure was excused.
+    /// program crashed, or exited after a disk error or SIGTERM.
     #[arg(long)]
     fail_unreached: bool,
     /// List every counter in the summary.

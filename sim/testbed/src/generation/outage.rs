@@ -108,13 +108,12 @@ fn insert(plan: &mut Plan, outage: &Fault) {
 pub(crate) fn choose_overlap(config: &Config, plan: &mut Plan) {
     let Some(settings) = config.kind.programs() else { return };
     let has = |stage| settings.commands.iter().any(|it| it.stage == stage);
-    // An `eventually_` command follows drivers that were killed, so the final commands of its test expect unknown outcomes.
-    let has_final_check = (has(Stage::Check) || has(Stage::Finally)) && !has(Stage::Eventually);
-    // The same holds if ordinary faults can kill each workload.
     let has_kills = config.fault_kinds().iter().any(|it| matches!(it, FaultKind::Kill | FaultKind::Crash));
     let can_be_killed = |it: &Invocation| has_kills && !config.nodes.is_exempt(plan, it.node);
-    let is_safe =
-        settings.must_outlast_outages || !has_final_check || plan.invocations.iter().all(can_be_killed);
+    // A `check` also follows workloads that were killed, by ordinary faults or for an `eventually_` command. A `finally_` command never does.
+    let expects_kills = has(Stage::Eventually) || plan.invocations.iter().all(can_be_killed);
+    let may_count_on_success = has(Stage::Finally) || (has(Stage::Check) && !expects_kills);
+    let is_safe = settings.must_outlast_outages || !may_count_on_success;
     match settings.in_flight {
         // A stored plan whose outage has been moved is right for any test.
         _ if plan.overlap == Overlap::Never => {}
@@ -170,7 +169,7 @@ mod tests {
         use Stage::{Check, Eventually, Finally};
         for (settings, is_exempt, stages, expected) in [
             ("", true, &[Check][..], UnlessGivingUp),
-            ("", true, &[Finally], UnlessGivingUp),
+            ("", false, &[Finally, Eventually], UnlessGivingUp),
             ("faults = ['node.pause']", false, &[Check], UnlessGivingUp),
             ("", false, &[Check], Always),
             ("", true, &[], Always),

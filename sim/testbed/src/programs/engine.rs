@@ -213,7 +213,9 @@ impl<'a> Driver<'a, Programs<'a>> {
         if self.defers_checks() {
             checks.clear();
         }
-        checks.splice(..0, self.supervisor.runner.iter().flat_map(|runner| runner.workloads_to_repeat(plan)));
+        // A repeated workload could write lost data again, so it follows the checks, except in older plans.
+        let place = if plan.refines_verdicts { checks.len() } else { 0 };
+        checks.splice(place..place, self.supervisor.runner.iter().flat_map(Runner::workloads_to_repeat));
         if !checks.is_empty() {
             self.await_servers()?;
         }

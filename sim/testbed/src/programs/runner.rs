@@ -83,8 +83,6 @@ pub(super) struct Runner<'a> {
     is_interrupted: bool,
     /// The workloads that have failed during a long outage, each as its host and command.
     given_up: BTreeSet<(Host, usize)>,
-    /// The same for all workloads that have started.
-    invoked: BTreeSet<(Host, usize)>,
     /// Whether the run ends with an `eventually_` command, which waits for a workload only until its deadline.
     is_eventual: bool,
 }
@@ -106,7 +104,6 @@ impl<'a> Runner<'a> {
             faults_end: 0,
             is_interrupted: false,
             given_up: BTreeSet::new(),
-            invoked: BTreeSet::new(),
             is_eventual: false,
         }
     }
@@ -278,12 +275,16 @@ impl<'a> Runner<'a> {
         !self.given_up.is_empty()
     }
 
-    /// The workloads that must show that the programs have recovered: those that have given up, or all if the outage has followed them.
-    pub fn workloads_to_repeat(&self, plan: &Plan) -> Vec<(Host, usize)> {
-        let workloads = if plan.waiting_outage().is_some() { &self.invoked } else { &self.given_up };
+    /// Whether the final commands follow drivers that may have been killed, and so expect unknown outcomes.
+    pub fn is_eventual(&self) -> bool {
+        self.is_eventual
+    }
+
+    /// The workloads that have given up during an outage, and that must now show that the programs have recovered.
+    pub fn workloads_to_repeat(&self) -> Vec<(Host, usize)> {
         let can_repeat =
             |(_, command): &(Host, usize)| self.settings.commands[*command].stage != Stage::Singleton;
-        workloads.iter().copied().filter(can_repeat).collect()
+        self.given_up.iter().copied().filter(can_repeat).collect()
     }
 
     /// Whether an invocation of the plan is running or has not started.
@@ -382,7 +383,6 @@ impl<'a> Runner<'a> {
             };
             if self.is_ready(host) && !self.running.values().any(excludes) {
                 self.pending.remove(place);
-                self.invoked.insert((host, command));
                 self.start(
                     kernel,
                     label,
@@ -595,10 +595,9 @@ impl<'a> Runner<'a> {
                     self.fail(&running, "", &format!("has not succeeded {}; it {how}{tail}", self.limit()));
                 }
             }
+            // The plan's overlap decides whether the final commands may follow a workload that has given up.
+            None if excuse == Some(Excuse::GaveUp) && self.shared.plan.refines_verdicts => {}
             None if is_excused => self.is_interrupted = true,
-            Some(_) if command.stage.is_workload() && !self.has_given_up() => {
-                self.fail(&running, "", &format!("{how} after an outage{tail}"))
-            }
             Some(_) if command.stage.is_workload() => {
                 self.fail(&running, "", &format!("has failed during an outage, and {how} after it too{tail}"))
             }
