@@ -248,4 +248,4 @@ groups:
           summary: The disk of {{ $labels.instance }} has a p99 fsync latency of {{ $value | humanizeDuration }}
           description: >-
             Every write waits for an fsync on a majority of the nodes. Check what else is using this disk.
-          manual: reference/METRICS.md#what-to-look-at
+          manual: operate/TROUBLESHOOTING.md#a-slow-disk-or-network

@@ -87,6 +87,7 @@ fn can_take_over(status: &Status, leader: &Status) -> bool {
         member.is(MemberRole::Voter)
             && member.answers
             && !member.closed
+            && !member.slow
             && behind(member, leader) <= BEHIND_MAX
     });
     is_healthy && !is_drained && is_current_voter

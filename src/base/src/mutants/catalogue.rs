@@ -107,6 +107,9 @@ catalogue! {
     ElectionTimerNotRandomised = "election"."timer_not_randomised", caught by "sim.liveness" at [Simulation],
         "Election timeouts are not randomized, so elections repeatedly end in split votes.",
         seen in "goraft/raft#13, class of baidu/braft#464";
+    ElectionTimeoutFixed = "election"."timeout_fixed", caught by "availability.progress" at [Simulation],
+        "Election timeouts never grow, so no leader is elected while a vote takes longer than the timeout.",
+        seen in "this project: no leader was elected on disks with an fsync of 1.2 s";
     ElectionNoLeaderStickiness = "election"."no_leader_stickiness", caught by "raft.pre_vote"
         at [Unit, Core, Simulation],
         "A node grants a pre-vote although it still hears its leader, so one follower with a bad link can \
@@ -121,6 +124,13 @@ catalogue! {
         at [Simulation],
         "A follower waits for its election timeout although its leader refuses connections.",
         seen in "this project: a killed leader caused an outage of one election timeout";
+    FailoverSlowLeaderStays = "failover"."slow_leader_stays", caught by "availability.progress" at [Simulation],
+        "A leader with a slow disk or link keeps its role, so every write waits for it.",
+        seen in "this project: one slow disk of three delayed every write";
+    FailoverSlowMajorityIgnored = "failover"."slow_majority_ignored", caught by "availability.progress"
+        at [Simulation],
+        "A slow leader hands over although the other members are as slow, so the leadership flaps.",
+        seen in "no public report known";
 
     FoundingEmptyDiskVotes = "founding"."empty_disk_votes", caught by "raft.leader_completeness"
         at [Core, Simulation],

@@ -94,6 +94,9 @@ pub async fn move_leader(
     } else if target == member.id {
         return Ok(Default::default());
     }
+    if let Some(why) = member.handle.objection_to_leader(target).await {
+        return Err(Error::Refused(format!("cannot transfer the leadership: {why}")));
+    }
     match member.handle.transfer(target).await {
         Ok(leader) if leader == target => Ok(Default::default()),
         Ok(_) => Err(Error::LeaderChanged),

@@ -48,6 +48,9 @@ pub struct Status {
     /// why this node is low on disk space; empty if it has enough
     #[prost(string, tag = "29")]
     pub no_room: ::prost::alloc::string::String,
+    /// absent: the node has not written to its log or heard from a peer recently
+    #[prost(message, optional, tag = "71")]
+    pub latency: ::core::option::Option<super::super::raft::v1::Latency>,
     /// why this node has not caught up with its group; empty: it has
     #[prost(string, tag = "50")]
     pub behind: ::prost::alloc::string::String,
@@ -245,6 +248,9 @@ pub struct MemberStatus {
     /// no client can open a connection to it, because its certificate is not valid
     #[prost(bool, tag = "6")]
     pub closed: bool,
+    /// its disk or its network is much slower than those of a majority, so it should not lead
+    #[prost(bool, tag = "7")]
+    pub slow: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardStatus {

@@ -330,9 +330,31 @@ pub struct Condition {
     /// the applied index at which the sender's replica hash differed from its leader's; 0: none
     #[prost(uint64, tag = "7")]
     pub differs_at: u64,
+    /// absent: not measured yet
+    #[prost(message, optional, tag = "13")]
+    pub latency: ::core::option::Option<Latency>,
+    /// on a leader, the voters that are much slower than a majority
+    #[prost(uint64, repeated, tag = "14")]
+    pub slow_members: ::prost::alloc::vec::Vec<u64>,
     /// a leader's commit index as of its last heartbeat, for readiness checks; 0: not announced
     #[prost(uint64, tag = "15")]
     pub commit: u64,
+}
+/// How fast a member could commit as the leader. See src/node/src/replica/driver/latencies.rs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Latency {
+    /// the sustained duration of its log writes
+    #[prost(uint32, tag = "1")]
+    pub disk_ms: u32,
+    /// its sustained round trip to the fastest majority
+    #[prost(uint32, tag = "2")]
+    pub link_ms: u32,
+    /// the recent peak of the sum of both; the maximum value for a while after it has handed over
+    #[prost(uint32, tag = "3")]
+    pub peak_ms: u32,
+    /// the duration of its last log write, or the age of the one in flight if that is greater
+    #[prost(uint32, tag = "4")]
+    pub last_write_ms: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sum {

@@ -50,12 +50,12 @@ pub async fn take_leave<M: StateMachine>(handle: &Handle<M>, clock: &Clock, with
 }
 
 /// Returns the member that should lead next: of the voters that answer and were not `tried`, the one with the longest log. A
-/// member that clients cannot connect to is chosen only if there is no other and this node `ends`.
+/// member that is slow, or that clients cannot connect to, is chosen only if there is no other and this node `ends`.
 fn successor(status: &Status, tried: &BTreeSet<u64>, ends: bool) -> Option<NodeId> {
     let others = status.members.iter().filter(|member| member.id != status.node_id && member.answers);
     let others = others.filter(|member| member.is(MemberRole::Voter) && !tried.contains(&member.id));
-    let others = others.filter(|member| ends || !member.closed);
-    others.max_by_key(|member| (!member.closed, member.matched)).map(|member| NodeId(member.id))
+    let others = others.filter(|member| ends || !(member.closed || member.slow));
+    others.max_by_key(|member| (!member.closed, !member.slow, member.matched)).map(|member| NodeId(member.id))
 }
 
 /// If this replica leads, lets its [`successor`] take over, within `within` at most. Adds those that it tries to `tried`.
@@ -199,6 +199,28 @@ mod tests {
             let next = |ends| successor(&status, &[tried].into(), ends).map(|node| node.0);
             assert_eq!((next(false), next(true)), (goes_on, ends), "n{tried} was tried");
         }
+    }
+
+    #[test]
+    fn successor_is_slow_only_if_this_node_exits_and_no_other_member_is_left() {
+        let member = |id, matched, slow| MemberStatus {
+            id,
+            matched,
+            slow,
+            answers: true,
+            role: "voter".to_owned(),
+            ..MemberStatus::default()
+        };
+        let status = Status {
+            node_id: 1,
+            members: vec![member(2, 9, true), member(3, 5, false)],
+            ..Status::default()
+        };
+        let next = |tried: &[u64], ends| successor(&status, &tried.iter().copied().collect(), ends);
+        assert_eq!(
+            [next(&[], true), next(&[3], false), next(&[3], true)],
+            [Some(NodeId(3)), None, Some(NodeId(2))]
+        );
     }
 
     /// Two drained nodes are left, and make each other lead whenever they may.

@@ -152,6 +152,14 @@ impl<M> Handle<M> {
         }
     }
 
+    /// Returns why an operator should not make `node` the leader, if this leader knows a reason.
+    #[doc(hidden)]
+    pub async fn objection_to_leader(&self, node: NodeId) -> Option<&'static str> {
+        let status = self.status().await.filter(|status| status.leader == status.node_id)?;
+        let is_slow = status.members.iter().any(|member| member.id == node.0 && member.slow);
+        is_slow.then_some("the target's disk or network is much slower than those of a majority, so it would hand over again")
+    }
+
     /// Starts a membership change. `Ok` means that the change has started or that nothing needs to change, and holds
     /// the ID of the node being added, if any. The change is complete when the status shows no member as joining or
     /// leaving. It may be abandoned if this node loses leadership before then.

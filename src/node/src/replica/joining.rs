@@ -412,7 +412,7 @@ impl Question {
         let own = self.membership_state.founding(|founding| founding.newcomer().clone());
         let own = own.ok_or("this node already belongs to a group")?;
         let address = self.address.ok_or("the peer's address is unknown")?;
-        let Surroundings { link, clock, .. } = self.surroundings.clone();
+        let link = self.surroundings.link.clone();
         let mut splitter = Splitter::default();
         let mut split = |content| splitter.split(&pb::Batch { content: Some(content) });
         let hello = split(Content::Hello(self.membership_state.hello(self.to)));
@@ -465,8 +465,11 @@ impl Question {
                 }
             }
         };
-        let timeout = ms(self.options.connect_timeout_ms);
-        clock.timeout(timeout, asking).await.ok_or("no answer")?
+        let times = &self.membership_state.connect_times;
+        times
+            .timeout((self.route, address), &self.options, &self.surroundings, asking)
+            .await
+            .ok_or("no answer")?
     }
 }
 

@@ -4,6 +4,7 @@
 //! the simulator; [`Volume`](eraft_storage::Volume) and [`Surroundings`] hide the differences.
 
 mod condition;
+mod connect_times;
 mod context;
 mod driver;
 pub(crate) mod entry_trace;

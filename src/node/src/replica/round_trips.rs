@@ -1,8 +1,8 @@
-//! Measures the round-trip time to each peer without sending additional messages.
+//! Measures the round-trip time to each peer with the batches that are sent anyway.
 //!
 //! About once a second, a batch of Raft messages carries a probe. The peer's next batch echoes the probe and says how long the peer
 //! has held it. As in NTP, subtracting that time leaves the two one-way delays, without the peer's event loop and fsync. Older
-//! versions ignore probes. A node whose observer measures no durations, such as most simulated ones, sends none.
+//! versions ignore probes. The samples go to the metrics, and to the driver's search for slow members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,17 +44,20 @@ impl RoundTrips {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the last sample of each peer that has a new one.
+    pub fn take_samples(&self) -> Vec<(NodeId, Duration)> {
+        self.lock().iter_mut().filter_map(|(peer, probes)| Some((*peer, probes.sample.take()?))).collect()
+    }
+
     /// Returns the probe and the echo for a batch that is about to be sent to `peer`, if either is due.
     pub fn sending(&self, peer: NodeId, clock: &Clock) -> Option<pb::Timing> {
-        self.observer.as_ref()?;
         self.lock().entry(peer).or_default().sending(clock.now())
     }
 
     /// Handles the probe and the echo of a batch that has just arrived from `peer`.
     pub fn received(&self, peer: NodeId, timing: pb::Timing, clock: &Clock) {
-        let Some((node, observer)) = &self.observer else { return };
         let sample = self.lock().get_mut(&peer).and_then(|probes| probes.received(timing, clock.now()));
-        if let Some(time) = sample {
+        if let Some((time, (node, observer))) = sample.zip(self.observer.as_ref()) {
             observer.took(*node, Measured::PeerRoundTrip { peer }, time);
         }
     }
@@ -73,6 +76,8 @@ struct Probes {
     outstanding: VecDeque<Moment>,
     /// The peer's probe that has not been echoed yet, and its arrival time.
     held: Option<(u64, Moment)>,
+    /// The last round-trip time, until the driver takes it.
+    sample: Option<Duration>,
 }
 
 /// The ID of the probe that was sent at `sent`. It is never 0, and an earlier run of this node is unlikely to have used it.
@@ -106,7 +111,8 @@ impl Probes {
         let position = self.outstanding.iter().position(|sent| probe_id(*sent) == timing.echo)?;
         let sent = self.outstanding.drain(..=position).next_back()?;
         let held = Duration::from_micros(timing.held_us);
-        (held <= HELD_MAX).then(|| now.since(sent).saturating_sub(held))
+        self.sample = (held <= HELD_MAX).then(|| now.since(sent).saturating_sub(held));
+        self.sample
     }
 }
 

@@ -64,13 +64,14 @@ mod tests {
     #[test]
     fn leader_plan_avoids_members_that_cannot_take_over() {
         type Change = fn(u64, &mut Status);
-        let changes: [Change; 7] = [
+        let changes: [Change; 8] = [
             |id, status| status.process.as_mut().unwrap().drained = id == 3,
             |id, status| status.no_room = if id == 3 { "low on disk space" } else { "" }.to_owned(),
             |id, status| status.role = if id == 3 { "waiting" } else { &status.role }.to_owned(),
             |_, status| status.members[2].role = "learner".to_owned(),
             |_, status| status.members[2].answers = false,
             |_, status| status.members[2].closed = true,
+            |_, status| status.members[2].slow = true,
             |_, status| (status.log_last, status.members[1].matched) = (5_000, 5_000),
         ];
         for change in changes {

@@ -7,6 +7,7 @@ mod epochs;
 mod finding;
 mod groups;
 mod heat;
+mod latency;
 mod leaders;
 mod machines;
 mod members;
@@ -99,6 +100,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     all.extend(groups.iter().filter(|group| group.has_left).flat_map(members::migration_notices));
     all.extend(shards::check(found, &groups));
     all.extend(groups.iter().flat_map(transactions::check));
+    all.extend(groups.iter().filter(|group| !group.has_left).flat_map(latency::check));
     all.extend(settings::check(found, &groups));
     all.extend(heat::check(found, &groups));
     all.extend(leaders::check(found, &groups));
@@ -110,6 +112,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
 #[doc(hidden)] // shared with the dashboard
 pub fn check_node(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> = groups::groups(found).iter().flat_map(members::check_own).collect();
+    all.extend(groups::groups(found).iter().flat_map(latency::check));
     all.extend(machines::check(&found.nodes));
     all.sort_by_key(|finding| finding.severity);
     all

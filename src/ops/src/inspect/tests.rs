@@ -27,6 +27,7 @@ pub(super) fn nodes(service: Service, count: u64, change: impl Fn(u64, &mut Opti
         matched: ENTRIES,
         answers: true,
         closed: false,
+        slow: false,
     };
     let node = |id| {
         let process = Process { disk_free_bytes: 50, disk_size_bytes: 100, ..Process::default() };

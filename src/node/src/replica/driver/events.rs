@@ -165,7 +165,8 @@ impl Driver {
                 "fast failover: the leader {evidence}"
             );
             self.context.observer.leader_suspected(self.context.id, leader);
-            self.failover.start_election(leader, &self.raft, &mut self.timers, &self.context);
+            let is_slow = self.is_named_slow(leader, self.context.id);
+            self.failover.start_election(leader, is_slow, &self.raft, &mut self.timers, &self.context);
         }
     }
 
@@ -308,8 +309,16 @@ impl Driver {
     /// Delivers an election or heartbeat timeout to the core, and runs the components' periodic checks.
     fn tick(&mut self, timer: Timer) {
         self.step_if_some(self.members.check_removed(&self.raft, &self.peers, &self.context));
-        self.step(Input::Timeout(timer));
-        if timer == Timer::Election && !self.raft.is_leader() {
+        let is_election = timer == Timer::Election;
+        if is_election && self.postpones_election_timeout() {
+            self.timers.prolong_election(&self.context);
+        } else {
+            if is_election && !self.raft.is_leader() {
+                self.timers.backoff.timed_out(self.raft.hard().term);
+            }
+            self.step(Input::Timeout(timer));
+        }
+        if is_election && !self.raft.is_leader() {
             self.transfers.election_timed_out();
         }
         self.continue_change();
@@ -357,6 +366,9 @@ impl Driver {
     /// Handles a successful log write: sends the messages that waited for it, and then reports it to the core.
     pub(super) fn log_written(&mut self, write: LogWrite) {
         let id = self.log_writer.mark_durable(write, &self.context);
+        if let Some((ended, took)) = self.log_writer.last_write() {
+            self.latencies.log_written(took, ended);
+        }
         while let Some((to, message)) = self.log_writer.pop_released() {
             self.send(to, message);
         }
@@ -388,6 +400,7 @@ impl Driver {
         let applied = self.applier.applied().index;
         self.catch_up.track(&input, &self.raft, self.peers.conditions(), applied, &self.context);
         self.raft.step(input, &mut self.effects);
+        self.timers.backoff.stepped(&self.raft);
         if !was_leader && self.raft.is_leader() {
             self.catch_up.announce_commit(&self.raft);
             self.members.became_leader(self.context.now());

@@ -54,6 +54,8 @@ struct Election {
     term: Term,
     /// Whether this node has postponed its next turn for another candidate.
     has_yielded: bool,
+    /// Whether this node is much slower than a majority. It then leaves all turns to the other voters.
+    is_slow: bool,
 }
 
 /// The failover in progress, and the client requests that wait for its end.
@@ -81,8 +83,16 @@ impl Failover {
     }
 
     /// Schedules this node's first turn, after the core has given up on the leader `lost`.
-    pub fn start_election(&mut self, lost: NodeId, raft: &Raft, timers: &mut Timers, context: &Context) {
-        let election = Election { lost, since: context.now(), term: raft.hard().term, has_yielded: false };
+    pub fn start_election(
+        &mut self,
+        lost: NodeId,
+        is_slow: bool,
+        raft: &Raft,
+        timers: &mut Timers,
+        context: &Context,
+    ) {
+        let election =
+            Election { lost, since: context.now(), term: raft.hard().term, has_yielded: false, is_slow };
         timers.arm(Alarm::Campaign, election.stagger(raft, context), context);
         start_holding(timers, context);
         self.phase = Phase::Electing(election);
@@ -107,7 +117,8 @@ impl Failover {
     /// Handles [`Alarm::Campaign`], and returns whether the node should start a pre-vote now.
     pub fn take_turn(&mut self, raft: &Raft, timers: &mut Timers, context: &Context) -> bool {
         let Phase::Electing(election) = &mut self.phase else { return false };
-        let campaigns = raft.hard().term == election.term || election.was_defeated(raft);
+        let campaigns =
+            !election.is_slow && (raft.hard().term == election.term || election.was_defeated(raft));
         if campaigns {
             (election.term, election.has_yielded) = (raft.hard().term, false);
         }

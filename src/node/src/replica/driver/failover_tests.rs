@@ -26,7 +26,7 @@ impl Follower {
         let mut node = Self { raft, failover: Failover::new(), timers: Timers::new(&context), context };
         node.receive(3, 1, Body::Heartbeat { commit: Index(0), round: 0 });
         assert!(node.raft.suspect_leader(NodeId(3), Term(1)));
-        node.failover.start_election(NodeId(3), &node.raft, &mut node.timers, &node.context);
+        node.failover.start_election(NodeId(3), false, &node.raft, &mut node.timers, &node.context);
         node
     }
 

@@ -1,6 +1,7 @@
 //! Persists the Raft log with group commit, and holds messages until the writes that they depend on are durable.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::context::Context;
 use super::in_flight::InFlight;
@@ -16,7 +17,6 @@ use eraft_storage::StorageError;
 pub(super) struct LogWrite {
     /// The last write in the batch.
     id: WriteId,
-    started: Option<Moment>,
 }
 
 /// Writes one batch at a time. Writes that arrive in the meantime form the next batch.
@@ -24,6 +24,10 @@ pub(super) struct LogWriter {
     store: LogStore,
     queued: Vec<Persist>,
     in_flight: InFlight<LogWrite>,
+    /// When the latest batch was started.
+    started: Moment,
+    /// When the last batch became durable, and how long it took.
+    last_write: Option<(Moment, Duration)>,
     /// The last durable write.
     durable: WriteId,
     /// The messages that wait for a write, in the order in which the core issued them.
@@ -32,8 +36,15 @@ pub(super) struct LogWriter {
 
 impl LogWriter {
     pub fn new(store: LogStore) -> Self {
-        let (queued, held) = (Vec::new(), VecDeque::new());
-        Self { store, queued, in_flight: InFlight::default(), durable: WriteId(0), held }
+        Self {
+            store,
+            queued: Vec::new(),
+            in_flight: InFlight::default(),
+            started: Moment::default(),
+            last_write: None,
+            durable: WriteId(0),
+            held: VecDeque::new(),
+        }
     }
 
     pub fn enqueue(&mut self, persist: Persist) {
@@ -43,6 +54,16 @@ impl LogWriter {
     /// Whether a batch is in flight.
     pub fn is_writing(&self) -> bool {
         !self.in_flight.is_idle()
+    }
+
+    /// When the batch in flight was started.
+    pub fn writing_since(&self) -> Option<Moment> {
+        self.is_writing().then_some(self.started)
+    }
+
+    /// When the last batch became durable, and how long it took.
+    pub fn last_write(&self) -> Option<(Moment, Duration)> {
+        self.last_write
     }
 
     /// Whether any write is in flight or queued.
@@ -60,7 +81,8 @@ impl LogWriter {
         let id = self.queued[count - 1].id;
         let write = self.store.write(&self.queued[..count]);
         self.queued.drain(..count);
-        self.in_flight.start(LogWrite { id, started: context.start_timing() }, write);
+        self.started = context.now();
+        self.in_flight.start(LogWrite { id }, write);
     }
 
     /// Waits for the batch in flight. Never resolves if there is none. Cancel safe.
@@ -77,7 +99,9 @@ impl LogWriter {
     pub fn mark_durable(&mut self, write: LogWrite, context: &Context) -> WriteId {
         assert!(write.id > self.durable, "log writes complete in order");
         self.durable = write.id;
-        context.finish_timing(Measured::LogSync, write.started);
+        let now = context.now();
+        self.last_write = Some((now, now.since(self.started)));
+        context.finish_timing(Measured::LogSync, context.observer.wants_times().then_some(self.started));
         write.id
     }
 

@@ -9,7 +9,8 @@
 //!
 //! The state of each concern belongs to a component, such as [`Proposals`] or [`LogWriter`]. Components never step the
 //! core and do not know the [`Driver`], which only connects them: `events.rs` routes inputs to the core, `effects.rs`
-//! routes its outputs, `rebuild.rs` resets the components, and `status.rs` collects their status.
+//! routes its outputs, `rebuild.rs` resets the components, `slowness.rs` reacts to slow disks and links, and
+//! `status.rs` collects the components' status.
 
 mod applier;
 mod capacity;
@@ -19,11 +20,14 @@ mod compaction;
 mod consistency;
 mod context;
 mod effects;
+mod election_backoff;
 mod events;
 mod failover;
 mod fence;
+mod gauge;
 mod in_flight;
 mod inbox;
+mod latencies;
 mod liveness;
 mod log_regression;
 mod log_writer;
@@ -34,6 +38,8 @@ mod proposals;
 mod quorum_check;
 mod reads;
 mod rebuild;
+mod slow_members;
+mod slowness;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod spot_check;
@@ -75,11 +81,13 @@ use eraft_raft::{Effect, Raft};
 use eraft_storage::{BoxFuture, StorageError};
 use failover::Failover;
 use inbox::{Inbox, RequestIds};
+use latencies::Latencies;
 use log_writer::LogWriter;
 use members::Members;
 use peers::Peers;
 use proposals::Proposals;
 use reads::Reads;
+use slow_members::Pause;
 use snapshot_receiver::SnapshotReceiver;
 use snapshot_sender::SnapshotSender;
 use spot_check::SpotCheck;
@@ -125,6 +133,8 @@ pub(super) struct Driver {
     members: Members,
     transfers: Transfers,
     failover: Failover,
+    latencies: Latencies,
+    handover_pause: Pause,
     snapshot_receiver: SnapshotReceiver,
     snapshot_sender: SnapshotSender,
 
@@ -167,6 +177,8 @@ impl Driver {
             members: Members::new(membership_state),
             transfers: Transfers::default(),
             failover: Failover::new(),
+            latencies: Latencies::default(),
+            handover_pause: Pause::default(),
             snapshot_receiver: SnapshotReceiver::default(),
             snapshot_sender: SnapshotSender::new(travelled),
             consistency: ConsistencyCheck::new(condition.clone(), opened.is_upgraded),
@@ -282,6 +294,7 @@ impl Driver {
                 self.handle_batch(event).await?;
             }
             self.fire_timers().await?;
+            self.watch_latencies();
             self.release_requests();
             self.propose_queued();
             self.execute_effects().await?;

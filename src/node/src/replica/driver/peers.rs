@@ -105,7 +105,9 @@ impl Peers {
         condition: pb::Condition,
         messages: &[Message],
     ) -> bool {
-        if messages.iter().any(|message| !message.body.is_request()) {
+        // Followers that measure their round trips exchange only empty batches. Each would otherwise take the other's new stream
+        // for a sign that its own has failed, without end.
+        if messages.is_empty() || messages.iter().any(|message| !message.body.is_request()) {
             self.transport.answered(peer);
         }
         let report = (store, condition);
@@ -137,6 +139,11 @@ impl Peers {
     /// Queues `message` for `to`. Returns false if the message was dropped instead.
     pub fn send(&self, to: NodeId, message: Message) -> bool {
         self.transport.send(to, message)
+    }
+
+    /// Sends `to` a batch that carries only this node's condition and round-trip probes.
+    pub fn send_empty_batch(&self, to: NodeId) {
+        self.transport.send_empty_batch(to);
     }
 
     /// Whether a peer has reported that this node was removed from the group.

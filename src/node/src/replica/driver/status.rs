@@ -39,6 +39,7 @@ impl Driver {
             behind: self
                 .contradiction()
                 .unwrap_or_else(|| self.catch_up.behind(raft, applied, &self.context)),
+            latency: self.peers.own_condition().told().and_then(|own| own.latency),
             quota_bytes: self.context.options.quota_bytes,
             compared: self.consistency.status(raft.is_leader(), self.peers.conditions()),
             members: raft.membership().members().into_iter().map(|node| self.member_status(node)).collect(),
@@ -103,6 +104,7 @@ impl Driver {
             matched,
             answers: self.members.liveness().is_reachable(node, &self.context),
             closed,
+            slow: self.raft.leader().is_some_and(|leader| self.is_named_slow(leader, node)),
         }
     }
 }

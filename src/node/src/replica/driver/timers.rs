@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::context::Context;
+use super::election_backoff::ElectionBackoff;
 use crate::replica::options::ms;
 use eraft_base::mutants::mutate;
 use eraft_env::buggify::Point;
@@ -32,26 +33,48 @@ pub(super) enum Alarm {
 pub(super) struct Timers {
     wheel: Wheel<Alarm>,
     election_rng: Site,
+    /// When the core last started its election timer.
+    election_started: Moment,
+    pub backoff: ElectionBackoff,
 }
 
 impl Timers {
     pub fn new(context: &Context) -> Self {
         let election_rng = context.surroundings.draws.site("election", context.id.0);
-        Self { wheel: Wheel::default(), election_rng }
+        let backoff = ElectionBackoff::default();
+        Self { wheel: Wheel::default(), election_rng, election_started: Moment::default(), backoff }
     }
 
     /// Starts or restarts one of the core's timers.
     pub fn arm_raft(&mut self, timer: Timer, context: &Context) {
+        let now = context.now();
+        if timer == Timer::Election {
+            self.election_started = now;
+        }
+        self.arm_raft_from(now, timer, context);
+    }
+
+    /// Lets the expired election timer run for another timeout, without the core's knowledge.
+    pub fn prolong_election(&mut self, context: &Context) {
+        self.arm_raft_from(context.now(), Timer::Election, context);
+    }
+
+    pub fn election_started(&self) -> Moment {
+        self.election_started
+    }
+
+    fn arm_raft_from(&mut self, now: Moment, timer: Timer, context: &Context) {
         let delay_ms = match timer {
             Timer::Heartbeat => context.options.heartbeat_ms,
             Timer::Election if context.forces(Point::EarlyElection) => context.options.heartbeat_ms,
             Timer::Election => {
                 let (low, high) = context.options.election_timeout_ms;
                 let high = mutate!(context.mutants, high, ElectionTimerNotRandomised => low);
-                self.election_rng.next().between(low, high)
+                let factor = mutate!(context.mutants, self.backoff.factor(), ElectionTimeoutFixed => 1);
+                self.election_rng.next().between(low, high).saturating_mul(factor)
             }
         };
-        let (alarm, at) = (Alarm::Raft(timer), context.now().after(ms(delay_ms)));
+        let (alarm, at) = (Alarm::Raft(timer), now.after(ms(delay_ms)));
         mutate!(context.mutants, self.wheel.arm(alarm, at),
             AsyncStaleTimeout => if timer != Timer::Election || !self.is_armed(alarm) { self.wheel.arm(alarm, at) });
     }

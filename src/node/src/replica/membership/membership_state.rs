@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::core::{Answers, Claimant, Decision, Effect, Input, MembershipCore, Probe, Records, Rejection};
 use super::status::ask_status;
+use crate::replica::connect_times::ConnectTimes;
 use crate::replica::log_version::LogVersion;
 use crate::replica::options::{Options, ms};
 use eraft_base::types::{NodeId, StoreId};
@@ -36,6 +37,7 @@ pub(crate) struct MembershipState {
     pub claim_checked: Notify,
     /// Notified when the members may have changed.
     pub changed: Notify,
+    pub connect_times: ConnectTimes,
 }
 
 /// Defines methods that call those of the core with the same names. Arguments are evaluated before the core is locked.
@@ -54,6 +56,7 @@ impl MembershipState {
             peer_appeared: Notify::new(),
             claim_checked: Notify::new(),
             changed: Notify::new(),
+            connect_times: ConnectTimes::default(),
         }
     }
 

@@ -68,7 +68,8 @@ pub struct Transport {
 }
 
 struct Peer {
-    queue: mpsc::Sender<Message>,
+    /// `None` asks for a batch even if it has no messages.
+    queue: mpsc::Sender<Option<Message>>,
     signs: Arc<Signs>,
 }
 
@@ -167,7 +168,14 @@ impl Transport {
         {
             entries.truncate(1);
         }
-        peer.queue.try_send(message).is_ok()
+        peer.queue.try_send(Some(message)).is_ok()
+    }
+
+    /// Queues a batch for `to` that need not have any message.
+    pub fn send_empty_batch(&self, to: NodeId) {
+        if let Some(peer) = self.peers.get(&to) {
+            let _ = peer.queue.try_send(None);
+        }
     }
 
     /// Notes that `peer` has answered a request, so the stream to it works.
@@ -242,7 +250,7 @@ struct Outbound {
     /// The peer has hung up on a stream directly on TCP. It may be of a version that does not know these, so the next one is over
     /// gRPC.
     hung_up: bool,
-    queue: mpsc::Receiver<Message>,
+    queue: mpsc::Receiver<Option<Message>>,
 }
 
 impl Outbound {
@@ -259,7 +267,7 @@ impl Outbound {
             let redials = round_started.is_some() || self.surroundings.clock.now() < redials_until;
             if !redials || self.queue.is_closed() {
                 let Some(message) = self.queue.recv().await else { return };
-                first = Some(message);
+                first = message;
             }
             let started = self.surroundings.clock.now();
             let next_election = ms(self.options.election_timeout_ms.1);
@@ -322,7 +330,7 @@ impl Outbound {
             let paused_since = if opened.is_some() { now } else { started };
             self.surroundings.clock.sleep_until(paused_since.after(ms(pause_ms))).await;
             while let Ok(outdated) = self.queue.try_recv() {
-                if is_pre_vote(&outdated) {
+                if outdated.as_ref().is_some_and(is_pre_vote) {
                     redials_until = self.surroundings.clock.now().after(next_election);
                 }
             }
@@ -348,7 +356,7 @@ impl Outbound {
 
     /// Opens a stream that begins with `hello`.
     async fn open(&mut self, hello: Vec<Bytes>) -> Result<(Outlet, Answers), String> {
-        let Surroundings { link, clock, .. } = self.surroundings.clone();
+        let link = self.surroundings.link.clone();
         let address = self.find_peer().await?;
         self.dialed = address;
         #[cfg(not(madsim))]
@@ -357,7 +365,6 @@ impl Outbound {
         {
             return Ok(opened);
         }
-        let timeout = ms(self.options.connect_timeout_ms);
         let (frames, receiver) = mpsc::channel::<Bytes>(Limit::StreamQueue.of(FRAMES_PER_STREAM_MAX));
         let outbound = link.outbound(self.route, channel_frames(receiver));
         let outbound = outgoing(hello, outbound, |payload| pb::Frame { payload });
@@ -367,9 +374,17 @@ impl Outbound {
             let channel = dialing.await?;
             RaftClient::new(channel).messages(outbound).await.map_err(|error| error.to_string())
         };
-        let opened = clock.timeout(timeout, opening).await.ok_or("the connection attempt timed out")?;
+        let opened = self.attempt(opening).await?;
         let answers = opened?.into_inner().map(|answer| answer.map(|answer| answer.payload));
         Ok((Outlet::Queue(frames), answers.boxed()))
+    }
+
+    /// Limits the time of an attempt to open a stream to the dialed address.
+    async fn attempt<T>(&self, opening: impl Future<Output = T> + Send) -> Result<T, &'static str> {
+        let times = &self.membership_state.connect_times;
+        let opened =
+            times.timeout((self.route, self.dialed), &self.options, &self.surroundings, opening).await;
+        opened.ok_or("the connection attempt timed out")
     }
 
     /// Opens a stream without HTTP/2. Returns `None` if the peer does not know such streams.
@@ -382,11 +397,8 @@ impl Outbound {
         if std::mem::take(&mut self.hung_up) {
             return Ok(None);
         }
-        let Surroundings { clock, link, .. } = &self.surroundings;
-        let opening = direct::open_as(direct::MESSAGES, link, address);
-        let opened = clock.timeout(ms(self.options.connect_timeout_ms), opening).await;
-        let opened = opened.ok_or("the connection attempt timed out")?;
-        match opened {
+        let opening = direct::open_as(direct::MESSAGES, &self.surroundings.link, address);
+        match self.attempt(opening).await? {
             Err(error) => {
                 self.hung_up = error.kind() == std::io::ErrorKind::ConnectionReset;
                 Err(error.to_string())
@@ -410,14 +422,15 @@ impl Outbound {
         let opened_at = clock.now();
         self.opened = Some(opened_at);
 
-        let mut buffer = Vec::from_iter(first);
+        let mut buffer = Vec::from_iter(first.map(Some));
         let mut asked_at: Option<Moment> = None;
-        let silence = ms(self.options.peer_silence_ms);
+        let silence =
+            ms(self.options.peer_silence_ms) + self.membership_state.connect_times.allowance(self.route);
         let mut alarm = Box::pin(clock.sleep(silence / 2));
         loop {
             if !buffer.is_empty() {
-                let asks = buffer.iter().any(|message| message.body.is_request());
-                let messages = buffer.drain(..).map(|message| (&message).into()).collect();
+                let asks = buffer.iter().flatten().any(|message| message.body.is_request());
+                let messages = buffer.drain(..).flatten().map(|message| (&message).into()).collect();
                 let (condition, timing) =
                     (self.condition.told(), self.condition.round_trips.sending(self.to, &clock));
                 let content = pb::batch::Content::Messages(pb::Messages { messages, condition, timing });

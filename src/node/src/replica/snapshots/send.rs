@@ -76,7 +76,7 @@ pub(in crate::replica) async fn send(
     let told = *identity.nodes.get(&to).ok_or_else(|| format!("the address of {to} is unknown"))?;
     let address = sending.membership_state.way_to(to, told);
     let route = Route { from: Party::Node(identity.id), to: Party::Node(to), channel: Channel::Snapshot };
-    let Surroundings { link, clock, buggify, .. } = surroundings;
+    let Surroundings { link, clock, buggify, .. } = surroundings.clone();
     let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
     let mut splitter = Splitter::default();
     let hello = splitter.split(&pb::SnapshotFrame {
@@ -91,9 +91,10 @@ pub(in crate::replica) async fn send(
         let channel = dialing.await?;
         RaftClient::new(channel).snapshot(body).await.map_err(|status| status.message().to_owned())
     };
-    let timeout = ms(options.connect_timeout_ms);
-    let opened = clock
-        .timeout(timeout, opening)
+    let opened = sending
+        .membership_state
+        .connect_times
+        .timeout((route, address), &options, &surroundings, opening)
         .await
         .ok_or_else(|| "the connection attempt timed out".to_owned())??;
     let answers = incoming(opened.into_inner(), |frame| frame.payload);

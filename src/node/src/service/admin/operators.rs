@@ -249,6 +249,11 @@ impl<M: 'static> Admin for ClientService<M> {
         let wait = Duration::from_millis(wait_ms.min(DEADLINE_MS_MAX));
         let what = format!("transfer the leadership to {}", NodeId(to));
         let under_way = audit::UnderWay::new(self.pipeline.identity.id, &caller, what);
+        if let Some(why) = self.pipeline.handle.objection_to_leader(NodeId(to)).await {
+            under_way.ended(Some(why));
+            let outcome = Some(Outcome::Refused(format!("{why}; see `eraft inspect`")));
+            return Ok(Response::new(admin::TransferReply { outcome, leader_address: String::new() }));
+        }
         let transfer = self.pipeline.handle.transfer(NodeId(to));
         let mut leader_address = String::new();
         let outcome = match self.pipeline.surroundings.clock.timeout(wait, transfer).await {

@@ -1,0 +1,89 @@
+//! Lengthens the election timeout while elections keep failing, so that one can finish over slow disks or links.
+//!
+//! An election has failed if this node's timer expires in a term that has had no leader. An isolated node only sends pre-votes, which
+//! raise no term, so its timeout does not grow. The first failure is usually a split vote, and does not count, so that a failover stays
+//! as fast as the configured timeout allows.
+
+use eraft_base::types::Term;
+use eraft_raft::{Raft, Role};
+
+/// The timeout is doubled at most this many times.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// The largest factor by which the election timeout grows.
+pub(super) const FACTOR_MAX: u64 = 1 << DOUBLINGS_MAX;
+
+/// The elections that have failed since this node last knew a leader.
+#[derive(Default)]
+pub(super) struct ElectionBackoff {
+    /// The last term that has had a leader or was counted as a failure. It begins with the term of the first timeout.
+    settled_term: Option<Term>,
+    failures: u32,
+}
+
+impl ElectionBackoff {
+    /// Ends the backoff once the term has a leader. The leader itself keeps its timeout until a majority has stored its first entry,
+    /// because it steps down if no majority responds within that timeout.
+    pub fn stepped(&mut self, raft: &Raft) {
+        let has_leader = match raft.role() {
+            Role::Leader(leader) => raft.commit() >= leader.opened_at,
+            _ => raft.leader().is_some(),
+        };
+        if has_leader {
+            *self = Self { settled_term: Some(raft.hard().term), failures: 0 };
+        }
+    }
+
+    /// Records that the election timer has expired in `term` on a node that does not lead.
+    pub fn timed_out(&mut self, term: Term) {
+        if self.settled_term.replace(term).is_some_and(|settled| settled < term) {
+            self.failures = self.failures.saturating_add(1);
+        }
+    }
+
+    /// The factor for the next election timeout.
+    pub fn factor(&self) -> u64 {
+        1 << self.failures.saturating_sub(1).min(DOUBLINGS_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_base::types::{Index, NodeId};
+    use eraft_raft::{Base, Body, Config, HardState, Input, Log, Membership, Message, Position};
+
+    fn factors(backoff: &mut ElectionBackoff, terms: impl IntoIterator<Item = u64>) -> Vec<u64> {
+        let factor_after = |term| {
+            backoff.timed_out(Term(term));
+            backoff.factor()
+        };
+        terms.into_iter().map(factor_after).collect()
+    }
+
+    #[test]
+    fn election_backoff_doubles_from_the_second_failure_up_to_its_cap() {
+        assert_eq!(factors(&mut ElectionBackoff::default(), 1..=10), [1, 1, 2, 4, 8, 16, 32, 64, 64, 64]);
+    }
+
+    #[test]
+    fn election_backoff_does_not_grow_through_pre_votes() {
+        assert_eq!(factors(&mut ElectionBackoff::default(), [7; 5]), [1; 5]);
+    }
+
+    #[test]
+    fn election_backoff_ends_when_a_leader_is_heard() {
+        let log =
+            Log::new(Base { position: Position::default(), membership: Membership::of((1..=3).map(NodeId)) });
+        let mut raft =
+            Raft::new(Config::new(NodeId(1)), HardState::default(), log, Index(0), &mut Vec::new());
+        let mut backoff = ElectionBackoff::default();
+        factors(&mut backoff, 0..=4);
+        backoff.stepped(&raft);
+        assert_eq!(backoff.factor(), 8);
+        let message = Message { term: Term(5), body: Body::Heartbeat { commit: Index(0), round: 0 } };
+        raft.step(Input::Message { from: NodeId(2), message }, &mut Vec::new());
+        backoff.stepped(&raft);
+        assert_eq!(factors(&mut backoff, [5, 6, 7]), [1, 1, 2]);
+    }
+}
