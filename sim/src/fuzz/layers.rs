@@ -61,6 +61,8 @@ static LAYERS: LazyLock<Vec<Layer>> = LazyLock::new(|| {
         Layer { subject: scenario!("dense/backups.toml"), percent: 4, cost_ms: 200 },
         Layer { subject: scenario!("dense/repairs.toml"), percent: 4, cost_ms: 80 },
         Layer { subject: scenario!("dense/capacity.toml"), percent: 2, cost_ms: 70 },
+        Layer { subject: scenario!("dense/slow_group.toml"), percent: 6, cost_ms: 100 },
+        Layer { subject: scenario!("dense/slow_shards.toml"), percent: 3, cost_ms: 300 },
         Layer { subject: scenario!("dense/directories.toml"), percent: 2, cost_ms: 90 },
         Layer { subject: scenario!("dense/autoscaler.toml"), percent: 3, cost_ms: 400 },
         Layer { subject: scenario!("swarm/combined.toml"), percent: 4, cost_ms: 550 },

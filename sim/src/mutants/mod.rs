@@ -44,6 +44,9 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("election.timer_not_randomised", "lockstep"),
     ("election.no_leader_stickiness", "bad_link"),
     ("failover.reset_is_evidence", "bad_link"),
+    ("election.timeout_fixed", "../dense/slow_group"),
+    ("failover.slow_leader_stays", "../dense/slow_group"),
+    ("failover.slow_majority_ignored", "../dense/slow_group"),
     ("kv.reply_of_another", "deposed"),
     ("disk.rename_before_sync", "snapshot"),
     // This mutant needs slow or failing disks, which the swarm of consensus does not have.

@@ -4,6 +4,7 @@
 //! write. Active faults are kept in one table. Links and disks are reconfigured from the whole table whenever it
 //! changes, so that overlapping faults do not undo each other.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +15,12 @@ use eraft::types::NodeId;
 use super::injection::{self, Condition, Counter, Fired, Injection};
 use crate::outcome::Hit;
 use crate::scenario::fault::Decision;
-use crate::scenario::places;
+use crate::scenario::{FaultKind, places};
 use crate::schedule::FaultEvent;
+use crate::timing::Spread;
 use crate::world::Run;
-use eraft_sim_cluster::world::lock;
+use eraft_sim_cluster::world::{Degradation, Delays, lock};
+use eraft_sim_workloads::PROBING_CLIENTS;
 
 /// An entry in the table of active faults.
 pub(super) struct Active {
@@ -110,6 +113,15 @@ impl Run {
     pub(crate) fn end_all(&self) {
         let ids: Vec<String> = lock(&self.active).keys().cloned().collect();
         ids.iter().for_each(|id| self.end(id));
+        self.end_transient_faults();
+    }
+
+    /// Like [`Self::end_all`], but the degradations stay.
+    pub(crate) fn end_transient_faults(&self) {
+        let is_transient = |(_, active): &(&String, &Active)| !active.fired.fault.kind().is_degradation();
+        let ids: Vec<String> =
+            lock(&self.active).iter().filter(is_transient).map(|(id, _)| id.clone()).collect();
+        ids.iter().for_each(|id| self.end(id));
         self.admin.end_shutdowns();
         self.world.points.end();
         self.world.net.heal_all();
@@ -120,6 +132,13 @@ impl Run {
         for id in self.world.node_ids() {
             self.world.disk.heal(id);
         }
+    }
+
+    /// The disks and links that are degraded now.
+    pub(super) fn degradation(&self) -> Degradation {
+        let active = lock(&self.active);
+        let delays = self.world.node_ids().into_iter().map(|id| (id, delays_of(&active, Party::Node(id))));
+        Degradation::new(&self.world.plan.configuration, delays.collect())
     }
 
     /// Whether an active fault of the same kind as `ended` satisfies `test`.
@@ -147,8 +166,17 @@ impl Run {
     fn set_links(&self) {
         let quiet = self.world.quiet_link();
         let active = lock(&self.active);
-        for (from, to) in self.world.pairs(&self.world.everybody()) {
+        let mut pairs = self.world.pairs(&self.world.everybody());
+        if self.world.plans(FaultKind::NetDegraded) {
+            for node in self.world.node_parties() {
+                pairs.extend(PROBING_CLIENTS.into_iter().flat_map(|client| [(client, node), (node, client)]));
+            }
+        }
+        for (from, to) in pairs {
             let mut link = self.world.quiet_link_between(from, to);
+            let added = delays_of(&active, from).link.max(delays_of(&active, to).link);
+            let Spread { min, mean, max } = link.latency;
+            link.latency = Spread { min: min + added, mean: mean + added, max: max + added };
             for Active { fired, injection, .. } in active.values() {
                 if let Some(Condition::Link(degrade)) = &injection.condition
                     && fired.affects(from, to)
@@ -168,6 +196,7 @@ impl Run {
                 _ => None,
             });
             self.world.disk.slow(id, factors.max().unwrap_or(1));
+            self.world.disk.degrade(id, delays_of(&active, Party::Node(id)).disk);
         }
         // A fault that has just ended has freed its stores, which an overlapping fault may still fill.
         let is_full = |active: &&Active| matches!(active.injection.condition, Some(Condition::FullDisk));
@@ -193,12 +222,25 @@ impl Run {
     }
 }
 
+/// The greatest delays that the `active` degradations add to `party`.
+fn delays_of(active: &BTreeMap<String, Active>, party: Party) -> Delays {
+    let mut delays = Delays::default();
+    for active in active.values().filter(|active| active.fired.hit.contains(&party)) {
+        match active.injection.condition {
+            Some(Condition::DegradedLinks(delay)) => delays.link = delays.link.max(delay),
+            Some(Condition::DegradedDisk(delay)) => delays.disk = delays.disk.max(delay),
+            _ => {}
+        }
+    }
+    delays
+}
+
 /// Returns the function that reconfigures the devices to which the injection's condition applies.
 fn updater(injection: &Injection) -> fn(&Run) {
     match injection.condition {
         None => |_| {},
-        Some(Condition::Link(_)) => Run::set_links,
-        Some(Condition::SlowDisk(_) | Condition::FullDisk) => Run::set_disks,
+        Some(Condition::Link(_) | Condition::DegradedLinks(_)) => Run::set_links,
+        Some(Condition::SlowDisk(_) | Condition::DegradedDisk(_) | Condition::FullDisk) => Run::set_disks,
         Some(Condition::Clock { .. }) => Run::set_clocks,
     }
 }

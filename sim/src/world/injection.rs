@@ -80,6 +80,8 @@ pub(super) fn of(action: &Action) -> Injection {
                 link.loss = link.loss.max(loss);
             },
         ),
+        Action::NetDegraded { latency_ms } => Injection::counted_by(Counter::Net(|net| net.sent))
+            .condition(Condition::DegradedLinks(Duration::from_millis(latency_ms))),
         Action::NetReset => Injection::counted_by(Counter::Net(|net| net.resets)).start(|run, fired| {
             for (from, to) in run.world.pairs(&fired.hit) {
                 run.world.net.reset(from, to);
@@ -126,6 +128,8 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::DiskSlow { factor } => {
             Injection::counted_by(Counter::Disk(|disk| disk.slow)).condition(Condition::SlowDisk(factor))
         }
+        Action::DiskDegraded { latency_ms } => Injection::counted_by(Counter::Disk(|disk| disk.slow))
+            .condition(Condition::DegradedDisk(Duration::from_millis(latency_ms))),
         Action::DiskStall => Injection::counted_by(Counter::Disk(|disk| disk.stalled)).start(|run, fired| {
             let duration = Duration::from_millis(fired.fault.duration_ms.unwrap_or(0));
             fired.nodes().for_each(|id| run.world.disk.stall(id, duration));
@@ -311,6 +315,10 @@ pub(super) enum Condition {
     Link(Box<dyn Fn(&mut LinkConfig) + Send>),
     /// Multiplies the latency of the targets' disks by this factor.
     SlowDisk(u64),
+    /// Adds this time to every message of the targets.
+    DegradedLinks(Duration),
+    /// Adds this time to every operation of the targets' disks.
+    DegradedDisk(Duration),
     /// Fills the stores in [`Fired::stores`].
     FullDisk,
     /// Multiplies the speed of the targets' clocks, and sets their wall clocks back.

@@ -2,6 +2,7 @@
 
 mod checks;
 mod decisions;
+mod degraded;
 mod faults;
 mod hints;
 mod injection;

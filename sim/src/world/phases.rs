@@ -1,4 +1,4 @@
-//! The phases of a run: safety, heal and liveness. Checks that need the whole run happen after the runtime shuts down.
+//! The phases of a run: safety, degraded (only with a degradation), heal and liveness. Checks that need the whole run happen after the runtime shuts down.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -95,6 +95,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     run.operators.bootstrap().await;
     run.clients.start_clients();
     let idle_client = run.clients.start_idle_client().await;
+    let old_client = run.prepare_degraded_phase().await;
     let operators = run.operators.start_operators();
     // All faults share one task: madsim draws at each step of a task, so with a task per fault, leaving one out would shift
     // every draw of the run, not only those after it. The future that never resolves makes the task behave alike with few
@@ -110,6 +111,9 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
 
     faults.abort();
     world.watcher.end_measurements();
+    if let Some(old_client) = old_client {
+        run.run_degraded_phase(old_client).await;
+    }
     world.watcher.note("world", "phase", "liveness");
     run.end_all();
     world.watcher.faults_ended();

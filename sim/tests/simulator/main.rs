@@ -7,6 +7,7 @@ mod cli;
 mod core_mutants;
 mod cursor;
 mod default_campaign;
+mod degraded;
 mod determinism;
 mod disk;
 mod drills;

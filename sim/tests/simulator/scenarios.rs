@@ -158,7 +158,9 @@ fn combined_scenarios_enable_every_fault() {
     let combined = sources("swarm").into_iter().filter(|source| source.file.ends_with("combined.toml"));
     let random = combined.flat_map(|source| source.scenario.random_faults).flat_map(|random| random.kinds);
     let enabled: Vec<FaultKind> = random.map(|fault| fault.profile.kind).collect();
-    let is_missing = |kind: &FaultKind| kind.drill_module().is_none() && !enabled.contains(kind);
+    // The oracle of a degradation does not allow for lost data or rejected writes.
+    let is_combinable = |kind: &FaultKind| kind.drill_module().is_none() && !kind.is_degradation();
+    let is_missing = |kind: &FaultKind| is_combinable(kind) && !enabled.contains(kind);
     assert_eq!(FaultKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
 }
 

@@ -35,6 +35,9 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::NetCutLink | Action::NetBadLink { .. } => {
             Injection::Unsupported("faults on named links exist only in the simulator")
         }
+        Action::NetDegraded { .. } | Action::DiskDegraded { .. } => {
+            Injection::Unsupported("its oracle derives its bounds from the simulator's latencies")
+        }
         Action::NetRefuse => Injection::Unsupported("the proxy accepts every connection"),
         Action::NodeKill => Injection::Kill,
         Action::NodeRestart => Injection::Restart,

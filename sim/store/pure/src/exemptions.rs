@@ -70,6 +70,7 @@ catalogue! {
     LockWait = "availability.locks",
     FaultTargets = "availability.faults",
     WholeCluster = "availability.cluster",
+    SilentLinks = "availability.silent_links",
     Attempts = "availability.attempts",
     Resources = "plan.resources",
     SoleFounder = "plan.sole_founder",

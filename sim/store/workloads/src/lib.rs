@@ -1,6 +1,6 @@
 //! The clients of a simulated cluster: sessions (`workload`), applications behind a load balancer (`gateway`), users of
 //! the whole API (`api`), and users of transactions, leases and prefix watches (`transactions`). `guards` plays the callers that
-//! a node must refuse.
+//! a node must refuse, and `progress` those that must be served while disks or links stay slow.
 #![cfg(madsim)]
 #![allow(missing_docs, reason = "only eraft-sim uses this crate")]
 
@@ -9,6 +9,7 @@ mod clients;
 mod gateway;
 mod guards;
 mod idle;
+mod progress;
 mod raw;
 mod transactions;
 pub mod workload;
@@ -21,6 +22,7 @@ use eraft_sim_cluster::{net, world};
 use eraft_sim_oracles::observer;
 use eraft_sim_plan::{scenario, scene, schedule};
 use eraft_sim_pure::reference;
+pub use progress::{OldClient, PROBING_CLIENTS};
 pub use transactions::{ListCall, ListOp};
 
 /// All clients of a run.

@@ -173,6 +173,8 @@ pub(super) struct State {
     pub(super) head_due: Duration,
     pub(super) stalled_until: Duration,
     pub(super) slowness: Option<u32>,
+    /// The time that is added to every operation. Healing does not remove it.
+    pub(super) added: Duration,
     /// The slowness at which the head of the queue is served. It may have begun before the device became slow.
     pub(super) head_factor: u32,
 }
@@ -341,9 +343,9 @@ impl State {
         let Some(head) = self.queue.front() else { return };
         let begins = at.max(self.stalled_until);
         self.counters.stalled += u64::from(begins > at);
-        self.counters.slow += u64::from(self.slowness.is_some());
+        self.counters.slow += u64::from(self.slowness.is_some() || !self.added.is_zero());
         self.head_factor = self.slowness.unwrap_or(1);
-        self.head_due = begins + head.service * self.head_factor;
+        self.head_due = begins + head.service * self.head_factor + self.added;
     }
 
     /// Keeps the effect of a failed operation. A file changes immediately, and a batch appears when the store

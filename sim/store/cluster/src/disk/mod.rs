@@ -168,6 +168,12 @@ impl DiskSim {
         self.with(node, |device, state| device.slow(state, factor));
     }
 
+    /// Adds `latency` to every operation that begins after this, also once the device is healed.
+    #[doc(hidden)]
+    pub fn degrade(&self, node: NodeId, latency: Duration) {
+        self.with(node, |_, state| state.added = latency);
+    }
+
     /// Stalls the device: it serves nothing for `duration`.
     pub fn stall(&self, node: NodeId, duration: Duration) {
         self.with(node, |device, state| device.stall(state, duration));

@@ -4,6 +4,7 @@
 //! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
 mod clients;
+mod degradation;
 mod disks;
 pub mod faultless;
 mod latencies;
@@ -48,6 +49,7 @@ use crate::schedule::{FaultEvent, Leak, Plan};
 use crate::trace::Recorder;
 
 pub use clients::CLIENT_ATTEMPT_MS_MAX;
+pub use degradation::{Degradation, Delays};
 pub use mistakes::Mistake;
 use nodes::NodeState;
 pub use nodes::{End, Exit, Reached, Supervisor};

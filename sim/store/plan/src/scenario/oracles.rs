@@ -93,6 +93,9 @@ pub const AVAILABILITY_CATCH_UP: &str = "availability.catch_up";
 pub const AVAILABILITY_FAILOVER: &str = "availability.failover";
 #[doc(hidden)]
 pub const AVAILABILITY_HANDOVER: &str = "availability.handover";
+/// Checks only scenarios with `disk.degraded` or `net.degraded`.
+#[doc(hidden)]
+pub const AVAILABILITY_PROGRESS: &str = "availability.progress";
 
 /// The oracles of resource usage. `resource.idle` extends a run, so it checks only scenarios that name it.
 #[doc(hidden)]
@@ -538,6 +541,11 @@ pub const ORACLES: &[Oracle] = &[
         source: "pre-copy migration: downtime does not depend on the size of the data",
     },
     Oracle {
+        id: AVAILABILITY_PROGRESS,
+        about: "while disks or links stay slow, elections, clients, leases and migrations finish, as fast as a healthy majority if there is one",
+        source: "Lu et al., One-Size-Fits-None (NSDI 2025)",
+    },
+    Oracle {
         id: RESOURCE_FLOW_CONTROL,
         about: "a leader keeps its limits on appends, proposals and reads, and sends no needless snapshot",
         source: "this project's settings",
@@ -617,7 +625,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
         AVAILABILITY_FAILOVER | RAFT_PREMISES | SHARD_PREMISES | DRIVER_PREMISES | RESOURCE_RETRIES => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
-        REPLICA_DRILL => false,
+        REPLICA_DRILL | AVAILABILITY_PROGRESS => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("membership.") => false,
         id if id.starts_with("admin.") => false,

@@ -42,7 +42,10 @@ impl Variable {
         let draws = Draws::new(seed, "variation");
         let draw = |site| draws.draw(site, 0, 0);
         let mut overrides = Vec::new();
-        if draw("is crossed").chance(CROSSED_SHARE)
+        // availability.progress expects every node to return with its data, and every write to be accepted.
+        let is_degraded = self.random_faults().any(|fault| fault.profile.kind.is_degradation());
+        if !is_degraded
+            && draw("is crossed").chance(CROSSED_SHARE)
             && let Some(other) = draw("other").pick(others)
         {
             overrides.extend(self.crossed_with(other));
@@ -125,7 +128,7 @@ fn is_workload(kind: FaultKind) -> bool {
 fn fits(fault: &RandomFault, cluster: &Cluster) -> bool {
     let (kind, mut triggers) = (fault.profile.kind, fault.profile.after.iter().flatten());
     let can_fire = cluster.groups > 0 || !triggers.any(|trigger| trigger.is_of_shards());
-    !is_workload(kind) && kind.check_cluster(cluster).is_ok() && can_fire
+    !is_workload(kind) && !kind.is_degradation() && kind.check_cluster(cluster).is_ok() && can_fire
 }
 
 fn set(path: &[&str], value: impl Into<Value>) -> Override {

@@ -23,6 +23,7 @@ use eraft::types::NodeId;
 use eraft_ops::Connection;
 use madsim::runtime::Handle;
 
+use super::disk::{Delayed, WriteLatency};
 use super::expect::{Succeeds as _, WITHIN, until};
 use super::host::{Core, Host};
 use super::network::Network;
@@ -35,6 +36,7 @@ const FILES: [&str; 3] = ["identity", "group", "state"];
 pub(super) struct Node {
     pub machine: Machine,
     pub disk: RefCell<MemoryVolume>,
+    pub latency: WriteLatency,
     pub host: Arc<Host>,
     /// The cluster name that a forced recovery has given to this node.
     pub recovered_as: Cell<Option<&'static str>>,
@@ -67,6 +69,7 @@ impl<'a> Group<'a> {
         let node = |_| Node {
             machine: sandbox.machine(),
             disk: RefCell::default(),
+            latency: WriteLatency::default(),
             host: Arc::default(),
             recovered_as: Cell::default(),
             is_up: Cell::default(),
@@ -136,7 +139,7 @@ impl<'a> Group<'a> {
         let process = Process {
             options,
             asked,
-            volume: Arc::new(node.disk.borrow().clone()),
+            volume: Arc::new(Delayed { inner: node.disk.borrow().clone(), latency: node.latency.clone() }),
             surroundings: Surroundings { link: Link(Arc::new(self.network.clone())), ..self.sandbox.env() },
             host: node.host.clone(),
             ctrlers: self.ctrlers.clone(),

@@ -10,6 +10,7 @@ mod backup_streams;
 mod contention;
 mod deletion;
 mod diagnosis;
+mod disk;
 mod disturbances;
 mod endpoints;
 mod expect;
@@ -28,6 +29,7 @@ mod recovery;
 mod rollbacks;
 mod sandbox;
 mod sharded;
+mod slow_disks;
 mod stub;
 mod unchanged_flags;
 
@@ -74,6 +76,9 @@ drills! {
     large_value_on_slow_links_causes_no_election: leadership::slow_links,
     controllers_learn_the_addresses_of_new_members: announce::run,
     shard_group_is_repaired_after_losing_its_disks: lost_group::empty_disk,
+    slow_leader_hands_over_and_is_not_chosen_again: slow_disks::one_slow_disk,
+    hiccups_of_the_leaders_disk_change_no_leader: slow_disks::hiccups,
+    slow_group_keeps_its_leader_and_fails_over_quickly_afterwards: slow_disks::all_disks_slow,
     transfers_and_drains_report_their_outcomes: leadership::run,
     inspect_finds_exactly_the_problems_of_a_group: diagnosis::of_group,
     inspect_finds_exactly_the_problems_of_shards: diagnosis::of_shards,

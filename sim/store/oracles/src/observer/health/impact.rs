@@ -87,7 +87,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::DiskTorn | K::DiskSlow | K::DiskStall | K::DiskFull | K::DiskIoError => Impact::Targets,
         K::ClientCrash | K::ClientPause => Impact::Targets,
         K::NetPartition | K::NetRefuse | K::NetCutLink => Impact::Links,
-        K::NetBadLink => Impact::Targets,
+        K::NetBadLink | K::NetDegraded | K::DiskDegraded => Impact::Targets,
         K::DiskBitrot | K::DiskReplaced => Impact::TargetsPermanently,
         K::ClientGateway | K::ClientTransactions | K::ClientIdle => Impact::Nobody,
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {
@@ -115,6 +115,8 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
         K::ClientApi | K::ClientApplication => matches!(oracle, RESOURCE_SESSIONS | RESOURCE_IDLE),
         // These clients keep their connections and long polls.
         K::ClientTransactions | K::ClientGateway => oracle == RESOURCE_IDLE,
+        // The clients of availability.progress leave a lease and their sessions behind.
+        K::NetDegraded | K::DiskDegraded => oracle == RESOURCE_IDLE,
         // The operator keeps its connections and sessions, and periodic consistency checks write to the log.
         K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsDrain => oracle == RESOURCE_IDLE,
         K::OpsShutdown | K::OpsReplace | K::OpsOldDisk => oracle == RESOURCE_IDLE,
@@ -190,6 +192,9 @@ pub(super) fn record(
         + match fault.action {
             Action::NetDelay { delay_ms } | Action::NetReorder { delay_ms, .. } => {
                 DELAY_FACTOR * Duration::from_millis(delay_ms)
+            }
+            Action::NetDegraded { latency_ms } | Action::DiskDegraded { latency_ms } => {
+                DELAY_FACTOR * Duration::from_millis(latency_ms)
             }
             _ => Duration::ZERO,
         };

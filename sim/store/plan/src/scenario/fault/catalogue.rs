@@ -54,6 +54,13 @@ const MESSAGES: Rules =
 const NAMED_LINKS: Rules =
     Rules { has_direction: true, random_targets: &[Majority], is_opt_in: true, ..NODES };
 const ONE_MESSAGE: Rules = Rules { is_opt_in: true, ..MESSAGES };
+const DEGRADATION: Rules = Rules {
+    random_targets: &[Leader, Follower, Minority, Majority, All],
+    requires: &[FixedMembership],
+    is_opt_in: true,
+    oracles: |_| &[crate::scenario::oracles::AVAILABILITY_PROGRESS],
+    ..NODES
+};
 const PLACEMENT: Rules =
     Rules { default_target: |_| Some(Random), random_targets: &[Random], requires: &[ShardGroups], ..NODES };
 const ADMIN: Rules = Rules { random_targets: &[Leader, Follower, Random], is_opt_in: true, ..NODES };
@@ -81,6 +88,12 @@ const DELAY_MS: Parameter<u64> = Parameter {
     about: "The mean extra delay of an affected message, in milliseconds. It ranges from half to three times this.",
     bounds: 0..=TIME_MS_MAX,
     default: Setting::Range(5, 200),
+};
+const LASTING_LATENCY_MS: Parameter<u64> = Parameter {
+    key: "latency_ms",
+    about: "The latency that is added, in milliseconds. Of overlapping faults, the greatest counts.",
+    bounds: 0..=60_000,
+    default: Setting::Range(20, 2_000),
 };
 const MESSAGE: Indexed<MessageKind> = Indexed(Choice {
     key: "message",
@@ -202,6 +215,13 @@ catalogue! {
         ends: Ends::ByUndo(Required),
         rules: NAMED_LINKS,
         describe: |target| format!("the links among {target} take {latency_ms} ms longer, and lose {} of their messages", percent(loss)),
+    }
+    160: "net.degraded" NetDegraded {
+        about: "add a latency to every message on the target's links, which stays after the other faults have ended",
+        parameters: { latency_ms: u64 in delay_ms = LASTING_LATENCY_MS; },
+        ends: Ends::WithDegradedPhase,
+        rules: DEGRADATION,
+        describe: |target| format!("every message to and from {target} takes {latency_ms} ms longer from now on"),
     }
     5: "net.slow" NetSlow {
         about: "limit the bandwidth of the target's links",
@@ -342,6 +362,13 @@ catalogue! {
         ends: Ends::ByUndo(Required),
         rules: NODES,
         describe: |target| format!("the disk of {target} is {factor} times slower"),
+    }
+    161: "disk.degraded" DiskDegraded {
+        about: "add a latency to every disk operation, which stays after the other faults have ended",
+        parameters: { latency_ms: u64 in delay_ms = LASTING_LATENCY_MS; },
+        ends: Ends::WithDegradedPhase,
+        rules: DEGRADATION,
+        describe: |target| format!("every disk operation of {target} takes {latency_ms} ms longer from now on"),
     }
     14: "disk.stall" DiskStall {
         about: "stall the disk so that no write completes",

@@ -23,6 +23,8 @@ pub(super) enum Ends {
     ByUndo(Duration),
     /// The fault stays active until the fault phase ends, and has no `duration_ms`.
     WithFaultPhase,
+    /// The fault outlasts the fault phase, until availability.progress has its verdict. It has no `duration_ms`.
+    WithDegradedPhase,
 }
 
 /// Whether an entry of `[[faults]]` must set `duration_ms`.
@@ -290,7 +292,13 @@ impl FaultKind {
     #[cfg(any(madsim, test))]
     #[doc(hidden)]
     pub fn stays_active(self) -> bool {
-        matches!(self.ends(), Ends::ByUndo(_) | Ends::WithFaultPhase)
+        matches!(self.ends(), Ends::ByUndo(_) | Ends::WithFaultPhase | Ends::WithDegradedPhase)
+    }
+
+    /// Whether the fault stays after all others have ended.
+    #[doc(hidden)]
+    pub fn is_degradation(self) -> bool {
+        self.ends() == Ends::WithDegradedPhase
     }
 
     pub(in crate::scenario) fn has_duration(self) -> bool {
