@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use tonic::transport::Channel;
 
-use super::Member;
+use super::{EXTENSION_MAX, Member};
 use crate::proto::internal::leader_client::LeaderClient;
 use crate::proto::internal::{Answer, Proposal, Question, Verdict};
 use eraft_base::types::NodeId;
@@ -46,9 +46,15 @@ impl Member {
         let call = async {
             let channel = self.connect(leader, term).await.ok_or(Unanswered::NotSent)?;
             let mut client = LeaderClient::new(channel);
-            match tokio::time::timeout(2 * self.config.election_timeout, client.ask(question)).await {
-                Ok(Ok(answer)) => Ok(answer.into_inner()),
-                _ => {
+            let silence = self.silence(client.clone());
+            let answer = tokio::select! {
+                biased;
+                answer = client.ask(question) => answer.ok(),
+                () = silence => None,
+            };
+            match answer {
+                Some(answer) => Ok(answer.into_inner()),
+                None => {
                     // After a partition, a new connection works sooner than TCP's retransmissions do.
                     self.connection.0.lock().await.take_if(|(of, _)| *of == term);
                     Err(Unanswered::Unknown)
@@ -59,6 +65,21 @@ impl Member {
             biased;
             answer = call => answer,
             _ = self.local.leader_after(term) => Err(Unanswered::Unknown),
+        }
+    }
+
+    /// Resolves once the leader has stopped answering pings on the connection of `client`. A slow commit is no reason to ask again.
+    async fn silence(&self, mut client: LeaderClient<Channel>) {
+        let interval = self.config.election_timeout;
+        let until = tokio::time::Instant::now() + EXTENSION_MAX;
+        loop {
+            tokio::time::sleep(interval).await;
+            // A member rejects a question for another epoch without involving its replica.
+            let ping = Box::pin(client.ask(Question { epoch: u64::MAX, ..Question::default() }));
+            let is_alive = matches!(tokio::time::timeout(interval, ping).await, Ok(Ok(_)));
+            if !is_alive || tokio::time::Instant::now() >= until {
+                return;
+            }
         }
     }
 

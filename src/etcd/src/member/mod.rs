@@ -34,6 +34,9 @@ use eraft_proto::admin::Status;
 /// The number of large reads that run at the same time.
 const LARGE_READS_MAX: usize = 2;
 
+/// The longest extension of a timeout while the cluster is slow but has a leader.
+const EXTENSION_MAX: Duration = Duration::from_secs(60);
+
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -145,7 +148,7 @@ impl Member {
         self.handle.status().await.ok_or(Error::Stopped)
     }
 
-    /// Runs a client's request once the member is ready, with etcd's timeout.
+    /// Runs a client's request once the member is ready, with etcd's timeout. Slow commits extend that.
     pub fn in_time<T>(&self, request: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
         // Without the box, each future around this one would hold and move another copy of it.
         let request = Box::pin(request);
@@ -154,7 +157,33 @@ impl Member {
                 self.ready.wait().await;
                 request.await
             };
-            tokio::time::timeout(self.request_timeout(), request).await.unwrap_or(Err(Error::Timeout))
+            let expiry = async {
+                tokio::time::sleep(self.request_timeout()).await;
+                let _ = Box::pin(tokio::time::timeout(EXTENSION_MAX, self.slow_commits())).await;
+            };
+            tokio::select! {
+                biased;
+                result = request => result,
+                () = expiry => Err(Error::Timeout),
+            }
+        }
+    }
+
+    /// Resolves once slow commits cannot explain a late response: there is no leader, or the log is applied promptly.
+    async fn slow_commits(&self) {
+        let Config { heartbeat, election_timeout, .. } = self.config;
+        // One look may fall on the end of a slow commit.
+        let mut prompt_looks = 0;
+        while prompt_looks < 2 {
+            let Ok(Ok(status)) = tokio::time::timeout(election_timeout, self.status()).await else { return };
+            let next_look = tokio::time::Instant::now() + heartbeat;
+            tokio::select! {
+                biased;
+                () = self.local.leadership_when(|now| now.leader.is_none().then_some(())) => return,
+                () = self.applied(status.log_last) => {}
+            }
+            prompt_looks = if tokio::time::Instant::now() < next_look { prompt_looks + 1 } else { 0 };
+            tokio::time::sleep_until(next_look).await;
         }
     }
 

@@ -74,7 +74,7 @@ impl Member {
         }
     }
 
-    async fn applied(&self, index: u64) {
+    pub(super) async fn applied(&self, index: u64) {
         loop {
             let applied = self.handle.applied();
             if self.local.applied.load(Relaxed) >= index {

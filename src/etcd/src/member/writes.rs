@@ -75,6 +75,7 @@ impl Member {
             let (_waiting, mut reply) = self.register(command.sequence)?;
             let refusal = async {
                 let proposal = Proposal { command: mvcc::encode(&command), needs_space };
+                let mut patience = 2 * self.config.election_timeout;
                 loop {
                     let verdict = if leader == self.id {
                         Some(self.submit(proposal.clone()).await)
@@ -85,8 +86,11 @@ impl Member {
                     match verdict {
                         None | Some(Verdict::Accepted) if !is_repeatable => std::future::pending().await,
                         None => self.pause(term).await,
-                        // A snapshot may hide the command from this replica.
-                        Some(Verdict::Accepted) => tokio::time::sleep(2 * self.config.election_timeout).await,
+                        // A snapshot may hide the command from this replica, but its disk may also just be slow.
+                        Some(Verdict::Accepted) => {
+                            tokio::time::sleep(patience).await;
+                            patience = patience.saturating_mul(2);
+                        }
                         Some(refusal) => break refusal,
                     }
                 }
