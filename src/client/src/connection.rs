@@ -5,6 +5,9 @@
 //! with an unknown outcome. If a request timed out and nothing has been received since, the stream is presumed dead
 //! and the next request opens a new one.
 //!
+//! One connection attempt continues after its timeout, beside the later ones. So a slow link gets a stream, and a node that
+//! returns is reached as soon as without it.
+//!
 //! The task runs on the runtime that created the connection and stops with that runtime. The client then needs a new
 //! [`Connection`].
 
@@ -13,11 +16,12 @@ mod line;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +30,7 @@ use tonic::{Code, Status};
 use super::cluster::Cluster;
 use crate::Routed;
 use crate::context::Context;
+use crate::patience::{Path, ROUND_TRIP_FACTOR_MAX, SlowAnswer};
 use eraft_base::errors::for_display;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
@@ -45,6 +50,21 @@ use line::{Line, Order, Outlet, Transfer};
 const QUEUE_CAPACITY: usize = 256;
 /// The maximum number of frames queued for a gRPC stream.
 const FRAMES_PER_STREAM_MAX: usize = 64;
+
+/// The deadline that marks a request for the members as a ping.
+pub(super) const PING_DEADLINE_MS: u64 = 1;
+
+/// A node's role according to its answer to a ping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Leader,
+    Follower,
+    /// The node has rejected the ping, for example because of its rate limit.
+    Unknown,
+}
+
+/// The time at which a ping was sent, and its answer with the time of that.
+type Ping = (Moment, Option<(Role, Moment)>);
 
 /// The reason why a request has no reply.
 #[derive(Clone, Debug)]
@@ -80,7 +100,9 @@ pub(super) struct Connection {
     /// See [`Self::is_down`].
     is_down: Arc<AtomicBool>,
     surroundings: Surroundings,
-    mutants: Mutants,
+    /// Locked while a ping is in flight.
+    pub last_ping: tokio::sync::Mutex<Option<Ping>>,
+    slow_answer: Mutex<SlowAnswer>,
 }
 
 impl Connection {
@@ -101,13 +123,11 @@ impl Connection {
         let mutants = options.mutants;
         let (line, is_opening) = (Line::default(), Arc::new(AtomicBool::new(false)));
         let is_down = Arc::new(AtomicBool::new(false));
+        let cluster = context.cluster.clone();
         let task = Task {
-            route,
-            address,
-            hello,
-            cluster: context.cluster.clone(),
+            dialer: Arc::new(Dialer { route, address, hello, cluster, surroundings: surroundings.clone() }),
+            late: None,
             connect_timeout,
-            surroundings: surroundings.clone(),
             mutants,
             queue,
             line: line.clone(),
@@ -122,7 +142,17 @@ impl Connection {
         if can_begin {
             tokio::spawn(task.run());
         }
-        Self { node, address, requests, line, is_opening, is_down, surroundings, mutants }
+        Self {
+            node,
+            address,
+            requests,
+            line,
+            is_opening,
+            is_down,
+            surroundings,
+            last_ping: Default::default(),
+            slow_answer: Mutex::default(),
+        }
     }
 
     /// The ID by which the link hook identifies the node.
@@ -151,46 +181,34 @@ impl Connection {
         self.address
     }
 
-    /// Sends `request` and waits up to `left` for its reply.
-    pub(super) async fn call(&self, request: Routed, left: Duration) -> Result<pb::Reply, Lost> {
-        let (reply, left) = self.enqueue(request, left).await?;
-        let answered = mutate!(self.mutants, self.surroundings.clock.within(left, reply).await,
-            AsyncDeadlineWithoutTimer => Some(reply.await));
-        answered.map_or_else(|| Err(self.unanswered(left)), delivered)
-    }
-
-    /// Like [`Self::call`], but waits for the reply until `overdue` resolves, which may be later than `left`.
-    pub(super) async fn call_until(
-        &self,
-        request: Routed,
-        left: Duration,
-        overdue: impl Future<Output = ()>,
-    ) -> Result<pb::Reply, Lost> {
-        let clock = &self.surroundings.clock;
-        let started = clock.now();
-        let (reply, _) = self.enqueue(request, left).await?;
-        tokio::select! {
-            biased;
-            reply = reply => delivered(reply),
-            () = overdue => Err(self.unanswered(Duration::from_millis(clock.now().since(started).as_millis() as u64))),
-        }
-    }
-
     /// See [`Line::begin_transfer`].
-    pub(super) fn begin_transfer(&self, alive_since: Moment) -> Option<Transfer> {
-        self.line.begin_transfer(alive_since)
+    pub(super) fn begin_transfer(&self) -> Option<Transfer> {
+        self.line.begin_transfer()
     }
 
-    fn unanswered(&self, waited: Duration) -> Lost {
+    pub(super) fn path(&self) -> Path {
+        self.line.path().unwrap_or_default()
+    }
+
+    /// Whether a stream is open, and has been opened or has received something `since` that time.
+    pub(super) fn was_alive(&self, since: Moment) -> bool {
+        self.line.path().is_some_and(|path| path.heard >= since)
+    }
+
+    pub(super) fn slow_answer(&self) -> MutexGuard<'_, SlowAnswer> {
+        self.slow_answer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn unanswered(&self, waited: Duration) -> Lost {
         Lost::Sent(timed_out(self.address, format!("no answer within {waited:?}")))
     }
 
-    /// Passes `request` to the stream. Returns the channel of its reply, and what remains of `left`.
-    async fn enqueue(
+    /// Passes `request` to the stream. Returns the future of its reply, and what remains of `left`.
+    pub(super) async fn enqueue(
         &self,
         request: Routed,
         mut left: Duration,
-    ) -> Result<(oneshot::Receiver<Result<pb::Reply, Lost>>, Duration), Lost> {
+    ) -> Result<(impl Future<Output = Result<pb::Reply, Lost>> + Send + Unpin + use<>, Duration), Lost> {
         let (waiter, reply) = oneshot::channel();
         let clock = &self.surroundings.clock;
         let now = clock.now();
@@ -212,7 +230,7 @@ impl Connection {
                 left = until.since(clock.now());
             }
         }
-        Ok((reply, left))
+        Ok((reply.map(delivered), left))
     }
 }
 
@@ -246,15 +264,38 @@ struct Stream {
     replies: Frames,
     /// The reason for rejecting this client, if the node sent one.
     turned_away: Arc<OnceLock<String>>,
+    /// The time that it took to open the stream.
+    handshake: Duration,
 }
 
-struct Task {
+/// Opens streams to one node.
+struct Dialer {
     route: Route,
     address: SocketAddr,
     hello: pb::ClientHello,
     cluster: Arc<Cluster>,
-    connect_timeout: Duration,
     surroundings: Surroundings,
+}
+
+/// A connection attempt that continues after its timeout. It yields `None` if it fails.
+type LateAttempt = Option<BoxFuture<'static, Option<Stream>>>;
+
+/// Resolves if there is a `late` attempt and it succeeds. Cancel safe.
+async fn late_stream(late: &mut LateAttempt) -> Stream {
+    if let Some(attempt) = late {
+        let stream = attempt.await;
+        *late = None;
+        if let Some(stream) = stream {
+            return stream;
+        }
+    }
+    std::future::pending().await
+}
+
+struct Task {
+    dialer: Arc<Dialer>,
+    late: LateAttempt,
+    connect_timeout: Duration,
     mutants: Mutants,
     queue: mpsc::Receiver<Order>,
     line: Line,
@@ -262,39 +303,7 @@ struct Task {
     is_down: Arc<AtomicBool>,
 }
 
-impl Task {
-    async fn run(mut self) {
-        let mut next = None;
-        loop {
-            let first = match next.take() {
-                Some(first) => first,
-                None => match self.queue.recv().await {
-                    Some(Some(asked)) => asked,
-                    Some(None) => continue, // a flush for a stream that has since closed
-                    None => return,
-                },
-            };
-            self.is_opening.store(true, Ordering::Relaxed);
-            let timeout_at = self.surroundings.clock.now().after(self.connect_timeout);
-            let opened = self.open().await;
-            let is_down =
-                matches!(opened, Err(Lost::NotSent(_))) && self.surroundings.clock.now() < timeout_at;
-            self.is_down.store(is_down, Ordering::Relaxed);
-            self.is_opening.store(false, Ordering::Relaxed);
-            match opened {
-                Ok(stream) => next = self.converse(first, stream).await,
-                Err(lost) => {
-                    let _ = first.waiter.send(Err(lost.clone()));
-                    while let Ok(order) = self.queue.try_recv() {
-                        if let Some(asked) = order {
-                            let _ = asked.waiter.send(Err(lost.clone()));
-                        }
-                    }
-                }
-            }
-        }
-    }
-
+impl Dialer {
     async fn open(&self) -> Result<Stream, Lost> {
         #[cfg(not(madsim))]
         if self.surroundings.link.is_plain()
@@ -316,8 +325,7 @@ impl Task {
             })?;
             KvClient::new(channel).session(outbound).await.map_err(|status| refused(&status))
         };
-        let opened = self.surroundings.clock.timeout(self.connect_timeout, opening).await;
-        let replies = opened.ok_or_else(|| self.connect_timed_out())??.into_inner();
+        let replies = opening.boxed().await?.into_inner();
         let outlet = Outlet::Queue { frames, waiting: VecDeque::new() };
         Ok(self.stream(outlet, replies.map(|frame| frame.map(|frame| frame.payload))))
     }
@@ -325,10 +333,7 @@ impl Task {
     /// Opens a direct stream. Returns `None` if the caller should fall back to gRPC.
     #[cfg(not(madsim))]
     async fn open_directly(&self) -> Result<Option<Stream>, Lost> {
-        let Surroundings { clock, link, .. } = &self.surroundings;
-        let opened = clock.timeout(self.connect_timeout, direct::open(link, self.address)).await;
-        let opened = opened.ok_or_else(|| self.connect_timed_out())?;
-        match opened {
+        match direct::open(&self.surroundings.link, self.address).await {
             Ok(Opened::Unknown) => Ok(None),
             // Some gRPC proxies close a connection that does not start with the HTTP/2 preface.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(None),
@@ -348,10 +353,6 @@ impl Task {
         Splitter::default().split(&pb::ClientHello { cluster: self.cluster.id(), ..self.hello.clone() })
     }
 
-    fn connect_timed_out(&self) -> Lost {
-        Lost::NotSent(timed_out(self.address, "the connection attempt timed out".to_owned()))
-    }
-
     fn stream(
         &self,
         frames: Outlet,
@@ -369,12 +370,80 @@ impl Task {
             }
         });
         let replies = self.surroundings.link.inbound(self.route.back(), replies.boxed());
-        Stream { frames, replies, turned_away }
+        Stream { frames, replies, turned_away, handshake: Duration::ZERO }
+    }
+}
+
+impl Task {
+    async fn run(mut self) {
+        let mut next = None;
+        loop {
+            let first = match next.take() {
+                Some(first) => first,
+                None => tokio::select! {
+                    biased;
+                    order = self.queue.recv() => match order {
+                        Some(Some(asked)) => asked,
+                        Some(None) => continue, // a flush for a stream that has since closed
+                        None => return,
+                    },
+                    stream = late_stream(&mut self.late) => {
+                        self.is_down.store(false, Ordering::Relaxed);
+                        next = self.converse(None, stream).await;
+                        continue;
+                    }
+                },
+            };
+            self.is_opening.store(true, Ordering::Relaxed);
+            let timeout_at = self.dialer.surroundings.clock.now().after(self.connect_timeout);
+            let opened = self.open().await;
+            let is_down =
+                matches!(opened, Err(Lost::NotSent(_))) && self.dialer.surroundings.clock.now() < timeout_at;
+            self.is_down.store(is_down, Ordering::Relaxed);
+            self.is_opening.store(false, Ordering::Relaxed);
+            match opened {
+                Ok(stream) => next = self.converse(Some(first), stream).await,
+                Err(lost) => {
+                    let _ = first.waiter.send(Err(lost.clone()));
+                    while let Ok(order) = self.queue.try_recv() {
+                        if let Some(asked) = order {
+                            let _ = asked.waiter.send(Err(lost.clone()));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes a connection attempt, unless a late one succeeds first.
+    async fn open(&mut self) -> Result<Stream, Lost> {
+        let dialer = self.dialer.clone();
+        let clock = dialer.surroundings.clock.clone();
+        let began = clock.now();
+        let mut attempt = Box::pin(async move {
+            let stream = dialer.open().await?;
+            Ok(Stream { handshake: dialer.surroundings.clock.now().since(began), ..stream })
+        });
+        let opened = tokio::select! {
+            biased;
+            opened = &mut attempt => Some(opened),
+            stream = late_stream(&mut self.late) => Some(Ok(stream)),
+            () = clock.sleep(self.connect_timeout) => None,
+        };
+        if let Some(opened) = opened {
+            self.late = None;
+            return opened;
+        }
+        if mutate!(self.mutants, self.late.is_none(), ClientAttemptTimeoutFixed => false) {
+            let within = self.connect_timeout.saturating_mul(ROUND_TRIP_FACTOR_MAX);
+            self.late = Some(Box::pin(async move { clock.within(within, attempt).await?.ok() }));
+        }
+        Err(Lost::NotSent(timed_out(self.dialer.address, "the connection attempt timed out".to_owned())))
     }
 
     /// Converts the result of a send or flush into the reason for closing the stream, if it failed.
     async fn check(
-        &self,
+        &mut self,
         sent: Option<Result<(), ()>>,
         is_alone: bool,
         replies: &mut Frames,
@@ -386,12 +455,12 @@ impl Task {
             Some(Ok(())) => Ok(()),
             // The node closed the stream, and its reason, such as a cluster ID mismatch, should arrive next. With
             // several requests in flight, the next message could be a reply instead.
-            Some(Err(())) if is_alone => {
-                Err(match self.surroundings.clock.timeout(self.connect_timeout, replies.next()).await {
+            Some(Err(())) if is_alone => Err(
+                match self.dialer.surroundings.clock.timeout(self.connect_timeout, replies.next()).await {
                     Some(Some(Err(reason))) => reason,
                     _ => "the node closed the stream".to_owned(),
-                })
-            }
+                },
+            ),
             Some(Err(())) => Err("the node closed the stream".to_owned()),
             // The write is stalled. The callers time out at their own deadlines.
             None if self.line.has_transfer() => Ok(()),
@@ -403,13 +472,12 @@ impl Task {
     /// must be sent on a new stream, if there is one.
     async fn converse(
         &mut self,
-        first: Asked,
-        Stream { frames, mut replies, turned_away }: Stream,
+        mut next: Option<Asked>,
+        Stream { frames, mut replies, turned_away, handshake }: Stream,
     ) -> Option<Asked> {
-        let clock = self.surroundings.clock.clone();
-        let line = self.line.open(frames, clock.now(), self.mutants);
+        let clock = self.dialer.surroundings.clock.clone();
+        let line = self.line.open(frames, clock.now(), handshake, self.mutants);
         let mut joiner = Joiner::default();
-        let mut next = Some(first);
         let reason = loop {
             // Skip a request whose caller stopped waiting before it was sent.
             if let Some(asked) = next.take().filter(|asked| !asked.waiter.is_closed()) {
@@ -438,7 +506,7 @@ impl Task {
                     };
                     match reply.map(|reply| reply.map(pb::Reply::decode)) {
                         Ok(None) => {}
-                        Ok(Some(Ok(reply))) => match self.cluster.check(&reply) {
+                        Ok(Some(Ok(reply))) => match self.dialer.cluster.check(&reply) {
                             Ok(()) => line.answer(reply),
                             Err(reason) => break reason,
                         },

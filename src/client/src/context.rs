@@ -1,10 +1,13 @@
 //! The settings and the state that all requests of a client share.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::ClientOptions;
 use crate::cluster::Cluster;
+use crate::patience::EXTENSION_MAX;
+use eraft_base::mutants::mutate;
 use eraft_env::Surroundings;
 use eraft_env::random::{Draw, Site};
 use eraft_env::timers::{Clock, Moment};
@@ -24,6 +27,8 @@ pub(super) struct Context {
     pub forwards: bool,
     pub jitter: Mutex<Site>,
     ids: Mutex<Site>,
+    /// See [`Self::progress_until`], in microseconds.
+    progress_until: AtomicU64,
 }
 
 impl Context {
@@ -40,7 +45,16 @@ impl Context {
     ) -> Arc<Self> {
         let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
         let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
-        Arc::new(Self { options, surroundings, trace: OnceLock::new(), cluster, forwards, jitter, ids })
+        Arc::new(Self {
+            options,
+            surroundings,
+            trace: OnceLock::new(),
+            cluster,
+            forwards,
+            jitter,
+            ids,
+            progress_until: AtomicU64::new(0),
+        })
     }
 
     /// Returns a context of the same cluster with other `options`.
@@ -69,6 +83,51 @@ impl Context {
             self.jitter.lock().expect("nothing panics while it draws").next().below(pause.as_micros() as u64);
         self.clock().sleep(Duration::from_micros(micros).min(deadline.since(self.clock().now()))).await;
         self.clock().now() < deadline
+    }
+
+    pub(super) fn attempt_timeout(&self) -> Duration {
+        Duration::from_millis(self.options.attempt_ms)
+    }
+
+    /// Records that a slow node is working on a request of this client, and is awaited `until` that time.
+    pub(super) fn note_progress(&self, until: Moment) {
+        self.progress_until
+            .fetch_max(u64::try_from(until.0.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// The time until which some request of this client counts as slow but making progress.
+    pub(super) fn progress_until(&self) -> Moment {
+        Moment(Duration::from_micros(self.progress_until.load(Ordering::Relaxed)))
+    }
+
+    /// The time to which slow progress may extend `deadline`. A caller's deadline is final. The deadlines of nodes and gateways are
+    /// constants that only serve to detect an outage.
+    pub(super) fn extension_of(&self, deadline: Moment) -> Moment {
+        let is_of_server = self.forwards || self.options.node.is_some();
+        mutate!(self.options.mutants, (), ClientAttemptTimeoutFixed => return deadline);
+        if is_of_server { deadline.after(EXTENSION_MAX) } else { deadline }
+    }
+
+    /// Awaits `future`, which depends on other requests of this client, until `deadline` or its extension.
+    pub(super) async fn until<T>(&self, deadline: Moment, future: impl Future<Output = T>) -> Option<T> {
+        self.while_progressing(deadline, self.extension_of(deadline), future).await
+    }
+
+    /// Awaits `future` until `earliest`, and then while requests of this client make slow progress, but at most until `latest`.
+    pub(super) async fn while_progressing<T>(
+        &self,
+        earliest: Moment,
+        latest: Moment,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        let left = || self.progress_until().max(earliest).min(latest).since(self.clock().now());
+        let mut future = Box::pin(future);
+        loop {
+            let output = self.clock().within(left(), &mut future).await;
+            if output.is_some() || left().is_zero() {
+                return output;
+            }
+        }
     }
 
     /// The deadline of an operation that begins now.

@@ -82,7 +82,7 @@ impl Endpoints {
         Ok(ask_all(&self.dialable(), env, timeout, Expected::default()).await?.topology)
     }
 
-    /// Like [`Self::discover`], in rounds of at most `round`. Unless `cluster_id` is empty, skips the nodes of clusters with
+    /// Like [`Self::discover`], in rounds of `round`, or longer ones after timeouts. Unless `cluster_id` is empty, skips the nodes of clusters with
     /// another name or ID.
     pub async fn find(
         &self,
@@ -92,12 +92,15 @@ impl Endpoints {
         round: Duration,
     ) -> Result<Discovered, Error> {
         let (addresses, deadline) = (self.dialable(), env.clock.now().after(timeout));
+        let mut timeouts = 0;
         loop {
-            let within = deadline.since(env.clock.now()).min(round).max(PAUSE);
+            let began = env.clock.now();
+            let within = deadline.since(began).min(crate::patience::grown(round, timeouts)).max(PAUSE);
             match ask_all(&addresses, env, within, Expected { name: cluster_id, id: 0 }).await {
                 Err(error) if error.is_retryable() && env.clock.now().after(PAUSE) < deadline => {}
                 result => return result,
             }
+            timeouts += u32::from(env.clock.now().since(began) >= within);
             env.clock.sleep(PAUSE).await;
         }
     }

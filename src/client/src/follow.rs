@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use crate::cluster::Members;
 use crate::discover::{Discovered, Expected, ask_all};
 use crate::group::Group;
+use crate::patience::EXTENSION_MAX;
 use crate::session::{Request, Router as _};
 use crate::{Client, ClientOptions, Endpoints, Env, Epochs, Outcome, Role, Topology, named_members};
 use eraft_env::BoxFuture;
@@ -115,7 +116,8 @@ async fn follow(group: Group, seeds: Option<Endpoints>, controllers: impl Fn() -
             wait_ms: POLL.as_millis() as u64,
             epochs: Some(epochs.clone()),
         };
-        let request = Request::new(request::Operation::Members(poll));
+        let extends_to = Some(context.clock().now().after(EXTENSION_MAX));
+        let request = Request { extends_to, ..Request::new(request::Operation::Members(poll)) };
         if let Outcome::Ok(pb::Done { result: Some(done::Result::Members(members)), .. }) =
             group.send(&request, context.clock().now().after(POLL + SEARCH)).await
         {

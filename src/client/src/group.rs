@@ -9,8 +9,9 @@
 //! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
 
 mod attempts;
+mod callee;
 mod failover;
-mod slow_link;
+mod overdue;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -39,7 +40,16 @@ pub(super) use attempts::{Attempt, Attempts};
 impl Request<'_> {
     /// Creates a request without a session, for a read-only or idempotent operation.
     pub(super) fn new(operation: request::Operation) -> Self {
-        Self { operation, shard: None, session: None, parent: None, is_unanswered: None }
+        Self { operation, shard: None, session: None, parent: None, is_unanswered: None, extends_to: None }
+    }
+
+    /// Whether only a leader serves the request. False if that is not certain.
+    fn needs_leader(&self) -> bool {
+        use request::Operation::{CloseSession, Execute, Get, OpenSession, Step};
+        matches!(
+            self.operation,
+            OpenSession(_) | Execute(_) | CloseSession(_) | Step(_) | Get(pb::Get { stale: false, .. })
+        )
     }
 
     /// Whether any replica may answer the request.
@@ -243,6 +253,11 @@ impl Group {
             *connection = self.connect(connection.node(), connection.address());
         }
         Some(connection.clone())
+    }
+
+    /// The connections to all members but the one at `address`.
+    fn connections_besides(&self, address: SocketAddr) -> Vec<Arc<Connection>> {
+        self.lock().values().filter(|member| member.address() != address).cloned().collect()
     }
 
     /// The member to ask first.

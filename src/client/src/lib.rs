@@ -66,6 +66,7 @@ pub mod history;
 mod host;
 mod lost_configs;
 mod members;
+mod patience;
 mod routed;
 mod scan;
 mod session;
@@ -143,7 +144,8 @@ pub struct ClientOptions {
     pub node: Option<NodeId>,
     /// The overall timeout. An operation without a response by then ends as unknown or refused.
     pub deadline_ms: u64,
-    /// The timeout of one attempt on one node. It is extended, up to the deadline, while a slow link may be the cause.
+    /// The time without a sign of life after which the client leaves a node. It keeps waiting for a slow leader, up to the deadline,
+    /// and allows more time on a slow link.
     pub attempt_ms: u64,
     /// The backoff between attempts grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),

@@ -192,14 +192,13 @@ impl Session {
         router: &impl Router,
         deadline: Moment,
     ) -> Result<(SemaphorePermit<'_>, Number<'_>), Refused> {
-        let clock = self.context.clock();
         let too_many = || {
             let detail = "this client has too many operations in flight".to_owned();
             Refused { unavailable: true, detail }
         };
         let place = match self.places.try_acquire() {
             Ok(place) => place,
-            Err(_) => match clock.timeout(deadline.since(clock.now()), self.places.acquire()).await {
+            Err(_) => match self.context.until(deadline, self.places.acquire()).await {
                 Some(Ok(place)) => place,
                 Some(Err(_)) | None => return Err(too_many()),
             },
@@ -211,8 +210,7 @@ impl Session {
                 Taken::Number(number) => return Ok((place, number)),
                 Taken::NotOpen => self.open(router, deadline).await?,
                 Taken::WindowFull => {
-                    let left = deadline.since(clock.now());
-                    if clock.timeout(left, released).await.is_none() {
+                    if self.context.until(deadline, released).await.is_none() {
                         return Err(too_many());
                     }
                 }
@@ -249,10 +247,8 @@ impl Session {
         let _one = match self.opening.try_lock() {
             Ok(one) => one,
             Err(_) => {
-                let clock = self.context.clock();
-                let left = deadline.since(clock.now());
                 // The operation that opens the session may have a later deadline than this one.
-                clock.timeout(left, self.opening.lock()).await.ok_or_else(|| {
+                self.context.until(deadline, self.opening.lock()).await.ok_or_else(|| {
                     let detail =
                         "timed out waiting for another operation to open the client's session".to_owned();
                     Refused { unavailable: true, detail }
@@ -306,6 +302,8 @@ pub(super) struct Request<'a> {
     pub parent: Option<TraceParent>,
     /// Set when an attempt ends without a reply, so that a node may still receive that attempt.
     pub is_unanswered: Option<&'a AtomicBool>,
+    /// If set, the deadline only limits the search for a leader. One that is alive is awaited until this later time.
+    pub extends_to: Option<Moment>,
 }
 
 /// Finds the node that executes a request.

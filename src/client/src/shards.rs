@@ -190,12 +190,9 @@ impl Shards {
         if self.context.surroundings.buggify.forces(Point::StaleRoute) {
             return stale.clone();
         }
-        let clock = self.context.clock();
-        let within = Duration::from_millis(self.context.options.attempt_ms);
-        let within = within.min(deadline.since(clock.now()));
         let ctrlers = self.configs.ctrlers().one_group().0;
         let first = ctrlers.first();
-        match clock.timeout(within, self.configs.newer_than(stale)).await {
+        match self.ask_ctrlers(1, deadline, self.configs.newer_than(stale)).await {
             Some(Outcome::Ok(config)) => return config,
             // This timeout cancels the attempt before the attempt's own timeout can select another controller. The client
             // would otherwise keep asking a silent one.
@@ -218,6 +215,18 @@ impl Shards {
         }
     }
 
+    /// Awaits a `query` of the controllers for the time of so many `attempts`, or for longer if they are only slow.
+    async fn ask_ctrlers<T>(
+        &self,
+        attempts: u32,
+        deadline: Moment,
+        query: impl Future<Output = T>,
+    ) -> Option<T> {
+        let earliest =
+            self.context.clock().now().after(self.context.attempt_timeout().saturating_mul(attempts));
+        self.configs.ctrlers().context.while_progressing(earliest, deadline, query).await
+    }
+
     /// Returns the config that `group` has adopted if it is newer than `stale`, and `stale` otherwise.
     async fn newer_at(&self, group: &Group, stale: &Arc<Config>, deadline: Moment) -> Arc<Config> {
         match self.adopted_by(group, deadline).await {
@@ -238,10 +247,10 @@ impl Shards {
             .zip(shard_nodes)
             .map(|(place, address)| (surroundings.link.node_at(*address, place), *address))
             .collect();
-        let clock = self.context.clock();
-        let within =
-            Duration::from_millis(options.attempt_ms.saturating_mul(2)).min(deadline.since(clock.now()) / 2);
-        if nodes.is_empty() || matches!(clock.timeout(within, self.configs.get()).await, Some(Outcome::Ok(_)))
+        let now = self.context.clock().now();
+        let halfway = now.after(deadline.since(now) / 2);
+        if nodes.is_empty()
+            || matches!(self.ask_ctrlers(2, halfway, self.configs.get()).await, Some(Outcome::Ok(_)))
         {
             return None;
         }
@@ -257,7 +266,8 @@ impl Shards {
             return None;
         }
         let query = Query { which: Some(query::Which::Latest(true)), ..Query::default() };
-        let request = Request::new(pb::request::Operation::Query(query));
+        let request =
+            Request { extends_to: Some(deadline), ..Request::new(pb::request::Operation::Query(query)) };
         let deadline = deadline.min(self.context.deadline_within(self.context.options.attempt_ms));
         let adopted = Box::pin(group.send(&request, deadline)).await.and_then(found).into_result().ok()?;
         adopted.config.filter(|config| !config.groups.is_empty())
@@ -296,12 +306,8 @@ impl Shards {
         let Placement { epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
         let since = source.map(|source| source.epoch).unwrap_or_default();
         if self.lock().earlier.get(&shard).is_none_or(|earlier| earlier.num != since) {
-            let clock = self.context.clock();
-            let within =
-                Duration::from_millis(self.context.options.attempt_ms).min(deadline.since(clock.now()));
-            if let Some(Outcome::Ok(found)) =
-                clock.timeout(within, self.configs.ctrlers().query(Which::Num(since))).await
-            {
+            let query = self.configs.ctrlers().query(Which::Num(since));
+            if let Some(Outcome::Ok(found)) = self.ask_ctrlers(1, deadline, query).await {
                 self.lock().earlier.extend(found.config.map(|earlier| (shard, Arc::new(earlier))));
             }
         }

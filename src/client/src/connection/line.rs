@@ -15,7 +15,8 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Asked, Lost};
+use super::{Asked, Lost, PING_DEADLINE_MS};
+use crate::patience::Path;
 use eraft_base::mutants::{Mutants, mutate};
 #[cfg(not(madsim))]
 use eraft_env::direct::Writer;
@@ -27,6 +28,9 @@ use eraft_proto::kv as pb;
 /// since a timed-out request was sent. Until then the node is more likely to be busy, and a new stream would add to
 /// its load.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A node reads no further request from a stream while this many are in flight.
+const IN_FLIGHT_MAX: usize = 256;
 
 /// With up to this many requests in flight, every new request checks for a dead stream. With more, the check runs once
 /// per `LOOK_EVERY`.
@@ -103,17 +107,21 @@ struct Waiting {
     waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
     until: Moment,
     sent: Moment,
+    is_ping: bool,
 }
 
 /// Whether the stream appears to be dead. Also removes abandoned requests, except those sent after the last received
-/// frame, which are the evidence of silence.
-fn seems_dead(waiting: &mut VecDeque<Waiting>, heard: Moment, now: Moment) -> bool {
-    waiting.retain(|waiting| !waiting.waiter.is_closed() || waiting.sent >= heard);
-    let is_in_time = |waiting: &Waiting| waiting.until > now;
-    let patience = if waiting.iter().any(is_in_time) { SILENCE_MAX } else { Duration::ZERO };
+/// frame, which are the evidence of silence. Pings are no evidence, because they end with the attempt that has sent them.
+fn seems_dead(waiting: &mut VecDeque<Waiting>, heard: Moment, round_trip: Duration, now: Moment) -> bool {
+    // The late answer to a ping still measures the round trip.
+    waiting.retain(|waiting| !waiting.waiter.is_closed() || waiting.sent >= heard || waiting.is_ping);
+    let is_in_time = |waiting: &Waiting| waiting.until > now || !waiting.waiter.is_closed();
+    let requests = || waiting.iter().filter(|waiting| !waiting.is_ping);
+    let for_others = if requests().any(is_in_time) { SILENCE_MAX } else { Duration::ZERO };
+    let patience = for_others.max(round_trip.saturating_mul(2).min(SILENCE_MAX));
     let is_silent =
         |lost: &Waiting| !is_in_time(lost) && lost.sent >= heard && now.since(lost.sent) >= patience;
-    waiting.iter().any(is_silent)
+    requests().any(is_silent)
 }
 
 /// Keeps a silent stream open while a slow transfer may be the reason for the silence.
@@ -135,6 +143,8 @@ struct Open {
     /// a reply's request ends near the front.
     waiting: VecDeque<Waiting>,
     heard: Moment,
+    /// See [`Path::round_trip`].
+    round_trip: Duration,
     looked: Moment,
     /// Each slow attempt holds a clone.
     transfer: Transfer,
@@ -146,7 +156,10 @@ impl Open {
         self.last_id = mutate!(self.mutants, self.last_id + 1,
             AsyncCancelledAnswersAnother => mutated::lowest_free_id(self));
         routed.traced.request.id = self.last_id;
-        self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now });
+        let pb::Request { deadline_ms, operation, .. } = &routed.traced.request;
+        let is_ping =
+            *deadline_ms == PING_DEADLINE_MS && matches!(operation, Some(pb::request::Operation::Members(_)));
+        self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now, is_ping });
         self.splitter.split(&routed).into_iter().try_for_each(|frame| self.frames.push(frame))
     }
 }
@@ -165,13 +178,14 @@ impl Line {
     }
 
     /// Installs a new stream. Dropping the returned handle closes it.
-    pub fn open(&self, frames: Outlet, now: Moment, mutants: Mutants) -> Opened {
+    pub fn open(&self, frames: Outlet, now: Moment, handshake: Duration, mutants: Mutants) -> Opened {
         *self.lock() = Some(Open {
             frames,
             splitter: Splitter::default(),
             last_id: 0,
             waiting: VecDeque::new(),
             heard: now,
+            round_trip: handshake,
             looked: now,
             transfer: Transfer::default(),
             mutants,
@@ -179,9 +193,18 @@ impl Line {
         Opened(self.clone())
     }
 
-    /// Returns `None` unless the stream has opened or received something since `alive_since`.
-    pub fn begin_transfer(&self, alive_since: Moment) -> Option<Transfer> {
-        self.lock().as_ref().filter(|open| open.heard >= alive_since).map(|open| open.transfer.clone())
+    /// Returns `None` if no stream is open.
+    pub fn begin_transfer(&self) -> Option<Transfer> {
+        self.lock().as_ref().map(|open| open.transfer.clone())
+    }
+
+    /// Returns `None` if no stream is open.
+    pub fn path(&self) -> Option<Path> {
+        self.lock().as_ref().map(|open| Path {
+            heard: open.heard,
+            round_trip: open.round_trip,
+            is_full: open.waiting.len() > IN_FLIGHT_MAX,
+        })
     }
 
     pub fn has_transfer(&self) -> bool {
@@ -224,7 +247,8 @@ impl Opened {
                 return false;
             }
             open.looked = now;
-            let is_dead = seems_dead(&mut open.waiting, open.heard, now) && !open.transfer.is_shared();
+            let is_dead =
+                seems_dead(&mut open.waiting, open.heard, open.round_trip, now) && !open.transfer.is_shared();
             mutate!(open.mutants, is_dead, AsyncSilentConnectionKept => false)
         })
     }
@@ -243,7 +267,16 @@ impl Opened {
     pub fn answer(&self, reply: pb::Reply) {
         let waiting = self.with(|open| {
             let place = open.waiting.iter().position(|waiting| waiting.id == reply.id)?;
-            open.waiting.remove(place)
+            let waiting = open.waiting.remove(place)?;
+            // Any other request may have waited for a commit, so it gives only an upper bound.
+            let took = open.heard.since(waiting.sent);
+            if waiting.is_ping || took < open.round_trip {
+                open.round_trip = took;
+            }
+            if waiting.is_ping {
+                open.waiting.retain(|other| !other.is_ping || other.id > waiting.id);
+            }
+            Some(waiting)
         });
         if let Some(Waiting { waiter, .. }) = waiting {
             let _ = waiter.send(Ok(reply));

@@ -25,6 +25,14 @@ fn connection(address: SocketAddr) -> Connection {
     Connection::new(NodeId(1), address, &super::Context::new(options, surroundings()))
 }
 
+impl Connection {
+    /// Sends `request` and waits up to `left` for its reply.
+    async fn call(&self, request: Routed, left: Duration) -> Result<pb::Reply, Lost> {
+        let (reply, left) = self.enqueue(request, left).await?;
+        self.surroundings.clock.within(left, reply).await.unwrap_or_else(|| Err(self.unanswered(left)))
+    }
+}
+
 fn request(bytes: usize) -> Routed {
     let get = pb::Get { key: vec![0_u8; bytes].into(), stale: false };
     let request = pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() };
@@ -159,7 +167,12 @@ async fn a_request_leaves_at_once_if_no_other_is_under_way() {
     };
     assert!(matches!(line.send_alone(asked().0, now), Some(Some(_))), "no stream is open");
     let (frames, mut sent) = mpsc::channel(FRAMES_PER_STREAM_MAX);
-    let open = line.open(Outlet::Queue { frames, waiting: VecDeque::new() }, now, Mutants::default());
+    let open = line.open(
+        Outlet::Queue { frames, waiting: VecDeque::new() },
+        now,
+        Duration::ZERO,
+        Mutants::default(),
+    );
     let (first, mut reply) = asked();
     assert!(line.send_alone(first, now).is_none() && sent.try_recv().is_ok());
     assert!(matches!(line.send_alone(asked().0, now), Some(Some(_))), "the first one is under way");

@@ -5,14 +5,17 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
 use super::super::{ErrorCode, Outcome, Refused, Routed};
+use super::callee::Callee;
 use super::failover::{Failover, Retry};
-use super::slow_link::{LARGE_BYTES, SlowAttempt, Timeouts};
+use super::overdue::{Ended, LARGE_BYTES, Overdue};
 use super::{Group, Referral, wait_of};
 use crate::context::Context;
+use crate::patience::{Start, grown};
 use crate::session::Request;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, NodeId};
@@ -49,11 +52,22 @@ pub enum Attempt {
     OtherShard,
 }
 
+/// The attempts of one request that have timed out at one node.
+#[derive(Clone, Copy, Default)]
+struct Timeouts {
+    count: u32,
+    last: Moment,
+}
+
 /// The retry state of one request, whose attempts may go to several groups.
 pub struct Attempts<'a> {
     context: &'a Context,
     request: &'a Request<'a>,
     deadline: Moment,
+    /// The time to which a slow leader may extend `deadline`.
+    extends_to: Moment,
+    /// The attempts that a node has refused because it could not start them in time.
+    too_short: u32,
     backoff_ms: u64,
     failover: Failover,
     maybe_taken: bool,
@@ -77,10 +91,14 @@ impl<'a> Attempts<'a> {
     pub fn new(context: &'a Context, request: &'a Request<'a>, deadline: Moment) -> Self {
         let backoff_ms = context.options.backoff_ms.0;
         let barred_at = BTreeSet::new();
+        let extends_to = request.extends_to.unwrap_or_else(|| context.extension_of(deadline)).max(deadline);
         Self {
             context,
             request,
-            deadline,
+            // An earlier step of the operation may have used up the time.
+            deadline: context.progress_until().clamp(deadline, extends_to),
+            extends_to,
+            too_short: 0,
             backoff_ms,
             failover: Failover::default(),
             maybe_taken: false,
@@ -107,7 +125,7 @@ impl<'a> Attempts<'a> {
         let mut pause = Duration::ZERO;
         let called = loop {
             let route = group.route();
-            match self.call(&connection, route, !pause.is_zero()).await {
+            match self.call(group, &connection, route, !pause.is_zero()).await {
                 Ok(_)
                     if route.receiver.zip(group.id).is_some_and(|(asked, id)| {
                         self.context.cluster.epochs.of(id).check(asked).is_err()
@@ -156,10 +174,7 @@ impl<'a> Attempts<'a> {
                 if connection.is_opening() && node <= group.last_listed {
                     group.forget(node);
                 }
-                self.maybe_taken |= self.request.session.is_some();
-                if let Some(is_unanswered) = self.request.is_unanswered {
-                    is_unanswered.store(true, Ordering::Relaxed);
-                }
+                self.note_unanswered();
                 // The deadline ended this attempt early. The error of an earlier attempt tells more than that.
                 if !self.has_time() && self.last.is_some() {
                     return Attempt::Again(None);
@@ -193,24 +208,99 @@ impl<'a> Attempts<'a> {
             && (!self.has_met_other_cluster || group.latest_others().addresses.iter().all(is_barred))
     }
 
+    /// Records that a node may have received the request, or may still receive it, without the client seeing the reply.
+    fn note_unanswered(&mut self) {
+        self.maybe_taken |= self.request.session.is_some();
+        if let Some(is_unanswered) = self.request.is_unanswered {
+            is_unanswered.store(true, Ordering::Relaxed);
+        }
+    }
+
     async fn call(
-        &self,
+        &mut self,
+        group: &Group,
         connection: &Connection,
         route: pb::Route,
         was_locked: bool,
     ) -> Result<pb::Reply, Lost> {
+        let context = self.context;
+        let clock = context.clock();
+        let started = clock.now();
+        let (operation, wait) = self.operation(!self.timeouts.is_empty());
+        let timeout = context.attempt_timeout();
+        let mut left = self.deadline.since(started).min(grown(timeout, self.too_short).saturating_add(wait));
+        let is_hasty = context.surroundings.buggify.forces(Point::HastyClient);
+        if is_hasty {
+            left /= HASTE;
+        }
+        let request = self.routed(operation, left, route, was_locked);
+        let bytes = request.encoded_len();
+        if bytes > REQUEST_BYTES_MAX {
+            let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
+            return Err(Lost::TurnedAway(detail));
+        }
+        let mut start = Start {
+            at: started,
+            timeout,
+            expiry: started.after(left),
+            deadline: self.deadline,
+            is_large: bytes >= LARGE_BYTES,
+            ..Start::default()
+        };
+        let may_extend = mutate!(context.options.mutants, !is_hasty && start.expiry < self.extends_to, AsyncSlowTransferCut => false);
+        let callee = Callee { context, connection };
+        let (mut reply, unspent) = callee.send(request, left).await?;
+        let margin = if may_extend { start.expiry.since(start.first_ping()) } else { Duration::ZERO };
+        let answered = mutate!(context.options.mutants, clock.within(unspent.saturating_sub(margin), &mut reply).await,
+            AsyncDeadlineWithoutTimer => Some((&mut reply).await));
+        match answered {
+            Some(answered) => return answered,
+            None if !may_extend => return Err(connection.unanswered(unspent)),
+            None => {}
+        }
+
+        let timeouts = self.timeouts.get(&connection.address()).copied();
+        let alive_since =
+            timeouts.map_or(Moment(started.0.saturating_sub(timeout)), |timeouts| timeouts.last);
+        start.timeouts = timeouts.unwrap_or_default().count;
+        start.was_alive = connection.was_alive(alive_since);
+        start.slow_answer = *connection.slow_answer();
+        let Ended { reply, has_stray_copy, extended_to } = {
+            let others = group.connections_besides(connection.address());
+            let copy = || self.routed(self.operation(true).0, left, route, was_locked);
+            let needs_leader = self.request.needs_leader();
+            let overdue = Overdue {
+                callee,
+                others: &others,
+                start,
+                needs_leader,
+                deadline: self.extends_to,
+                copy: &copy,
+            };
+            // Boxed, so that this rare step does not enlarge the future of every request.
+            overdue.wait(Box::pin(reply)).boxed().await
+        };
+        if has_stray_copy {
+            self.note_unanswered();
+        }
+        self.deadline = self.deadline.max(extended_to);
+        reply
+    }
+
+    /// Returns the operation to send, and the time for which the node may deliberately delay its reply.
+    fn operation(&self, follows_timeout: bool) -> (Operation, Duration) {
         let mut operation = self.request.operation.clone();
         // A poll can be repeated without its wait, but a lock would then be refused.
-        let skips_wait = !self.timeouts.is_empty() && !matches!(operation, Operation::Step(_));
+        let skips_wait = follows_timeout && !matches!(operation, Operation::Step(_));
         if skips_wait && let Some(wait_ms) = wait_of(&mut operation) {
             *wait_ms = 0;
         }
         let wait = Duration::from_millis(wait_of(&mut operation).map_or(0, |wait_ms| *wait_ms));
-        let left = self.deadline.since(self.context.clock().now());
-        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + wait);
-        if self.context.surroundings.buggify.forces(Point::HastyClient) {
-            left /= HASTE;
-        }
+        (operation, wait)
+    }
+
+    /// Returns the request for `operation`, which the node has to start within `left`.
+    fn routed(&self, operation: Operation, left: Duration, route: pb::Route, was_locked: bool) -> Routed {
         let deadline_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
         let operation = match operation {
             // A stale read need not wait for a lock, but only a lookup can skip it.
@@ -231,42 +321,10 @@ impl<'a> Attempts<'a> {
             .parent
             .map(TraceContext::from)
             .or_else(|| self.context.trace.get().map(|trace| (*trace).into()));
-        let request = Routed {
+        Routed {
             traced: Traced { request, trace },
             route: Some(route).filter(|route| *route != pb::Route::default()),
-        };
-        let bytes = request.encoded_len();
-        if bytes > REQUEST_BYTES_MAX {
-            let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
-            return Err(Lost::TurnedAway(detail));
         }
-        let Some(host) = self.context.host().filter(|host| host.address() == connection.address()) else {
-            let is_large = bytes >= LARGE_BYTES;
-            let timeouts = self.timeouts.get(&connection.address()).copied();
-            if matches!(self.request.operation, Operation::Pull(_)) {
-                return Box::pin(super::slow_link::pull(self.context, connection, request, left)).await;
-            }
-            let may_be_slow = is_large || timeouts.is_some();
-            if mutate!(self.context.options.mutants, may_be_slow, AsyncSlowTransferCut => false) {
-                let attempt = SlowAttempt {
-                    context: self.context,
-                    connection,
-                    is_large,
-                    timeouts,
-                    limit: left,
-                    deadline: self.deadline,
-                };
-                return Box::pin(attempt.call(request)).await;
-            }
-            return connection.call(request, left).await;
-        };
-        let reply =
-            host.call_routed(request).ok_or_else(|| Lost::NotSent("this node has stopped".to_owned()))?;
-        self.context
-            .clock()
-            .within(left, reply)
-            .await
-            .ok_or_else(|| Lost::Sent(format!("no answer within {left:?}")))
     }
 
     /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.
@@ -294,6 +352,7 @@ impl<'a> Attempts<'a> {
             }
         };
         group.learn(&refused);
+        self.too_short += u32::from(refused.reason() == RefusedReason::RefusedDeadline);
         // An upgraded follower would redirect the request forever if its leader is too old to execute it.
         if let Some(old) =
             self.too_old_at.first().filter(|_| refused.reason() == RefusedReason::RefusedNotLeader)

@@ -75,7 +75,8 @@ impl Builder {
         Self { timeout, ..self }
     }
 
-    /// Sets how long the client waits for one node before it retries at another. The default is 1 second.
+    /// Sets how long a node may be silent before the client retries at another. The default is 1 second. A slow leader that answers
+    /// pings is awaited until the operation's timeout.
     pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
         Self { attempt_timeout, ..self }
     }

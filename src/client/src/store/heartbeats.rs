@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::commit::locked;
-use super::{Error, Store};
+use super::{Error, Store, steps};
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
@@ -16,10 +16,13 @@ use eraft_proto::txn::{StepResult, TransactionId, step::Kind};
 /// The time between two rounds of heartbeats. Most transactions end before the first one.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The least time that a shard has to answer a heartbeat.
+/// The time between two rounds while an earlier one is unanswered. Leaders abort a transaction after two seconds without any.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The least time in which a shard has to answer a heartbeat, or to show that it has a leader.
 const TIMEOUT_MS_MIN: u64 = 1_000;
 
-/// The time without a vote after which an attempt no longer counts as making progress.
+/// The time without a vote or a slow commit after which an attempt no longer counts as making progress.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The shards that have answered since an attempt last failed to reach any shard. A transaction locks nothing before it has
@@ -42,9 +45,11 @@ impl Store {
         deadline: Moment,
     ) -> Result<Vec<StepResult>, Error> {
         let timeout = Duration::from_millis(self.0.client.context.options.attempt_ms.max(TIMEOUT_MS_MIN));
+        let client = &*self.0.client;
+        let extends_to = Some(client.context.extension_of(deadline));
         let deadline = deadline.min(self.clock().now().after(timeout));
         let send = |shard: Option<ShardId>| async move {
-            match self.step(shard, Kind::Heartbeat(id), deadline).await {
+            match steps::send_patiently(client, shard, Kind::Heartbeat(id), deadline, extends_to).await {
                 Err(error) if mutate!(self.mutants(), error.is_retryable(), TxnWaitsForDeadGroup => false) => {
                     Err(error)
                 }
@@ -56,6 +61,18 @@ impl Store {
             }
         };
         try_join_all(shards.iter().copied().map(send)).await
+    }
+
+    /// Keeps sending heartbeats, and ignores their answers. Never completes.
+    async fn remind<T>(&self, id: TransactionId, shards: &[Option<ShardId>], deadline: Moment) -> T {
+        let clock = self.clock();
+        clock.sleep(REMINDER_INTERVAL).await;
+        loop {
+            let next = clock.now().after(REMINDER_INTERVAL);
+            let round = join_all(shards.iter().map(|shard| self.step(*shard, Kind::Heartbeat(id), deadline)));
+            clock.timeout(REMINDER_INTERVAL, round).await;
+            clock.sleep_until(next).await;
+        }
     }
 
     /// Sends heartbeats while an attempt collects its votes. Completes if the attempt has to release its locks. `votes` returns
@@ -76,7 +93,12 @@ impl Store {
                 Some(votes) if votes > progress.0 => progress = (votes, clock.now()),
                 Some(_) => {}
             }
-            let answers = match self.heartbeat(id, shards, deadline).await {
+            let answers = tokio::select! {
+                biased;
+                answers = self.heartbeat(id, shards, deadline) => answers,
+                never = self.remind(id, shards, deadline) => never,
+            };
+            let answers = match answers {
                 Ok(answers) => answers,
                 Err(error) => {
                     self.0.reachable.lock().clear();
@@ -85,7 +107,8 @@ impl Store {
             };
             let (is_waiting, is_blocking) =
                 (answers.iter().any(|it| it.is_waiting), answers.iter().any(|it| it.is_blocking));
-            let is_stalled = mutate!(self.mutants(), clock.now().since(progress.1) >= STALL_MAX, TxnWaitsForDeadGroup => false);
+            let last_progress = progress.1.max(self.0.client.context.progress_until());
+            let is_stalled = mutate!(self.mutants(), clock.now().since(last_progress) >= STALL_MAX, TxnWaitsForDeadGroup => false);
             if (is_waiting && is_blocking) || (is_stalled && (is_waiting || is_blocking)) {
                 return locked();
             }

@@ -51,8 +51,19 @@ pub(super) async fn send(
     kind: Kind,
     deadline: Moment,
 ) -> Result<StepResult, Error> {
+    send_patiently(client, shard, kind, deadline, None).await
+}
+
+/// Like [`send`], with a later time until which a slow leader is awaited.
+pub(super) async fn send_patiently(
+    client: &Client,
+    shard: Option<ShardId>,
+    kind: Kind,
+    deadline: Moment,
+    extends_to: Option<Moment>,
+) -> Result<StepResult, Error> {
     let operation = request::Operation::Step(Box::new(Step { kind: Some(kind), ..Step::default() }));
-    result_of(client.send(&Request { shard, ..Request::new(operation) }, deadline).await)
+    result_of(client.send(&Request { shard, extends_to, ..Request::new(operation) }, deadline).await)
 }
 
 fn result_of(outcome: Outcome<kv::Done>) -> Result<StepResult, Error> {

@@ -49,7 +49,7 @@ impl Source {
     ) -> Result<Self, Error> {
         let until = around.clock.now().after(patience);
         let sending_ms = request.encoded_len() * 1_000 / REQUEST_BYTES_PER_S_MIN;
-        let answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
+        let mut answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
         let mut nodes: VecDeque<SocketAddr> = nodes.into_iter().collect();
         let (mut unanswered, mut foreign) = (0, Vec::new());
         let mut last = "no node address is known".to_owned();
@@ -98,7 +98,12 @@ impl Source {
                         return Err(Error::new(ErrorKind::Refused, format!("backup: refused by {last}")));
                     }
                 }
-                None => last = format!("{} did not respond", written(node)),
+                None => {
+                    last = format!("{} did not respond", written(node));
+                    // The leader first waits for its commits, which may be slow.
+                    answer_max =
+                        answer_max.saturating_mul(2).min(until.since(around.clock.now()).max(answer_max));
+                }
             }
             unanswered += 1;
             if around.clock.now() >= until {

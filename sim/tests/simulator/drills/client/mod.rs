@@ -15,6 +15,7 @@ mod scans;
 mod servers;
 mod sessions;
 mod shards;
+mod slowness;
 mod watches;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -63,6 +64,11 @@ drills! {
     client_backs_off: routing::backs_off,
     client_finds_replaced_members: routing::finds_replaced_members,
     client_leaves_failed_leader: routing::leaves_failed_leader,
+    client_waits_for_slow_commits: slowness::waits_for_slow_commits,
+    client_waits_for_slow_links: slowness::waits_for_slow_links,
+    client_extends_timeouts_of_servers: slowness::extends_timeouts_of_servers,
+    client_fails_over_after_slow_commits: slowness::fails_over_after_slow_commits,
+    client_repeats_at_a_live_leader: slowness::repeats_at_a_live_leader,
     client_reports_refusals: outcomes::reports_refusals,
     client_reports_timeouts: outcomes::reports_timeouts,
     client_stops_when_rejected_everywhere: outcomes::stops_when_rejected_everywhere,
@@ -104,6 +110,14 @@ drills! {
 fn client_drill_catches_a_client_that_keeps_its_list() {
     let mutants = Mutants::with(MutantId::MembersClientKeepsList);
     assert!(super::harness::run(0, mutants, &|lab| start(lab, routing::finds_replaced_members)).is_err());
+}
+
+#[test]
+fn client_drills_catch_too_little_and_too_much_patience() {
+    for mutant in [MutantId::ClientAttemptTimeoutFixed, MutantId::ClientStuckLeaderAwaited] {
+        let drill = |lab| start(lab, slowness::fails_over_after_slow_commits);
+        assert!(super::harness::run(0, Mutants::with(mutant), &drill).is_err(), "{mutant:?}");
+    }
 }
 
 /// The reason why a call has no result.

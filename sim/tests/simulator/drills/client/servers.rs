@@ -28,7 +28,7 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::replies::{Act, not_leader, serve};
+use super::replies::{Act, done, not_leader, serve};
 use super::{ATTEMPT_MS, BACKOFF_MS, DEADLINE_MS, Drill, IP, Pending};
 use crate::drills::{Checked, lock, ms};
 
@@ -45,6 +45,14 @@ pub(super) enum Accept {
 }
 
 pub(super) const DOWN: Accept = Accept::Reject(Code::Unavailable, "connection refused");
+
+/// A server's reaction to pings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pings {
+    Leader,
+    Follower,
+    Silent,
+}
 
 /// A request that a server has received.
 #[derive(Clone, Debug)]
@@ -118,6 +126,9 @@ struct Sending {
 struct State {
     script: Box<dyn FnMut(&Seen) -> Act + Send>,
     accepts: BTreeMap<usize, Accept>,
+    pings: BTreeMap<usize, Pings>,
+    /// The time by which the network delays handshakes and replies.
+    round_trip_ms: Option<u64>,
     streams: Vec<Stream>,
     log: Log,
     sending: Sending,
@@ -155,7 +166,12 @@ impl State {
         let Traced { request, trace } = Traced::decode(message).unwrap_or_default();
         // A node answers a ping without its replica, so it does so even while it holds other requests.
         if request.operation == Some(pb::request::Operation::Members(pb::Members::default())) {
-            return self.act(stream, request.id, not_leader());
+            let act = match self.pings.get(server) {
+                Some(Pings::Leader) => done(pb::done::Result::Members(pb::MembersResult::default())),
+                Some(Pings::Follower) | None => not_leader(),
+                Some(Pings::Silent) => Act::Hold,
+            };
+            return self.act(stream, request.id, act);
         }
         let seen = Seen { server: *server, stream, at: Instant::now(), request, trace };
         if self.log.visits.len() < REQUESTS_MAX {
@@ -214,7 +230,13 @@ struct Wire(Arc<Mutex<State>>);
 
 impl Hook for Wire {
     fn connect(&self, _: Route) -> BoxFuture<Result<(), String>> {
-        Box::pin(std::future::ready(Ok(())))
+        let round_trip_ms = lock(&self.0).round_trip_ms;
+        Box::pin(async move {
+            if let Some(round_trip_ms) = round_trip_ms {
+                sleep(ms(round_trip_ms)).await;
+            }
+            Ok(())
+        })
     }
 
     fn outbound(&self, _: Route, frames: Frames) -> Frames {
@@ -235,7 +257,18 @@ impl Hook for Wire {
     }
 
     fn inbound(&self, _: Route, frames: Frames) -> Frames {
-        frames
+        let state = self.0.clone();
+        if lock(&state).round_trip_ms.is_none() {
+            return frames;
+        }
+        let delay = move |frame| {
+            let round_trip_ms = lock(&state).round_trip_ms.unwrap_or_default();
+            async move {
+                sleep(ms(round_trip_ms)).await;
+                frame
+            }
+        };
+        frames.map(delay).buffered(REQUESTS_MAX).boxed()
     }
 
     fn gate(&self, _: NodeId) -> BoxFuture<()> {
@@ -259,8 +292,16 @@ pub(super) struct Servers {
 impl Drill {
     /// Starts `count` servers, all of which act as healthy leaders.
     pub(super) async fn servers(&self, count: usize) -> Servers {
-        let (accepts, streams, log, sending) = Default::default();
-        let state = Arc::new(Mutex::new(State { script: Box::new(serve), accepts, streams, log, sending }));
+        let (accepts, pings, round_trip_ms, streams, log, sending) = Default::default();
+        let state = Arc::new(Mutex::new(State {
+            script: Box::new(serve),
+            accepts,
+            pings,
+            round_trip_ms,
+            streams,
+            log,
+            sending,
+        }));
         let first_port = self.next_port.fetch_add(count as u16, Ordering::Relaxed);
         let start = |number: usize| {
             let server = KvServer::new(Server { number, state: state.clone() });
@@ -334,6 +375,16 @@ impl Servers {
             stream.replies = None;
         }
         state.accepts.extend(servers.map(|server| (server, accept)));
+    }
+
+    /// Sets how `server` answers pings. By default it denies that it leads, so a client does not wait for a request that it holds.
+    pub fn pings(&self, server: usize, pings: Pings) {
+        lock(&self.state).pings.insert(server, pings);
+    }
+
+    /// Sets the round trip time. It does not affect the streams that were opened before the first call.
+    pub fn delay(&self, round_trip_ms: u64) {
+        lock(&self.state).round_trip_ms = Some(round_trip_ms);
     }
 
     /// Reacts to a request that the script has held.

@@ -148,6 +148,10 @@ impl NodePipeline {
 
     /// The answer also shows that the shard has a leader with a quorum.
     async fn heartbeat(&self, asked: Asked, id: pb::TransactionId) -> Continued<pb::StepResult> {
+        // The read may wait for a slow disk, during which the coordinator must not appear to be dead.
+        if self.handle.leadership().term().is_some() {
+            self.services.monitor.waits.heartbeat(asked.shard, id, self.surroundings.clock.now());
+        }
         self.catch_up_with(asked).await?;
         self.read_shard(asked, |_, _| Ok(())).await?;
         Ok(self.services.monitor.waits.heartbeat(asked.shard, id, self.surroundings.clock.now()))

@@ -51,7 +51,8 @@ pub struct MigrationOptions {
     /// The interval between linearizable queries for the next config. In between, the group long-polls any controller.
     pub config_poll_ms: u64,
     /// The timeout of a call to another group. Each node of that group gets half of this time to respond, or more on a
-    /// slow link. The call fails after this time, or once every node has used up its share.
+    /// slow link. The call fails after this time, or once every node has used up its share. A slow leader that
+    /// answers pings gets up to a minute more.
     pub call_timeout_ms: u64,
     /// The pause after a failed step grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),
