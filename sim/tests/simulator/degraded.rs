@@ -44,7 +44,7 @@ fn progress_oracle_reports_each_fixed_rule() {
         ("election.timeout_fixed", degraded("disk.degraded", "group", 1_200) + LEADER_RESTARTS, "no leader"),
         ("failover.slow_leader_stays", degraded("disk.degraded", "leader", 400), "latency"),
         ("failover.slow_leader_stays", degraded("net.degraded", "leader", 200), "latency"),
-        ("failover.slow_majority_ignored", degraded("disk.degraded", "group", 700), "flapping"),
+        ("failover.slow_majority_ignored", degraded("disk.degraded", "group", 400), "flapping"),
     ] {
         let fingerprint = outcome(&text, Some(mutant)).violation.map(|violation| violation.fingerprint);
         assert_eq!(fingerprint, Some(format!("availability.progress: {kind}")), "{mutant}");

@@ -96,6 +96,8 @@ pub(super) async fn all_disks_slow(sandbox: &Sandbox) -> Checked {
     write_for(sandbox, &connection, 40).await?;
     same("the term while all disks are slow", group.core(leader).term, term)?;
     findings(&connection, "three slow disks", &[("slow_disk", Warning); 3]).await?;
+    // A write of the leader that outlasted the recovery of the others would be a stall of its disk alone.
+    sleep_ms(20_000).await;
     set_all(0);
     write_for(sandbox, &connection, 10).await?;
     same("the term after all disks have recovered", group.core(leader).term, term)?;
