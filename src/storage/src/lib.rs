@@ -13,6 +13,7 @@
 pub mod leveldb;
 pub mod memory;
 pub mod names;
+mod shortage;
 pub mod suite;
 
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use std::sync::Arc;
 use eraft_machine::view::{Batch, View};
 
 pub use eraft_env::BoxFuture;
+#[doc(hidden)] // shared with eraft-node
+pub use shortage::is_resource_error;
 
 /// An error from the disk, the file system or the storage engine. Failed operations are never retried on the
 /// assumption that they might have succeeded.

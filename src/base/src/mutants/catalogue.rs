@@ -489,6 +489,10 @@ catalogue! {
         "The consistency check trusts the leader instead of the majority, so healthy replicas discard their \
          state if the leader is corrupt.",
         seen in "cockroachdb/cockroach#837 warns about this risk";
+    CompareShortageIsCorruption = "compare"."shortage_is_corruption", caught by "raft.monotonic" at [Unit],
+        "A replica that runs out of file descriptors or memory during a consistency check reports its state as \
+         corrupt, and discards it.",
+        seen in "this project: one failed open made a follower delete its intact state";
     CompareDifferentStays = "compare"."different_stays", caught by "sim.script" at [Simulation],
         "A replica whose state hash differs from the majority's is reported, but keeps its state.",
         seen in "no public report known";

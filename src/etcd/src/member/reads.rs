@@ -138,7 +138,7 @@ impl Member {
         }
     }
 
-    /// Stops the replica if its state is unreadable, so that the next start verifies it.
+    /// Stops the replica if its state is unreadable, so that the next start verifies it. A shortage fails only the request.
     pub async fn checked<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(Error::Storage(error)) = &result {
             self.handle.report_unreadable(error.clone()).await;

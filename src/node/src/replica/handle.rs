@@ -36,7 +36,7 @@ use eraft_machine::StateMachine;
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{GroupIdentity, Identities};
-use eraft_storage::StorageError;
+use eraft_storage::{StorageError, is_resource_error};
 
 /// Sends requests to a running replica from other tasks.
 pub struct Handle<M = AnyMachine> {
@@ -448,16 +448,19 @@ impl<M> Handle<M> {
         match result.await.ok()? {
             Ok(result) => Some(result),
             Err(error) => {
-                self.report_unreadable(error).await;
+                let _ = self.events.send(Event::Unreadable(error)).await;
                 None
             }
         }
     }
 
-    /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state.
+    /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state. After a shortage
+    /// of file descriptors or memory the replica continues, and only the caller's operation fails.
     #[doc(hidden)]
     pub async fn report_unreadable(&self, error: ViewError) {
-        let _ = self.events.send(Event::Unreadable(error)).await;
+        if !is_resource_error(&error) {
+            let _ = self.events.send(Event::Unreadable(error)).await;
+        }
     }
 
     /// The timeouts and limits that the replica was started with.

@@ -3,7 +3,8 @@
 //! The leader proposes a marker entry. Each replica that applies it computes a checksum of its whole state as of that
 //! entry in the background, and piggybacks the checksum on its messages. The leader announces the checksum that a
 //! majority of the voters has. A replica with a different checksum discards and rebuilds its state (`rebuild.rs`).
-//! Without such a majority, no state is discarded and operators are notified.
+//! Without such a majority, no state is discarded and operators are notified. A replica that lacks the file descriptors or
+//! the memory to read its state takes no part in that check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use eraft_proto::admin::Compared;
 use eraft_proto::raft::Sum as Checksum;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Membership, Raft};
-use eraft_storage::StorageError;
+use eraft_storage::{StorageError, is_resource_error};
 
 /// A replica's part in the most recent consistency check.
 pub(super) struct ConsistencyCheck {
@@ -40,6 +41,8 @@ pub(super) struct ConsistencyCheck {
     /// The highest index of a difference for which a check has been requested.
     requested_for: Index,
     own: Option<Checksum>,
+    /// The result of the previous check, which remains the latest if the running one is abandoned.
+    previous: Option<Checksum>,
     /// Whether the local state differs from the majority's and has yet to be discarded.
     has_diverged: bool,
     /// The index of the check after which the local state was last discarded, or 0.
@@ -56,6 +59,7 @@ impl ConsistencyCheck {
             is_requested,
             requested_for: Index(0),
             own: None,
+            previous: None,
             has_diverged: false,
             discarded_at: Index(0),
             finding: String::new(),
@@ -99,7 +103,7 @@ impl ConsistencyCheck {
         if self.own.is_some_and(|own| own.under_way) || index <= self.discarded_at {
             return Ok(());
         }
-        self.publish(Some(Checksum { index: index.0, under_way: true, ..Checksum::default() }));
+        self.begin(index);
         let copy =
             mutate!(context.mutants, state.copy(), CompareAnotherEntry => mutated::copy_flushed(state))?;
         let clock = context.surroundings.clock.clone();
@@ -112,8 +116,13 @@ impl ConsistencyCheck {
         Ok(())
     }
 
+    fn begin(&mut self, index: Index) {
+        self.previous = self.own;
+        self.publish(Some(Checksum { index: index.0, under_way: true, ..Checksum::default() }));
+    }
+
     /// Publishes the checksum as of `index`. `recorded` is the state's own record of its content, and `read` is the
-    /// result of reading it. Returns false if the checksum is obsolete because the state has been replaced since.
+    /// result of reading it. Returns false if there is no new checksum, because of a shortage or because the state has been replaced since.
     pub fn checksum_computed(
         &mut self,
         index: Index,
@@ -122,6 +131,17 @@ impl ConsistencyCheck {
         context: &Context,
     ) -> bool {
         if index <= self.discarded_at || self.own.is_none_or(|own| own.index != index.0) {
+            return false;
+        }
+        let shortage = mutate!(context.mutants, read.as_ref().err().filter(is_resource_error),
+            CompareShortageIsCorruption => None);
+        if let Some(error) = shortage {
+            tracing::warn!(
+                target: "eraft::node",
+                node = %context.id,
+                "consistency check at entry {index} skipped on this node: {error}; remove the cause and run `eraft compare`"
+            );
+            self.publish(self.previous);
             return false;
         }
         let corruption = match &read {
@@ -346,5 +366,46 @@ mod tests {
         check.state_replaced(false, &super::super::testing::context());
         check.compare_with(&checksum(7, 2));
         assert!(!check.has_diverged(), "the leader keeps announcing the same checksum");
+    }
+
+    /// Returns a check whose read of the state has failed with `error`, after the leader has announced the majority's checksum.
+    #[cfg(not(madsim))]
+    fn after_failed_read(error: &str, context: &Context) -> ConsistencyCheck {
+        let mut check = ConsistencyCheck::new(Arc::default(), false);
+        let content = Content::default();
+        check.begin(Index(3));
+        check.checksum_computed(Index(3), content, Ok(content), context);
+        check.begin(Index(7));
+        check.checksum_computed(Index(7), content, Err(ViewError(error.to_owned())), context);
+        check.compare_with(&Checksum { index: 7, ..Checksum::default() });
+        check
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn consistency_check_reports_corruption_but_not_a_shortage() {
+        let context = super::super::testing::context();
+        for (error, is_corrupt) in [
+            ("IO error: 000005.ldb: Too many open files", false),
+            ("reading 000001.values: Cannot allocate memory (os error 12)", false),
+            ("IO error: 000005.ldb: Input/output error", true),
+            ("Corruption: block checksum mismatch", true),
+        ] {
+            let check = after_failed_read(error, &context);
+            let told = check.condition.told().and_then(|condition| condition.sum).unwrap();
+            assert_eq!(check.has_diverged(), is_corrupt, "{error}");
+            assert_eq!((told.damaged, told.under_way), (is_corrupt, false), "{error}");
+            assert_eq!(told.index, if is_corrupt { 7 } else { 3 }, "{error}");
+        }
+    }
+
+    #[cfg(all(feature = "mutants", not(madsim)))]
+    #[tokio::test]
+    async fn mutant_discards_a_state_after_a_shortage() {
+        use eraft_base::mutants::{MutantId, Mutants};
+
+        let mutants = Mutants::with(MutantId::CompareShortageIsCorruption);
+        let context = Context { mutants, ..super::super::testing::context() };
+        assert!(after_failed_read("Too many open files", &context).has_diverged());
     }
 }

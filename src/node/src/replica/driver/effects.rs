@@ -104,11 +104,19 @@ impl Driver {
         }
     }
 
-    fn send_snapshot(&mut self, to: NodeId, term: Term) -> Result<(), ReplicaError> {
+    pub(super) fn send_snapshot(&mut self, to: NodeId, term: Term) -> Result<(), ReplicaError> {
         if !self.snapshot_sender.is_sending_to(to) {
-            let snapshot =
-                self.snapshot_sender.select(self.applier.state(), self.raft.log(), &mut self.timers)?;
-            self.snapshot_sender.start(to, term, snapshot, &self.peers, &self.inbox, &self.context);
+            match self.snapshot_sender.select(self.applier.state(), self.raft.log(), &mut self.timers) {
+                Ok(snapshot) => {
+                    self.snapshot_sender.start(to, term, snapshot, &self.peers, &self.inbox, &self.context);
+                }
+                // The core tries again after the follower's next heartbeat reply.
+                Err(error) if eraft_storage::is_resource_error(&error) => {
+                    tracing::warn!(target: "eraft::node", node = %self.context.id, %to, "cannot take a snapshot: {error}");
+                    self.step(eraft_raft::Input::SnapshotSent { to, installed: None });
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(())
     }

@@ -267,12 +267,14 @@ impl Driver {
     }
 
     /// Handles the end of an outgoing snapshot stream.
-    fn snapshot_sent(&mut self, to: NodeId, index: Index, result: Result<bool, SendError>) {
+    pub(super) fn snapshot_sent(&mut self, to: NodeId, index: Index, result: Result<bool, SendError>) {
         if !self.snapshot_sender.stream_ended(to, &result, &mut self.timers, &self.context) {
             return;
         }
         let installed = matches!(result, Ok(true)).then_some(index);
-        if let Err(SendError::Unreadable(error)) = result {
+        if let Err(SendError::Unreadable(error)) = result
+            && !eraft_storage::is_resource_error(&error)
+        {
             self.applier.report_unreadable(error);
         }
         self.step(Input::SnapshotSent { to, installed });

@@ -78,7 +78,7 @@ use eraft_machine::view::ViewError;
 use eraft_proto::admin::Status;
 use eraft_proto::raft::GroupIdentity;
 use eraft_raft::{Effect, Raft};
-use eraft_storage::{BoxFuture, StorageError};
+use eraft_storage::{BoxFuture, StorageError, is_resource_error};
 use failover::Failover;
 use inbox::{Inbox, RequestIds};
 use latencies::Latencies;
@@ -195,7 +195,8 @@ impl Driver {
         let mut shutdown = std::pin::pin!(shutdown);
         let result = self.run_loop(shutdown.as_mut()).await;
         // While the state is being rebuilt, a failed read concerns the old store and not the current one.
-        if let Err(ReplicaError::View(_)) = &result
+        if let Err(ReplicaError::View(error)) = &result
+            && !is_resource_error(error)
             && !self.raft.lacks_state()
         {
             self.state_stores.mark_suspect(&self.context).await;
@@ -368,6 +369,8 @@ mod gather_tests;
 mod open_tests;
 #[cfg(all(test, not(madsim)))]
 mod reads_tests;
+#[cfg(all(test, not(madsim)))]
+mod shortage_tests;
 #[cfg(all(test, not(madsim)))]
 mod testing;
 #[cfg(all(test, not(madsim)))]

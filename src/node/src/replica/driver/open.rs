@@ -13,7 +13,7 @@ use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_raft::founding::Place;
 use eraft_raft::{Base, Config, Effect, HardState, Membership, Position, Raft};
-use eraft_storage::{StorageError, Volume};
+use eraft_storage::{StorageError, Volume, is_resource_error};
 
 /// The opened stores and the recovered core with which a driver starts.
 pub(in crate::replica) struct Opened {
@@ -173,14 +173,6 @@ async fn open_stores(
         corrupt_store,
         is_upgraded,
     })
-}
-
-/// Whether a read failed for lack of file descriptors, memory or permission, in which case the store may be intact.
-fn is_resource_error(error: &StorageError) -> bool {
-    let text = error.to_string();
-    ["Too many open files", "Cannot allocate memory", "Permission denied"]
-        .iter()
-        .any(|cause| text.contains(cause))
 }
 
 fn verify(state: &State) -> Result<(), StorageError> {

@@ -152,7 +152,12 @@ impl SnapshotSender {
             Err(SendError::Stream(_)) if self.streams.is_empty() => {
                 timers.arm(Alarm::ReleaseSnapshot, ms(context.options.snapshot_hold_ms), context);
             }
-            Err(_) => {}
+            Err(SendError::Stream(_)) => {}
+            // After one failed read, a view fails all later ones.
+            Err(SendError::Unreadable(error)) => {
+                tracing::warn!(target: "eraft::node", node = %context.id, %to, "cannot read a snapshot: {error}");
+                self.release();
+            }
         }
         true
     }

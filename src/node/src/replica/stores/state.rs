@@ -26,7 +26,7 @@ use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Vis
 use eraft_machine::{Content, ContentDelta, DRIVER_PREFIX, split_deltas_with};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};
-use eraft_storage::{BoxFuture, StorageError, Store};
+use eraft_storage::{BoxFuture, StorageError, Store, is_resource_error};
 
 /// The key of the driver's own record. The keys of state machines start with another byte.
 pub const APPLIED_KEY: &[u8] = b"\0applied";
@@ -185,7 +185,7 @@ impl State {
         let mut content = Content::default();
         loop {
             let page = self.store.page(&range, WALK_PAGE.lowered(Limit::StoragePage));
-            let page = page.map_err(|error| corrupt(error.to_string()))?;
+            let page = page.map_err(unreadable)?;
             let Some((last, _)) = page.last() else { return Ok(content) };
             range = range.after(last);
             content = page.iter().fold(content, |content, (key, value)| content.with(key, value));
@@ -347,6 +347,14 @@ impl State {
         let store = self.store.snapshot()?;
         let (flushing, recent) = (self.flushing.clone(), self.recent.clone());
         Ok(StateCopy { at: self.now.base.position, recorded: self.now.content, store, flushing, recent })
+    }
+}
+
+/// Converts a failed read. The advice for a corrupt state is to replace it, which would be wrong after a shortage.
+fn unreadable(error: ViewError) -> StorageError {
+    match is_resource_error(&error) {
+        true => StorageError::Io { action: "reading the state store".to_owned(), reason: error.0 },
+        false => corrupt(error.0),
     }
 }
 
@@ -520,6 +528,13 @@ mod tests {
     use eraft_base::types::{NodeId, Term};
     use eraft_raft::Membership;
     use eraft_storage::memory::MemoryStore;
+
+    #[test]
+    fn failed_read_is_corruption_unless_it_is_a_shortage() {
+        let convert = |text: &str| unreadable(ViewError(text.to_owned()));
+        assert!(matches!(convert("000005.ldb: Cannot allocate memory"), StorageError::Io { .. }));
+        assert!(matches!(convert("000005.ldb: Input/output error"), StorageError::Corrupt { .. }));
+    }
 
     fn opened(store: &Arc<dyn Store>) -> State {
         let mut state =

@@ -281,8 +281,7 @@ impl Copy {
         self.send(Content::Chunk(chunk)).await
     }
 
-    /// Returns the data that was read. If the state is unreadable, the node exits, as it does after any failed read of
-    /// the state.
+    /// Returns the data that was read. If the state is unreadable, the node exits, unless the cause is a shortage.
     async fn readable<T>(&self, read: Result<T, ViewError>) -> Result<T, String> {
         match read {
             Ok(read) => Ok(read),
