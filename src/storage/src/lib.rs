@@ -76,6 +76,11 @@ pub trait Store: View + Send + Sync + 'static {
     /// Returns a point-in-time view of all completed writes.
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError>;
 
+    /// Reports the size of the keys and values that are durable, which only the owner knows. A store frees disk space more thoroughly after
+    /// that size has fallen.
+    #[doc(hidden)]
+    fn report_live_bytes(&self, _bytes: u64) {}
+
     /// Whether deleted keys may have returned, because release 0.1.6 or an earlier one created the store. Only its owner can tell.
     #[doc(hidden)]
     fn needs_verification(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Durable file system primitives. Once a function returns, its changes survive a power failure.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -112,6 +113,14 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     sync_directory(&parent_of(to))
 }
 
+/// Deletes a directory and its contents, if it exists. The deletion need not be durable.
+pub(super) fn delete_directory(path: &Path) -> Result<(), StorageError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(from_io("deleting", path, &error)),
+        _ => Ok(()),
+    }
+}
+
 /// The content of a file; `None` if it is not there.
 pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match fs::read(path) {
@@ -167,8 +176,12 @@ pub(super) fn names_in(path: &Path) -> Result<Vec<String>, StorageError> {
 }
 
 /// The size of all files below `path` in bytes. Files that disappear meanwhile count as empty, because LevelDB may
-/// delete files at any time.
+/// delete files at any time. A file with several names counts once.
 pub(super) fn bytes_below(path: &Path) -> Result<u64, StorageError> {
+    uncounted_bytes_below(path, &mut BTreeSet::new())
+}
+
+fn uncounted_bytes_below(path: &Path, counted: &mut BTreeSet<(u64, u64)>) -> Result<u64, StorageError> {
     let gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
@@ -179,7 +192,8 @@ pub(super) fn bytes_below(path: &Path) -> Result<u64, StorageError> {
     for entry in entries {
         let entry = entry.map_err(|error| from_io("listing", path, &error))?;
         bytes += match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path())?,
+            Ok(metadata) if metadata.is_dir() => uncounted_bytes_below(&entry.path(), counted)?,
+            Ok(metadata) if metadata.nlink() > 1 && !counted.insert((metadata.dev(), metadata.ino())) => 0,
             Ok(metadata) => metadata.len(),
             Err(error) if gone(&error) => 0,
             Err(error) => return Err(from_io("measuring", &entry.path(), &error)),

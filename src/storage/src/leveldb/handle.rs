@@ -9,6 +9,7 @@ mod cursor;
 mod snapshot;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -181,10 +182,20 @@ impl Database {
 
     /// The number of SSTables at level 0.
     pub fn level_0_tables(&self) -> u64 {
+        self.property(c"leveldb.num-files-at-level0").parse().unwrap_or(0)
+    }
+
+    /// The numbers of the SSTables that hold the current data.
+    pub fn live_tables(&self) -> BTreeSet<u64> {
+        // A table's line starts as in " 17:2048[". Line breaks in keys are escaped.
+        let number = |line: &str| line.strip_prefix(' ')?.split_once(':')?.0.parse().ok();
+        self.property(c"leveldb.sstables").lines().filter_map(number).collect()
+    }
+
+    fn property(&self, name: &CStr) -> String {
         // SAFETY: the database is live, and the name ends with a zero byte.
-        let text =
-            unsafe { sys::leveldb_property_value(self.db.as_ptr(), c"leveldb.num-files-at-level0".as_ptr()) };
-        NonNull::new(text).and_then(|text| take_text(text).parse().ok()).unwrap_or(0)
+        let text = unsafe { sys::leveldb_property_value(self.db.as_ptr(), name.as_ptr()) };
+        NonNull::new(text).map(take_text).unwrap_or_default()
     }
 
     /// Flushes the memtable, starts a new write-ahead log, and merges the SSTables with keys from `start` to `end` down to the

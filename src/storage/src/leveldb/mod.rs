@@ -40,6 +40,7 @@ mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 #[doc(hidden)] // shared with eraft-etcd and eraft-ops
 pub use files::{OtherOwner, sync_parent};
@@ -54,7 +55,7 @@ pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};
 use super::{BoxFuture, StorageError, Store};
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
 use handle::{Database, Snapshot};
-use values::{Pins, Values};
+use values::{Pins, Releaser, Values};
 use writer::Writer;
 
 /// An empty file in each store that was created or verified by release 0.1.7 or a later one.
@@ -108,8 +109,17 @@ impl Store for LevelDbStore {
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
         let pinned = self.values.pin();
         let snapshot = self.values.database.snapshot();
-        self.writer.collector.notify_of_snapshot();
-        Ok(Arc::new(SnapshotView { snapshot, values: self.values.clone(), _pinned: pinned.clone() }))
+        Ok(Arc::new(SnapshotView {
+            snapshot: Some(snapshot),
+            taken_at: Instant::now(),
+            releaser: self.writer.collector.notify_of_snapshot(),
+            values: self.values.clone(),
+            _pinned: pinned.clone(),
+        }))
+    }
+
+    fn report_live_bytes(&self, bytes: u64) {
+        self.writer.collector.notify_of_live_bytes(bytes);
     }
 
     fn needs_verification(&self) -> bool {
@@ -126,24 +136,46 @@ impl Store for LevelDbStore {
     }
 }
 
+/// A view that ends within this time has pinned about as many obsolete tables as one compaction leaves.
+const SHORT_VIEW: Duration = Duration::from_millis(100);
+
 /// A frozen view, which keeps the database open.
 struct SnapshotView {
-    snapshot: Snapshot,
+    /// `None` only while the view is dropped.
+    snapshot: Option<Snapshot>,
+    taken_at: Instant,
+    releaser: Releaser,
     values: Arc<Values>,
     _pinned: Pins,
 }
 
+impl SnapshotView {
+    fn snapshot(&self) -> &Snapshot {
+        self.snapshot.as_ref().expect("the view has not been dropped")
+    }
+}
+
+impl Drop for SnapshotView {
+    fn drop(&mut self) {
+        if self.taken_at.elapsed() >= SHORT_VIEW
+            && let Some(snapshot) = self.snapshot.take()
+        {
+            self.releaser.release(snapshot);
+        }
+    }
+}
+
 impl View for SnapshotView {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        self.values.get(key, Some(&self.snapshot)).map_err(read_error)
+        self.values.get(key, Some(self.snapshot())).map_err(read_error)
     }
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
-        self.values.page(range, limit, Some(&self.snapshot)).map_err(read_error)
+        self.values.page(range, limit, Some(self.snapshot())).map_err(read_error)
     }
 
     fn visit_unordered(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.values.visit(range, &self.snapshot, visit).map_err(read_error)
+        self.values.visit(range, self.snapshot(), visit).map_err(read_error)
     }
 }
 

@@ -103,6 +103,21 @@ async fn what_a_crash_leaves_behind_is_swept() {
 }
 
 #[tokio::test]
+async fn removed_store_is_deleted_before_the_volume_closes_and_frees_its_name_immediately() {
+    let real = Real::new();
+    let volume = real.open();
+    for _ in 0..3 {
+        let store = volume.open("state").await.unwrap();
+        assert_eq!(store.get(b"a"), Ok(None));
+        store.write(put("a", "1")).await.unwrap();
+        drop(store);
+        drop(volume.remove("state"));
+    }
+    drop(volume);
+    assert_eq!(files::names_in(&real.directory.path().join("stores")), Ok(vec![]));
+}
+
+#[tokio::test]
 async fn a_dropped_store_has_written_what_was_queued() {
     let real = Real::new();
     let volume = real.open();

@@ -8,7 +8,8 @@
 //! - A store is visible under its name only while it is complete. It is created under a hidden name and then
 //!   renamed, and renamed back to a hidden name before deletion. Leftovers are removed when the volume is
 //!   opened. Hidden names start with a dot, which store names cannot.
-//! - Blocking work runs on the volume's own thread, in request order.
+//! - Blocking work runs on the volume's own thread, in request order. Only the files of a removed store are deleted on another
+//!   thread, because that takes seconds for a large store.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -22,8 +23,8 @@ use tokio::sync::oneshot;
 
 use super::error::{from_io, from_leveldb};
 use super::files::{
-    FileLock, bytes_below, create_directories, lock, names_in, read_if_there, rename, replace_file,
-    sync_directory, sync_parent,
+    FileLock, bytes_below, create_directories, delete_directory, lock, names_in, read_if_there, rename,
+    replace_file, sync_directory, sync_parent,
 };
 use super::handle::{Database, Sizes};
 use super::split_keys::SplitKeys;
@@ -40,6 +41,9 @@ const REQUESTS_MAX: usize = 64;
 pub(super) const LOCK_FILE: &str = "LOCK";
 
 type Request = Box<dyn FnOnce(&Arc<Directory>) + Send>;
+
+/// Receives the result of deleting a store's files.
+type Deleted = oneshot::Receiver<Result<(), StorageError>>;
 
 /// An open data directory.
 pub struct LevelDbVolume {
@@ -125,7 +129,13 @@ impl Volume for LevelDbVolume {
 
     fn remove(&self, name: &str) -> BoxFuture<Result<(), StorageError>> {
         let name = name.to_string();
-        self.request(move |directory| directory.remove_store(&name))
+        let hidden = self.request(move |directory| directory.remove_store(&name));
+        Box::pin(async move {
+            let Some(deleted) = hidden.await? else { return Ok(()) };
+            deleted
+                .await
+                .unwrap_or_else(|_| Err(StorageError::Closed("a store's deletion panicked".to_string())))
+        })
     }
 
     fn list(&self) -> BoxFuture<Result<Vec<String>, StorageError>> {
@@ -166,7 +176,22 @@ struct Directory {
     sizes: Sizes,
     compression: Box<dyn Fn(&str) -> Compression + Send + Sync>,
     mutants: Mutants,
+    /// Declared before the lock, which must be held until they have ended.
+    deletions: Mutex<Deletions>,
     _lock: FileLock,
+}
+
+/// The threads that delete removed stores. Dropping this waits for them.
+#[derive(Default)]
+struct Deletions {
+    threads: Vec<JoinHandle<()>>,
+    started: u64,
+}
+
+impl Drop for Deletions {
+    fn drop(&mut self) {
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
 }
 
 impl Directory {
@@ -180,6 +205,7 @@ impl Directory {
             sizes,
             compression: Box::new(|_| Compression::None),
             mutants,
+            deletions: Mutex::default(),
             _lock: lock(&path.join(LOCK_FILE))?,
         };
         directory.sweep()?;
@@ -191,7 +217,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Deletes stores that were being made or deleted when the process ended.
+    /// Deletes the stores and obsolete tables that were being created or deleted when the process ended.
     fn sweep(&self) -> Result<(), StorageError> {
         for name in
             names_in(&self.stores)?.iter().filter(|name| name.starts_with('.') && *name != MARKER_FILE)
@@ -200,7 +226,7 @@ impl Directory {
             tracing::warn!(
                 target: "eraft::storage::leveldb::volume",
                 path = %path.display(),
-                "deleting a store whose creation or deletion was interrupted by a crash"
+                "deleting files whose creation or deletion was interrupted by a crash"
             );
             delete_directory(&path)?;
         }
@@ -243,17 +269,25 @@ impl Directory {
         rename(&hidden, path)
     }
 
-    fn remove_store(self: &Arc<Self>, name: &str) -> Result<(), StorageError> {
+    /// Durably hides the store `name`, and starts to delete its files. Returns `None` if the store does not exist.
+    fn remove_store(self: &Arc<Self>, name: &str) -> Result<Option<Deleted>, StorageError> {
         check_store_name(name)?;
         let _mark = OpenMark::set(self, name)?;
         let path = self.stores.join(name);
         if !path.try_exists().map_err(|error| from_io("looking for", &path, &error))? {
-            return Ok(());
+            return Ok(None);
         }
-        let hidden = self.stores.join(format!(".{name}.removed"));
-        delete_directory(&hidden)?;
+        let mut deletions = self.deletions.lock().unwrap_or_else(PoisonError::into_inner);
+        // An earlier store of the same name may not be deleted yet.
+        deletions.started += 1;
+        let hidden = self.stores.join(format!(".{name}.{}.removed", deletions.started));
         rename(&path, &hidden)?;
-        delete_directory(&hidden)
+        let (answer, deleted) = oneshot::channel();
+        let delete = move || drop(answer.send(delete_directory(&hidden)));
+        let thread = thread::Builder::new().name("leveldb-delete".to_string()).spawn(delete);
+        deletions.threads.retain(|thread| !thread.is_finished());
+        deletions.threads.push(thread.map_err(|error| from_io("starting the deletion of", &path, &error))?);
+        Ok(Some(deleted))
     }
 }
 
@@ -266,14 +300,6 @@ fn open_database(
 ) -> Result<Database, StorageError> {
     let opened = Database::open(path, create, sizes, keep);
     opened.map_err(|message| from_leveldb("opening the store in", path, &message))
-}
-
-/// Deletes a directory with all that is in it, if it is there.
-fn delete_directory(path: &Path) -> Result<(), StorageError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(from_io("deleting", path, &error)),
-        _ => Ok(()),
-    }
 }
 
 /// Marks a store as open, until the database that holds this mark is closed.

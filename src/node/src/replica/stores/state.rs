@@ -116,6 +116,7 @@ impl State {
                     reason: error.to_string(),
                 })?,
         };
+        store.report_live_bytes(summary.content.bytes);
         Ok(Self {
             store,
             recent: Layer::new(),
@@ -313,6 +314,7 @@ impl State {
                 drop(in_background(move || drop(previous)));
             }
         }
+        self.store.report_live_bytes(summary.content.bytes);
         self.durable = summary;
     }
 

@@ -2,24 +2,29 @@
 //!
 //! It finds the live values by scanning LevelDB, so writes need no bookkeeping and a crash can lose none. Files without live
 //! values are reused or deleted. If too much garbage remains, the live values of the emptiest files are written again. That
-//! limit is generous, so that overwrites stay cheap. Once keys have been deleted and the store is quiet, a strict one applies.
+//! limit is generous, so that overwrites stay cheap. Once keys have been deleted and the store is quiet, a strict one applies, and an
+//! even stricter one after the store has opened or shrunk.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
 use super::appender::file_bytes;
-use super::compactor::{Backlog, Compactor, GARBAGE_PARTS, Sample, Usage, WORTHWHILE_BYTES};
+use super::compactor::{Backlog, Compactor, GarbageLimit, Sample};
 use super::encoding::{Location, Payload, Stored};
-use super::{Values, Write};
+use super::space::{Usage, WORTHWHILE_BYTES};
+use super::{Values, Write, obsolete};
 use crate::StorageError;
 use crate::leveldb::committer::SharedCommitter;
 use crate::leveldb::error::from_io;
-use crate::leveldb::files::{free_bytes, length_if_there};
+use crate::leveldb::files::length_if_there;
+use crate::leveldb::handle::Snapshot;
 
 /// The minimum pause between two scans.
 const TICK: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 100 });
@@ -48,6 +53,9 @@ const QUIET_BYTES: u64 = 4 << 20;
 /// The compactor waits while the writes of one pause exceed the store's size divided by this. LevelDB then compacts all the time.
 const BUSY_PARTS: u64 = 8;
 
+/// A store has shrunk once its live data has fallen below its peak by the peak divided by this.
+const SHRUNK_PARTS: u64 = 12;
+
 /// Whether [`use_frequent_compactions`] was called.
 #[cfg(feature = "mutants")]
 static IS_FREQUENT: AtomicBool = AtomicBool::new(false);
@@ -71,7 +79,23 @@ fn pause_after(pass: Duration) -> Duration {
 /// The handle of the thread. Dropping it ends the thread.
 pub(in crate::leveldb) struct Collector {
     signals: Arc<Signals>,
+    releaser: Releaser,
     thread: Option<JoinHandle<()>>,
+}
+
+/// Hands ended snapshots to the thread, which [releases](obsolete::release) them.
+#[derive(Clone)]
+pub(in crate::leveldb) struct Releaser {
+    ended: Sender<Snapshot>,
+    thread: Thread,
+}
+
+impl Releaser {
+    /// If the store is closed, `snapshot` is dropped immediately.
+    pub(in crate::leveldb) fn release(&self, snapshot: Snapshot) {
+        drop(self.ended.send(snapshot));
+        self.thread.unpark();
+    }
 }
 
 #[derive(Default)]
@@ -84,9 +108,20 @@ struct Signals {
     /// The bytes that were written, and the keys that were deleted, since the compactor last looked.
     written: AtomicU64,
     deleted: Mutex<Sample>,
+    /// The size of the live data, and its peak since the store last shrank. Both are 0 unless the store's owner reports them.
+    live: AtomicU64,
+    peak: AtomicU64,
+    /// Whether the thread has ever run out of work.
+    #[cfg(test)]
+    has_idled: AtomicBool,
 }
 
 impl Signals {
+    fn has_shrunk(&self) -> bool {
+        let peak = self.peak.load(Ordering::SeqCst);
+        peak.saturating_sub(self.live.load(Ordering::SeqCst)) >= WORTHWHILE_BYTES.max(peak / SHRUNK_PARTS)
+    }
+
     fn deleted(&self) -> MutexGuard<'_, Sample> {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -98,23 +133,39 @@ impl Collector {
         committer: SharedCommitter,
     ) -> Result<Self, StorageError> {
         let signals = Arc::new(Signals { is_dirty: true.into(), ..Signals::default() });
+        let (sender, ended) = channel();
         let worker = Worker {
             values: values.clone(),
             committer,
             signals: signals.clone(),
             retired: Vec::new(),
             backlog: Backlog::whole_store(),
-            strictness: Strictness::WhenQuiet,
+            is_shrinking: false,
+            limit_when_quiet: Some(GarbageLimit::Tenth),
+            limit_now: None,
+            ended,
+            lacks_space: Cell::default(),
         };
         let thread = thread::Builder::new().name("leveldb-collect".to_owned()).spawn(|| worker.run());
         let thread = thread
             .map_err(|error| from_io("starting the garbage collector of", &values.directory, &error))?;
-        Ok(Self { signals, thread: Some(thread) })
+        let releaser = Releaser { ended: sender, thread: thread.thread().clone() };
+        Ok(Self { signals, releaser, thread: Some(thread) })
     }
 
-    /// Reports that a snapshot has been taken.
-    pub(in crate::leveldb) fn notify_of_snapshot(&self) {
+    /// Reports that a snapshot has been taken, and returns the means to release it.
+    pub(in crate::leveldb) fn notify_of_snapshot(&self) -> Releaser {
         if !self.signals.has_pinned_tables.swap(true, Ordering::SeqCst) {
+            self.wake();
+        }
+        self.releaser.clone()
+    }
+
+    pub(in crate::leveldb) fn notify_of_live_bytes(&self, bytes: u64) {
+        let had_shrunk = self.signals.has_shrunk();
+        self.signals.live.store(bytes, Ordering::SeqCst);
+        self.signals.peak.fetch_max(bytes, Ordering::SeqCst);
+        if self.signals.has_shrunk() && !had_shrunk {
             self.wake();
         }
     }
@@ -135,6 +186,11 @@ impl Collector {
         if is_news {
             self.wake();
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_idled(&self) -> bool {
+        self.signals.has_idled.load(Ordering::SeqCst)
     }
 
     fn wake(&self) {
@@ -162,15 +218,21 @@ struct Worker {
     /// Files without live values that a snapshot may still read.
     retired: Vec<(u64, Arc<()>)>,
     backlog: Backlog,
-    strictness: Strictness,
+    /// Whether the store has shrunk, and the backlog has not been empty since.
+    is_shrinking: bool,
+    /// The strict limit on the garbage in value files that applies once the store is quiet, and the one for the next scan.
+    limit_when_quiet: Option<GarbageLimit>,
+    limit_now: Option<GarbageLimit>,
+    ended: Receiver<Snapshot>,
+    lacks_space: Cell<bool>,
 }
 
-/// When the strict limit on the garbage in value files applies.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Strictness {
-    NotNeeded,
-    WhenQuiet,
-    Now,
+/// The result of emptying value files.
+#[derive(Default)]
+struct Relocated {
+    has_retired: bool,
+    /// Whether a file was left for lack of disk space.
+    has_postponed: bool,
 }
 
 /// A key whose value is in a file.
@@ -187,12 +249,14 @@ impl Worker {
         let mut next_pass = None;
         let mut pause = pause_after(Duration::ZERO);
         while !self.is_closed() {
+            self.release_snapshots();
             if next_pass.take_if(|at| *at <= Instant::now()).is_some() {
                 let begun = Instant::now();
-                if let Err(error) = self.compact() {
+                let exempt = self.compact().unwrap_or_else(|error| {
                     tracing::warn!(target: "eraft::storage::leveldb::values", %error, "cannot free the space of deleted keys");
-                }
-                pause = pause_after(begun.elapsed());
+                    Duration::ZERO
+                });
+                pause = pause_after(begun.elapsed().saturating_sub(exempt));
             }
             if next_pass.is_none() && self.has_pass_pending() {
                 self.signals.written.store(0, Ordering::Relaxed);
@@ -202,7 +266,7 @@ impl Worker {
             if std::mem::replace(&mut started, now_started) != now_started {
                 (backoff, used_at) = (TICK, Instant::now());
             }
-            if self.strictness == Strictness::Now {
+            if self.limit_now.is_some() {
                 backoff = TICK;
             }
             if scanned_at.elapsed() >= backoff.max(scan_time * PAUSE_PER_SCAN)
@@ -220,7 +284,9 @@ impl Worker {
                 thread::park_timeout(TICK);
             } else if let Some(at) = next_pass {
                 thread::park_timeout(at.saturating_duration_since(Instant::now()));
-            } else {
+            } else if !self.has_pass_pending() {
+                #[cfg(test)]
+                self.signals.has_idled.store(true, Ordering::SeqCst);
                 thread::park();
             }
         }
@@ -232,38 +298,62 @@ impl Worker {
 
     fn has_pass_pending(&self) -> bool {
         !self.backlog.is_empty()
-            || self.strictness == Strictness::WhenQuiet
+            || self.limit_when_quiet.is_some()
+            || self.signals.has_shrunk()
             || !self.signals.deleted().is_empty()
             || self.signals.has_pinned_tables.load(Ordering::SeqCst)
     }
 
-    /// Runs a pass of the compactor, unless it would be in vain, and asks for a strict collection if the store is quiet.
-    fn compact(&mut self) -> Result<(), StorageError> {
-        let (usage, written) = (Usage::of(&self.values)?, self.signals.written.load(Ordering::Relaxed));
-        // A snapshot holds a reference to the database, and pins its tables, so a compaction would only need more space.
-        let has_snapshot = Arc::strong_count(&self.values.database) > 1;
-        if has_snapshot || written > QUIET_BYTES.max(usage.total / BUSY_PARTS) {
-            return Ok(());
+    fn release_snapshots(&self) {
+        let ended: Vec<Snapshot> = self.ended.try_iter().collect();
+        if !ended.is_empty()
+            && let Err(error) = obsolete::release(&self.values, ended)
+        {
+            tracing::warn!(target: "eraft::storage::leveldb::values", %error, "cannot delete obsolete tables");
         }
+    }
+
+    /// Runs a pass of the compactor, unless it would be in vain, and asks for a strict collection if one is due. Returns the time that
+    /// does not count towards the next pause.
+    fn compact(&mut self) -> Result<Duration, StorageError> {
+        let (usage, written) = (Usage::of(&self.values)?, self.signals.written.load(Ordering::Relaxed));
+        // A snapshot pins the tables, so a compaction would only need more space.
+        if self.values.has_snapshot() || written > QUIET_BYTES.max(usage.total / BUSY_PARTS) {
+            return Ok(Duration::ZERO);
+        }
+        let is_quiet = written <= QUIET_BYTES;
         let deleted = std::mem::take(&mut *self.signals.deleted());
         if !deleted.is_empty() {
-            self.strictness = Strictness::WhenQuiet;
+            self.limit_when_quiet = self.limit_when_quiet.max(Some(GarbageLimit::Quarter));
         }
+        self.is_shrinking &= !self.backlog.is_empty();
         self.backlog.add(deleted);
-        if self.strictness == Strictness::WhenQuiet && written <= QUIET_BYTES {
-            self.committer.lock().appender.seal_from(WORTHWHILE_BYTES);
-            self.strictness = Strictness::Now;
-            self.signals.is_dirty.store(true, Ordering::SeqCst);
+        if self.signals.has_shrunk() {
+            self.signals.peak.store(self.signals.live.load(Ordering::SeqCst), Ordering::SeqCst);
+            self.is_shrinking = true;
+            self.backlog.restart_sweep();
+            self.collect_strictly(GarbageLimit::Tenth);
+        }
+        if is_quiet && let Some(limit) = self.limit_when_quiet.take() {
+            self.collect_strictly(limit);
         }
         let compactor = Compactor {
             values: &self.values,
             committer: &self.committer,
             is_closed: &self.signals.is_closed,
+            lacks_space: &self.lacks_space,
+            is_urgent: is_quiet || self.is_shrinking,
         };
         if self.signals.has_pinned_tables.swap(false, Ordering::SeqCst) {
             compactor.delete_obsolete_tables(&usage);
         }
         compactor.run(&mut self.backlog, &usage)
+    }
+
+    fn collect_strictly(&mut self, limit: GarbageLimit) {
+        self.committer.lock().appender.seal_from(WORTHWHILE_BYTES);
+        self.limit_now = self.limit_now.max(Some(limit));
+        self.signals.is_dirty.store(true, Ordering::SeqCst);
     }
 
     /// Turns retired files that nobody reads into spares, and deletes all but `spares_max` spares. Returns whether retired or
@@ -276,7 +366,10 @@ impl Worker {
         let excess = spares.split_off(spares.len().min(spares_max));
         let has_spares = !spares.is_empty();
         drop(committer);
-        for path in excess.into_iter().map(|number| self.values.path(number)) {
+        // Closing the store waits for this thread. The next open finds the files that remain.
+        for path in
+            excess.into_iter().take_while(|_| !self.is_closed()).map(|number| self.values.path(number))
+        {
             if let Err(error) = fs::remove_file(&path) {
                 let path = path.display();
                 tracing::warn!(target: "eraft::storage::leveldb::values", %path, %error, "cannot delete an unused value file");
@@ -286,10 +379,8 @@ impl Worker {
     }
 
     fn collect(&mut self, scan_time: &mut Duration) -> Result<(), StorageError> {
-        let (begun, is_strict) = (Instant::now(), self.strictness == Strictness::Now);
-        if is_strict {
-            self.strictness = Strictness::NotNeeded;
-        }
+        let begun = Instant::now();
+        let limit = self.limit_now.take();
         let sealed = self.committer.lock().appender.sealed();
         // The size and the live bytes of each file.
         let mut usage = BTreeMap::new();
@@ -299,7 +390,7 @@ impl Worker {
         let bytes: u64 = usage.values().map(|(size, _)| size).sum();
         // A scan is not worth its cost if it can free only a small part of the store.
         let is_scanned = !usage.is_empty()
-            && bytes >= Usage::of(&self.values)?.tables / GARBAGE_PARTS
+            && bytes >= limit.unwrap_or(GarbageLimit::Quarter).of(Usage::of(&self.values)?.tables)
             && self.scan(|_, location, _| {
                 if let Some((_, live)) = usage.get_mut(&location.file) {
                     *live += location.length;
@@ -311,10 +402,14 @@ impl Worker {
         }
         usage.iter().filter(|(_, (_, live))| *live == 0).for_each(|(number, _)| self.retire(*number));
         usage.retain(|_, (_, live)| *live > 0);
-        // More files may need to be emptied, even if nothing else is written.
-        if self.relocate(&emptiest(&usage, is_strict), if is_strict { 0 } else { SPARES_MAX })? {
+        let relocated =
+            self.relocate(&emptiest(&usage, limit), if limit.is_some() { 0 } else { SPARES_MAX })?;
+        if relocated.has_retired {
+            // More files may need to be emptied, even if nothing else is written.
             self.signals.is_dirty.store(true, Ordering::SeqCst);
-            self.strictness = if is_strict { Strictness::Now } else { self.strictness };
+            self.limit_now = limit;
+        } else if relocated.has_postponed {
+            self.limit_when_quiet = self.limit_when_quiet.max(limit);
         }
         Ok(())
     }
@@ -342,9 +437,8 @@ impl Worker {
         }
     }
 
-    /// Writes the live values of `files` again, as far as the disk has space, and retires the files. Returns whether any
-    /// file was retired.
-    fn relocate(&mut self, files: &[u64], spares_max: usize) -> Result<bool, StorageError> {
+    /// Writes the live values of `files` again, as far as the disk has space, and retires the files.
+    fn relocate(&mut self, files: &[u64], spares_max: usize) -> Result<Relocated, StorageError> {
         let mut by_file: BTreeMap<u64, Vec<Live>> =
             files.iter().map(|number| (*number, Vec::new())).collect();
         let list = |key: &[u8], location: Location, is_compressed| {
@@ -352,33 +446,47 @@ impl Worker {
                 values.push(Live { key: key.to_vec(), location, is_compressed });
             }
         };
+        let mut relocated = Relocated::default();
         if files.is_empty() || !self.scan(list)? {
-            return Ok(false);
+            return Ok(relocated);
         }
-        let mut has_retired = false;
         for (number, values) in by_file {
-            let live: u64 = values.iter().map(|live| live.location.length).sum();
-            if free_bytes(&self.values.directory) < live + WORTHWHILE_BYTES {
-                continue;
+            if self.move_values(number, values)? {
+                self.retire(number);
+                self.release(spares_max);
+                relocated.has_retired = true;
+            } else {
+                relocated.has_postponed = true;
             }
-            let (mut chunk, mut bytes, mut open) = (Vec::new(), 0, None);
-            for live in &values {
-                if self.is_closed() {
-                    return Ok(false);
-                }
-                chunk.push((live, self.values.read(live.location, &mut open)?));
-                bytes += live.location.length;
-                if bytes >= RELOCATED_BYTES_MAX {
-                    self.rewrite(std::mem::take(&mut chunk))?;
-                    bytes = 0;
-                }
-            }
-            self.rewrite(chunk)?;
-            self.retire(number);
-            self.release(spares_max);
-            has_retired = true;
         }
-        Ok(has_retired)
+        Ok(relocated)
+    }
+
+    /// Moves the live `values` out of the file `number`, in chunks from its end. If disk space is scarce, the file is truncated after each
+    /// chunk, so that one chunk is all the space that is needed. Returns whether all were moved.
+    fn move_values(&self, number: u64, mut values: Vec<Live>) -> Result<bool, StorageError> {
+        values.sort_by_key(|live| live.location.offset);
+        let mut open = None;
+        while !values.is_empty() {
+            let mut bytes = 0;
+            let fills_chunk = |live: &Live| {
+                bytes += live.location.length;
+                bytes >= RELOCATED_BYTES_MAX
+            };
+            let chunk = values.split_off(values.iter().rposition(fills_chunk).unwrap_or(0));
+            let is_scarce = !self.values.has_ample_space();
+            let fits = self.values.has_space_for(bytes) && (!is_scarce || self.values.is_exclusive(number));
+            if self.is_closed() || !fits {
+                return Ok(false);
+            }
+            let payloads = chunk.iter().map(|live| Ok((live, self.values.read(live.location, &mut open)?)));
+            self.rewrite(payloads.collect::<Result<_, StorageError>>()?)?;
+            if is_scarce {
+                // The scan has found all keys that point to this file, and every write before the rewrite is durable.
+                self.values.truncate(number, chunk[0].location.offset)?;
+            }
+        }
+        Ok(true)
     }
 
     /// Writes those of the payloads whose keys have not changed since the scan.
@@ -395,14 +503,14 @@ impl Worker {
 }
 
 /// Chooses the files to empty, given the size and the live bytes of each.
-fn emptiest(usage: &BTreeMap<u64, (u64, u64)>, is_strict: bool) -> Vec<u64> {
+fn emptiest(usage: &BTreeMap<u64, (u64, u64)>, limit: Option<GarbageLimit>) -> Vec<u64> {
     let garbage = |(size, live): &(u64, u64)| size.saturating_sub(*live);
     let allowed = (GARBAGE_FILES * file_bytes()).max(usage.values().map(|(_, live)| live).sum());
     let mut excess = usage.values().map(garbage).sum::<u64>().saturating_sub(allowed);
     let mut files: Vec<_> = usage.iter().collect();
     files.sort_by_key(|(_, (size, live))| live.saturating_mul(1024) / size.max(&1));
     let needed = files.into_iter().take(RELOCATED_FILES_MAX).take_while(|(_, usage)| {
-        let is_needed = excess > 0 || (is_strict && garbage(usage) > usage.0 / GARBAGE_PARTS);
+        let is_needed = excess > 0 || limit.is_some_and(|limit| garbage(usage) > limit.of(usage.0));
         excess = excess.saturating_sub(garbage(usage));
         is_needed
     });

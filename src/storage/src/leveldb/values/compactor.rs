@@ -1,38 +1,51 @@
 //! Gives the disk space of deleted keys back. LevelDB compacts only as a side effect of later writes.
 //!
 //! The compactor remembers a sample of the deleted keys. From each of them on, it compares the live pairs with the size of the
-//! SSTables, and compacts the ranges that are at least a quarter garbage. A crash loses the sample, so the whole store is also
-//! examined once after it is opened. The compactor runs on the garbage collector's thread.
+//! SSTables, and compacts the ranges that are more than a quarter garbage. A sample misses scattered keys, and a crash loses it. After the
+//! store has opened or shrunk, a sweep therefore examines all of it, with the limit of a tenth. The compactor runs on the garbage collector's
+//! thread.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{SUFFIX, Values};
+use super::Values;
+use super::space::{Usage, WORTHWHILE_BYTES};
+use super::table_size::TableSize;
 use crate::StorageError;
 use crate::leveldb::committer::SharedCommitter;
-use crate::leveldb::files::{free_bytes, names_in};
 
-/// A range or a value file is rewritten if at least one part in this many is garbage.
-pub(super) const GARBAGE_PARTS: u64 = 4;
+/// The share of garbage above which a range or a value file is rewritten.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GarbageLimit {
+    /// After any deletion. Rewriting costs at most three times the space that it frees.
+    Quarter,
+    /// After the store has opened or shrunk. Rewriting costs up to nine times the space, which is too much for steady overwrites.
+    Tenth,
+}
 
-/// Less space than this is not worth any work.
-pub(super) const WORTHWHILE_BYTES: u64 = 512 << 10;
+impl GarbageLimit {
+    /// The garbage that `bytes` may include.
+    pub fn of(self, bytes: u64) -> u64 {
+        match self {
+            Self::Quarter => bytes / 4,
+            Self::Tenth => bytes / 10,
+        }
+    }
+}
 
 /// The live bytes that are measured at a time, and that one compaction rewrites at most.
 const PROBE_BYTES: u64 = 1 << 20;
 const RANGE_BYTES_MAX: u64 = 16 << 20;
 
-/// The bytes that an SSTable needs for a pair besides its key and value.
-const PAIR_OVERHEAD: u64 = 12;
-
 /// LevelDB limits the overlap of a table with the level below it to this size.
 const OVERLAP_BYTES_MAX: u64 = 20 << 20;
 
-/// The time for which one pass continues the examination of the whole store.
+/// The time for which one pass continues a sweep, and the additional time for the compactions of an urgent one.
 const SWEEP_SLICE: Duration = Duration::from_secs(1);
+const URGENT_SLICE: Duration = Duration::from_secs(10);
 
 /// The upper bound of the last range.
 const END: &[u8] = &[u8::MAX; 32];
@@ -65,40 +78,11 @@ impl Sample {
     }
 }
 
-/// The sizes of a store's files. The links of a scratch copy count as small, so such a copy is left alone.
-#[derive(Default)]
-pub(super) struct Usage {
-    pub tables: u64,
-    largest_table: u64,
-    logs: u64,
-    pub total: u64,
-}
-
-impl Usage {
-    pub fn of(values: &Values) -> Result<Self, StorageError> {
-        let mut usage = Self::default();
-        for name in names_in(&values.directory)? {
-            // LevelDB may delete a file at any time.
-            let bytes =
-                fs::symlink_metadata(values.directory.join(&name)).map_or(0, |metadata| metadata.len());
-            if name.ends_with(".ldb") {
-                (usage.tables, usage.largest_table) = (usage.tables + bytes, usage.largest_table.max(bytes));
-            } else if name.ends_with(".log") {
-                usage.logs += bytes;
-            } else if !name.ends_with(SUFFIX) {
-                continue;
-            }
-            usage.total += bytes;
-        }
-        Ok(usage)
-    }
-}
-
 /// The work that is left for later passes.
 pub(super) struct Backlog {
     /// The keys from which garbage is suspected.
     starts: BTreeSet<Vec<u8>>,
-    /// The position of the examination of the whole store, until it has ended.
+    /// The position of the sweep, until it has ended.
     sweep: Option<Vec<u8>>,
 }
 
@@ -109,6 +93,10 @@ impl Backlog {
 
     pub fn is_empty(&self) -> bool {
         self.starts.is_empty() && self.sweep.is_none()
+    }
+
+    pub fn restart_sweep(&mut self) {
+        self.sweep = Some(Vec::new());
     }
 
     pub fn add(&mut self, sample: Sample) {
@@ -125,6 +113,10 @@ pub(super) struct Compactor<'a> {
     pub values: &'a Values,
     pub committer: &'a SharedCommitter,
     pub is_closed: &'a AtomicBool,
+    /// Whether the last compaction did not fit on the disk. Only the first of a series is logged.
+    pub lacks_space: &'a Cell<bool>,
+    /// Whether the compactions of a sweep are exempt from the limit on the compactor's share of the time.
+    pub is_urgent: bool,
 }
 
 /// The result of examining a range.
@@ -138,87 +130,127 @@ enum Examined {
 }
 
 impl Compactor<'_> {
-    /// Works on `backlog`. `usage` is current.
-    pub fn run(&self, backlog: &mut Backlog, usage: &Usage) -> Result<(), StorageError> {
+    /// Works on `backlog`. `usage` is current. Returns the time that is exempt because the pass is urgent.
+    pub fn run(&self, backlog: &mut Backlog, usage: &Usage) -> Result<Duration, StorageError> {
         if usage.tables + usage.logs < WORTHWHILE_BYTES {
             *backlog = Backlog { starts: BTreeSet::new(), sweep: None };
-            return Ok(());
+            return Ok(Duration::ZERO);
         }
         // Garbage in the memtable is measured only once it is in a table.
-        let is_mostly_log = usage.logs >= WORTHWHILE_BYTES.max(usage.total / GARBAGE_PARTS);
-        if is_mostly_log && !backlog.starts.is_empty() && self.has_space_for(usage.logs) {
+        let begins_sweep = backlog.sweep.as_ref().is_some_and(Vec::is_empty);
+        let limit = if begins_sweep { GarbageLimit::Tenth } else { GarbageLimit::Quarter };
+        let has_large_log = usage.logs >= WORTHWHILE_BYTES.max(limit.of(usage.total));
+        if has_large_log && !backlog.starts.is_empty() && self.values.has_space_for(usage.logs) {
             self.values.database.flush();
         }
         while let Some(start) = backlog.starts.first() {
-            let examined = self.examine(start)?;
-            let (Examined::Clean(end) | Examined::Compacted(end)) = &examined else { return Ok(()) };
+            let examined = self.examine(start, GarbageLimit::Quarter)?;
+            let (Examined::Clean(end) | Examined::Compacted(end)) = &examined else {
+                return Ok(Duration::ZERO);
+            };
             backlog.starts.pop_first();
             backlog.starts.retain(|start| start >= end);
             if matches!(examined, Examined::Compacted(_)) && end != END {
                 backlog.starts.insert(end.clone());
             }
         }
-        let begun = Instant::now();
-        while let Some(start) = backlog.sweep.as_ref().filter(|_| begun.elapsed() < SWEEP_SLICE) {
-            let (Examined::Clean(end) | Examined::Compacted(end)) = self.examine(start)? else { break };
-            backlog.sweep = (end != END).then_some(end);
-        }
-        Ok(())
+        self.sweep(&mut backlog.sweep)
     }
 
-    /// Extends a range from `start` while it is wasteful, and compacts it.
-    fn examine(&self, start: &[u8]) -> Result<Examined, StorageError> {
-        let (mut end, mut live, mut garbage) = (start.to_vec(), 0, 0);
+    /// Advances the sweep at `position` for one slice. Returns the exempt time.
+    fn sweep(&self, position: &mut Option<Vec<u8>>) -> Result<Duration, StorageError> {
+        let begun = Instant::now();
+        let mut exempt = Duration::ZERO;
+        while let Some(start) = position.as_ref()
+            && begun.elapsed() < SWEEP_SLICE + exempt.min(URGENT_SLICE)
+        {
+            let range_begun = Instant::now();
+            let examined = self.examine(start, GarbageLimit::Tenth)?;
+            if self.is_urgent && matches!(examined, Examined::Compacted(_)) {
+                exempt += range_begun.elapsed();
+            }
+            let (Examined::Clean(end) | Examined::Compacted(end)) = examined else { break };
+            *position = (end != END).then_some(end);
+        }
+        Ok(exempt)
+    }
+
+    /// Extends a range from `start` while its garbage exceeds `limit`, and compacts it up to the end of its last wasteful part.
+    fn examine(&self, start: &[u8], limit: GarbageLimit) -> Result<Examined, StorageError> {
+        let mut end = start.to_vec();
+        let mut wasteful_end = None;
+        let mut live = 0;
+        let mut stored = 0;
         while &end[..] < END && live < RANGE_BYTES_MAX {
-            let (next, bytes) = self.measure(&end, PROBE_BYTES)?;
-            let stored = self.values.database.table_bytes_between(&end, &next);
+            let (next, part_live) = self.measure(&end, PROBE_BYTES)?;
+            let part_stored = self.values.database.table_bytes_between(&end, &next);
             end = next;
-            if stored.saturating_sub(bytes) <= stored / GARBAGE_PARTS {
+            live += part_live;
+            stored += part_stored;
+            let garbage = stored.saturating_sub(live);
+            if garbage <= limit.of(stored) {
                 break;
             }
-            (live, garbage) = (live + bytes, garbage + stored - bytes);
+            if garbage >= WORTHWHILE_BYTES && part_stored.saturating_sub(part_live) > limit.of(part_stored) {
+                wasteful_end = Some(end.clone());
+            }
         }
-        if self.is_closed.load(Ordering::SeqCst) || (garbage >= WORTHWHILE_BYTES && !self.may_compact()?) {
+        if self.is_closed.load(Ordering::SeqCst) || (wasteful_end.is_some() && !self.may_compact()?) {
             return Ok(Examined::Postponed);
         }
-        if garbage < WORTHWHILE_BYTES {
-            return Ok(Examined::Clean(end));
-        }
+        let Some(end) = wasteful_end else { return Ok(Examined::Clean(end)) };
         self.compact(start, &end)?;
         Ok(Examined::Compacted(end))
     }
 
-    /// Reads the live pairs from `start` on until they have `bytes_max`. Returns the next key and their size.
+    /// Reads the live pairs from `start` on until they have `bytes_max`. Returns the next key and their size in a table.
     fn measure(&self, start: &[u8], bytes_max: u64) -> Result<(Vec<u8>, u64), StorageError> {
-        let (mut end, mut bytes) = (END.to_vec(), 0);
+        let mut end = END.to_vec();
+        let mut size = TableSize::default();
         self.values.scan(start, |key, stored| {
-            if bytes >= bytes_max {
+            if size.bytes() >= bytes_max {
                 end = key.min(END).to_vec();
                 return ControlFlow::Break(());
             }
-            bytes += (key.len() + stored.len()) as u64 + PAIR_OVERHEAD;
+            size.add(key, stored);
             ControlFlow::Continue(())
         })?;
-        Ok((end, bytes))
-    }
-
-    fn has_space_for(&self, bytes: u64) -> bool {
-        free_bytes(&self.values.directory) >= bytes + WORTHWHILE_BYTES
+        Ok((end, size.bytes()))
     }
 
     /// Whether a compaction fits on the disk. If it did not, the store would fail. Each step writes its output before it deletes
     /// its input, and the output is no larger than the live part of that input.
     fn may_compact(&self) -> Result<bool, StorageError> {
+        // A snapshot that was taken during this pass keeps the input.
+        if self.values.has_snapshot() && !self.values.has_ample_space() {
+            return Ok(false);
+        }
         let Usage { logs, largest_table, .. } = Usage::of(self.values)?;
         let tables = (self.values.database.level_0_tables() + 3) * largest_table.max(logs);
         let step_max = tables + RANGE_BYTES_MAX.max(OVERLAP_BYTES_MAX);
-        Ok(self.has_space_for(logs + step_max) || self.has_space_for(logs + self.measure(&[], step_max)?.1))
+        let mut needed = logs + step_max;
+        if !self.values.has_space_for(needed) {
+            // The size of a small store bounds the output too. It is an estimate, so it gets a margin.
+            let (_, live) = self.measure(&[], step_max)?;
+            needed = needed.min(logs + live + live / 8);
+        }
+        let fits = self.values.has_space_for(needed);
+        let has_warned = self.lacks_space.replace(!fits);
+        if !fits && !has_warned {
+            tracing::warn!(
+                target: "eraft::storage::leveldb::values",
+                path = %self.values.directory.display(),
+                "cannot free the space of deleted keys until the disk has {} MiB free for a compaction",
+                (needed + WORTHWHILE_BYTES).div_ceil(1 << 20)
+            );
+        }
+        Ok(fits)
     }
 
-    /// Frees the tables that a snapshot had pinned. LevelDB would do so only after its next flush or compaction.
+    /// Frees the tables that short snapshots had pinned. LevelDB would do so only after its next flush or compaction.
     pub fn delete_obsolete_tables(&self, usage: &Usage) {
         let in_use = self.values.database.table_bytes_between(&[], END);
-        if usage.tables >= in_use + WORTHWHILE_BYTES && self.has_space_for(usage.logs) {
+        if usage.tables >= in_use + WORTHWHILE_BYTES && self.values.has_space_for(usage.logs) {
             self.values.database.flush();
         }
     }

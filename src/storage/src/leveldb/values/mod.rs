@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A value and the name of its file are durable before LevelDB gets the location.
-//! - A file is deleted or overwritten only after every key that pointed to it has durably changed, and after every read and
+//! - A file, or its end, is deleted or overwritten only after every key that pointed to it has durably changed, and after every read and
 //!   snapshot that could still see such a key has ended.
 //! - Every read verifies the checksum in the location.
 
@@ -13,6 +13,9 @@ mod appender;
 mod collector;
 mod compactor;
 mod encoding;
+mod obsolete;
+mod space;
+mod table_size;
 #[cfg(test)]
 mod tests;
 
@@ -29,9 +32,9 @@ use xxhash_rust::xxh3::xxh3_64;
 #[cfg(feature = "mutants")]
 pub use self::appender::use_small_value_files;
 pub(super) use self::appender::{Appender, MARKER_FILE, Write};
-pub(super) use self::collector::Collector;
 #[cfg(feature = "mutants")]
 pub use self::collector::use_frequent_compactions;
+pub(super) use self::collector::{Collector, Releaser};
 pub use self::encoding::Compression;
 pub(super) use self::encoding::Payload;
 use self::encoding::{Location, Stored, is_encoded};
@@ -46,6 +49,9 @@ pub(super) const SUFFIX: &str = ".values";
 /// A visit of a snapshot reads about this much at a time.
 const VISIT_BYTES: usize = 128 << 10;
 
+/// The store's own scans take a new cursor after this many entries. One cursor would pin all tables that become obsolete meanwhile.
+const CURSOR_ENTRIES: usize = if cfg!(test) { 100 } else { 10_000 };
+
 /// The value files in use, by number. A clone of a file's `Arc` keeps the file from being deleted or reused.
 pub(super) type Pins = Arc<BTreeMap<u64, Arc<()>>>;
 
@@ -54,11 +60,20 @@ pub(super) struct Values {
     pub database: Arc<Database>,
     pub directory: PathBuf,
     files: RwLock<Pins>,
+    /// The size of a disk that holds only this store.
+    #[cfg(test)]
+    capacity: std::sync::OnceLock<u64>,
 }
 
 impl Values {
     pub(super) fn new(database: Database, directory: &Path) -> Self {
-        Self { database: Arc::new(database), directory: directory.to_path_buf(), files: RwLock::default() }
+        Self {
+            database: Arc::new(database),
+            directory: directory.to_path_buf(),
+            files: RwLock::default(),
+            #[cfg(test)]
+            capacity: std::sync::OnceLock::new(),
+        }
     }
 
     /// No file is taken out of use while the returned guard exists.
@@ -180,17 +195,26 @@ impl Values {
         stored.map_err(|message| self.read_error(&message))
     }
 
-    /// Visits the keys and their undecoded values from `start` on, for the store's own maintenance.
+    /// Visits the keys and their undecoded values from `start` on, for the store's own maintenance. It may see concurrent writes.
     fn scan(
         &self,
         start: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        let scanned = self
-            .database
-            .cursor(Caching::Bypass)
-            .scan(start, |key, stored| stored.map_or(ControlFlow::Continue(()), |stored| visit(key, stored)));
-        scanned.map_err(|message| self.read_error(&message))
+        let mut next = Some(start.to_vec());
+        while let Some(start) = next.take() {
+            let mut entries = 0;
+            let scanned = self.database.cursor(Caching::Bypass).scan(&start, |key, stored| {
+                entries += 1;
+                if entries > CURSOR_ENTRIES {
+                    next = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                stored.map_or(ControlFlow::Continue(()), |stored| visit(key, stored))
+            });
+            scanned.map_err(|message| self.read_error(&message))?;
+        }
+        Ok(())
     }
 
     fn read_error(&self, message: &str) -> StorageError {

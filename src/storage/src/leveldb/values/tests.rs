@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use super::appender::file_bytes;
-use super::compactor::Usage;
+use super::obsolete::links_directory;
+use super::space::Usage;
 use super::{Compression, Database, MARKER_FILE, SUFFIX};
 use crate::leveldb::copy::Copy;
-use crate::leveldb::{LevelDbStore, LevelDbVolume, Sizes};
+use crate::leveldb::files::names_in;
+use crate::leveldb::{LevelDbStore, LevelDbVolume, SHORT_VIEW, Sizes};
 use crate::{Store, Volume as _};
 use eraft_env::random::Draws;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, View};
@@ -267,4 +269,194 @@ async fn hard_linked_copy_never_modifies_the_files_of_the_original() {
     for (path, content) in contents {
         assert!(fs::read(&path).unwrap() == content, "{} has changed", path.display());
     }
+}
+
+/// Opens a store that is not part of a volume, so that a test can reach its parts.
+fn start(directory: &TempDir) -> LevelDbStore {
+    let path = directory.path().join("state");
+    let sizes = Sizes { write_buffer_bytes: 1 << 20, ..Sizes::default() };
+    let database = Database::open(&path, true, sizes, Arc::new(())).unwrap();
+    LevelDbStore::start(database, &path, Compression::None).unwrap()
+}
+
+fn used(store: &LevelDbStore) -> u64 {
+    Usage::of(&store.values).unwrap().total
+}
+
+fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !condition() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns a long view of `store`, and the obsolete tables that it pins.
+async fn pin_tables(store: &LevelDbStore, model: &mut Model) -> (Arc<dyn View + Send + Sync>, Vec<String>) {
+    let tables =
+        || names_in(&store.values.directory).unwrap().into_iter().filter(|name| name.ends_with(".ldb"));
+    let mut overwrite = async |version| {
+        for key in 0..128 {
+            put(store, model, [key], version).await;
+        }
+        store.values.database.compact(&[], &[u8::MAX]);
+    };
+    // An open view keeps the compactor out of this test's compactions.
+    let _first = store.snapshot().unwrap();
+    overwrite(0).await;
+    let view = store.snapshot().unwrap();
+    let pinned = tables().collect();
+    overwrite(1).await;
+    std::thread::sleep(SHORT_VIEW);
+    (view, pinned)
+}
+
+/// LevelDB deletes under its mutex, which is cheap only if the file has another name.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn leveldb_never_deletes_the_last_name_of_a_table_that_a_view_pinned() {
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
+    let directory = TempDir::new().unwrap();
+    let mut model = Model::new();
+    let store = start(&directory);
+    let (view, pinned) = pin_tables(&store, &mut model).await;
+    let links = links_directory(&store.values.directory);
+    let events = inotify::init(CreateFlags::NONBLOCK).unwrap();
+    let in_store = inotify::add_watch(&events, &store.values.directory, WatchFlags::DELETE).unwrap();
+    // The view that `pin_tables` has ended is released first, and that deletes the directory of the links.
+    wait_until("one view is left", || Arc::strong_count(&store.values.database) == 2 && !links.exists());
+    fs::create_dir(&links).unwrap();
+    let in_links = inotify::add_watch(&events, &links, WatchFlags::DELETE).unwrap();
+    drop(view);
+    wait_until("the links are deleted", || !links.exists());
+
+    let mut deletions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+    let mut reader = inotify::Reader::new(&events, &mut buffer);
+    while let Ok(event) = reader.next() {
+        let name = event.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        deletions.entry(name).or_default().push(event.wd());
+    }
+    assert!(pinned.len() > 1);
+    for table in pinned {
+        assert_eq!(deletions.get(&table), Some(&vec![in_store, in_links]), "{table}");
+    }
+    assert_holds(&store, &model);
+}
+
+#[tokio::test]
+async fn pinned_tables_are_deleted_although_they_cannot_be_linked() {
+    let directory = TempDir::new().unwrap();
+    let mut model = Model::new();
+    let store = start(&directory);
+    fs::write(links_directory(&store.values.directory), "not a directory").unwrap();
+    let (view, pinned) = pin_tables(&store, &mut model).await;
+    drop(view);
+    wait_until("the tables are deleted", || {
+        !pinned.iter().any(|name| store.values.directory.join(name).exists())
+    });
+    assert_holds(&store, &model);
+}
+
+#[tokio::test]
+async fn links_to_obsolete_tables_count_once_and_are_swept_after_a_crash() {
+    let directory = TempDir::new().unwrap();
+    let mut model = Model::new();
+    put(&*open(directory.path(), Compression::None).await, &mut model, 0..16, 0).await;
+    let volume = LevelDbVolume::open(directory.path()).unwrap();
+    let before = volume.bytes_used().await.unwrap();
+    let links = links_directory(&directory.path().join("stores/state"));
+    fs::create_dir(&links).unwrap();
+    fs::hard_link(&files(directory.path())[0], links.join("000009.ldb")).unwrap();
+    assert_eq!(volume.bytes_used().await, Ok(before));
+    assert_eq!(volume.list().await, Ok(vec!["state".to_owned()]));
+    drop(volume);
+    assert_holds(&*open(directory.path(), Compression::None).await, &model);
+    assert!(!links.exists());
+}
+
+/// The size of the data in the tests of the garbage limits.
+const DATA_BYTES: usize = 8 << 20;
+
+/// A long prefix, which a table stores only once for several keys.
+fn long_key(number: usize) -> Vec<u8> {
+    format!("{number:060}").into_bytes()
+}
+
+/// Waits for the maintenance that follows the opening of `store`, and then fills it in one write.
+async fn fill(store: &LevelDbStore, value_bytes: usize) -> Model {
+    wait_until("the collector is idle", || store.writer.collector.has_idled());
+    let model: Model =
+        (0..DATA_BYTES / value_bytes).map(|key| (long_key(key), vec![key as u8; value_bytes])).collect();
+    let writes = model.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+    store.write(Batch { writes }).await.unwrap();
+    store.report_live_bytes(DATA_BYTES as u64);
+    model
+}
+
+async fn delete_a_fifth(store: &LevelDbStore, model: &mut Model) {
+    let keys: Vec<Vec<u8>> = model.keys().step_by(5).cloned().collect();
+    keys.iter().for_each(|key| _ = model.remove(key));
+    store.write(Batch { writes: keys.into_iter().map(|key| (key, None)).collect() }).await.unwrap();
+    store.report_live_bytes(DATA_BYTES as u64 / 5 * 4);
+}
+
+#[tokio::test]
+async fn deleting_a_fifth_returns_at_least_half_of_its_space_also_after_a_restart() {
+    for (value_bytes, restarts) in [(200, false), (200, true), (VALUE_BYTES, false), (VALUE_BYTES, true)] {
+        let directory = TempDir::new().unwrap();
+        let mut store = start(&directory);
+        let mut model = fill(&store, value_bytes).await;
+        store.values.database.flush();
+        let goal = used(&store) / 10 * 9;
+        // The snapshot keeps the first process from doing anything.
+        let snapshot = restarts.then(|| store.snapshot().unwrap());
+        delete_a_fifth(&store, &mut model).await;
+        if restarts {
+            drop((store, snapshot));
+            store = start(&directory);
+        }
+        wait_until("the space has returned", || used(&store) <= goal);
+        assert_holds(&store, &model);
+    }
+}
+
+#[tokio::test]
+async fn value_file_larger_than_the_free_space_shrinks_but_not_under_a_snapshot_or_a_link() {
+    let directory = TempDir::new().unwrap();
+    let store = start(&directory);
+    let mut model = fill(&store, VALUE_BYTES).await;
+    let before = used(&store);
+    let capacity = *store.values.capacity.get_or_init(|| before + (2 << 20));
+    let (file, link) = (store.values.path(1), directory.path().join("link"));
+    fs::hard_link(&file, &link).unwrap();
+    delete_a_fifth(&store, &mut model).await;
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(used(&store) < before + (64 << 10), "a copy of the values would free nothing");
+
+    let snapshot = store.snapshot().unwrap();
+    fs::remove_file(&link).unwrap();
+    store.values.truncate(1, 0).unwrap();
+    assert_holds(&*snapshot, &model);
+    drop(snapshot);
+    wait_until("the space has returned", || {
+        assert!(used(&store) <= capacity, "the disk is full");
+        !file.exists()
+    });
+    assert!(used(&store) < before / 10 * 9);
+    assert_holds(&store, &model);
+}
+
+#[tokio::test]
+async fn overwriting_a_fifth_rewrites_no_value_file() {
+    let directory = TempDir::new().unwrap();
+    let store = start(&directory);
+    let model = fill(&store, VALUE_BYTES).await;
+    let overwrites = model.into_iter().step_by(5).map(|(key, value)| (key, Some(value)));
+    // Any state deletes a key now and then, such as an expired session.
+    store.write(Batch { writes: overwrites.chain([(b"session".to_vec(), None)]).collect() }).await.unwrap();
+    store.report_live_bytes(DATA_BYTES as u64 - 100);
+    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(fs::metadata(store.values.path(1)).unwrap().len(), DATA_BYTES as u64);
 }
