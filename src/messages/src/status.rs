@@ -1,5 +1,6 @@
 //! Interprets the string fields of a node's status. Nodes and commands of all releases compare these texts, so they must not change.
 
+use crate::admin::notice::Cause;
 use crate::admin::{MemberStatus, Status};
 use crate::fencing::Relation;
 use crate::raft::GroupIdentity;
@@ -72,6 +73,35 @@ impl Status {
     /// Whether the node is fenced, because a forced recovery has replaced its group.
     pub fn is_fenced(&self) -> bool {
         self.is(NodeRole::Fenced)
+    }
+
+    /// The disk space that a copy of the node's state takes. The data directory is smaller than the state only if that is compressed.
+    #[doc(hidden)]
+    pub fn stored_bytes(&self) -> u64 {
+        if self.disk_bytes == 0 { self.bytes } else { self.bytes.min(self.disk_bytes) }
+    }
+
+    /// The disk space that the node needs to receive a snapshot beside its state. The only member of a group never receives one.
+    #[doc(hidden)]
+    pub fn snapshot_bytes(&self) -> u64 {
+        // The new store also has a write-ahead log.
+        let overhead = (self.stored_bytes() / 16).min(16 << 20);
+        if self.members.len() > 1 { self.stored_bytes().saturating_add(overhead) } else { 0 }
+    }
+
+    /// Whether a shard node with data has left out its config and its shards, as an overloaded node does.
+    #[doc(hidden)]
+    pub fn omits_shards(&self) -> bool {
+        self.config == 0 && self.user_bytes > 0
+    }
+
+    /// A leader's report of why its group does not follow the configs, or does not finish a migration.
+    #[doc(hidden)]
+    pub fn migration_notice(&self) -> Option<&str> {
+        self.notices
+            .iter()
+            .find(|notice| notice.cause() == Cause::Migration)
+            .map(|notice| notice.text.as_str())
     }
 
     /// Whether the node has started alone on an empty or old directory, and was fenced by the group that it belongs to.

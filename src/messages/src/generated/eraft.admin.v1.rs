@@ -66,6 +66,9 @@ pub struct Status {
     /// of the log in memory
     #[prost(uint64, tag = "18")]
     pub log_bytes: u64,
+    /// the size at which the log is compacted; 0: not known
+    #[prost(uint64, tag = "70")]
+    pub log_bytes_max: u64,
     /// keys and values streamed to others since the process started
     #[prost(uint64, tag = "19")]
     pub snapshot_sent_bytes: u64,
@@ -200,6 +203,9 @@ pub struct Process {
     /// 0: not known
     #[prost(uint64, tag = "2")]
     pub disk_size_bytes: u64,
+    /// equal for nodes whose data directories are on the same file system; 0: not known
+    #[prost(fixed64, tag = "20")]
+    pub disk_id: u64,
     /// files that it can still have
     #[prost(uint64, tag = "3")]
     pub files_free: u64,

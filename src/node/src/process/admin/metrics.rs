@@ -195,6 +195,8 @@ pub struct Metrics {
     shard_keys: Levels,
     shard_bytes: Levels,
     shard_requests: Family<Vec<(&'static str, String)>, Counter>,
+    snapshot_bytes: Levels,
+    disk_usable: Levels,
     disk_free: OptionalGauge,
     disk_size: OptionalGauge,
     inodes_free: OptionalGauge,
@@ -296,6 +298,14 @@ impl Metrics {
         let shard_states = levels("shards", "Shards on this node in each state");
         let shard_keys = levels("shard_keys", "Keys in each shard on this node");
         let shard_bytes = levels("shard_bytes", "Size of each shard on this node");
+        let snapshot_bytes = levels(
+            "store_snapshot_bytes",
+            "Disk space needed to receive a snapshot; 0 in a group of one member",
+        );
+        let disk_usable = levels(
+            "disk_usable_bytes",
+            "Free space above the reserve; nodes on one file system have the same label",
+        );
 
         let shard_requests = Family::default();
         own.register("shard_requests", "Client requests served for each shard", shard_requests.clone());
@@ -341,6 +351,8 @@ impl Metrics {
             shard_keys,
             shard_bytes,
             shard_requests,
+            snapshot_bytes,
+            disk_usable,
             disk_free,
             disk_size,
             inodes_free,
@@ -378,6 +390,7 @@ impl Metrics {
             counter.inc_by(requests.saturating_sub(counter.get()));
         }
         self.read_system();
+        self.read_snapshot_space(status);
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text
@@ -412,6 +425,19 @@ impl Metrics {
             self.shard_keys.get_or_create(&name).inc_by(shard.keys as f64);
             self.shard_bytes.get_or_create(&name).inc_by(shard.bytes as f64);
         }
+    }
+
+    /// Sets the two gauges that tell whether a snapshot would fit.
+    fn read_snapshot_space(&self, status: Option<&Status>) {
+        self.snapshot_bytes.clear();
+        self.disk_usable.clear();
+        let (Some(status), Ok(disk)) = (status, self.vitals.disk()) else { return };
+        // A node that cannot identify its file system uses the ID of its data directory, which no other node has.
+        let label = vec![("disk", format!("{:016x}", self.vitals.disk_id().unwrap_or(status.store)))];
+        let usable =
+            (disk.f_bavail * disk.f_frsize).saturating_sub(status.disk_reserve_bytes.unwrap_or_default());
+        self.snapshot_bytes.get_or_create(&label).set(status.snapshot_bytes() as f64);
+        self.disk_usable.get_or_create(&label).set(usable as f64);
     }
 
     /// Reads the gauges that come from the operating system, and omits those that are unavailable.

@@ -123,6 +123,23 @@ fn scrape_omits_disk_gauges_until_the_data_directory_exists() {
 }
 
 #[test]
+fn scrape_reports_the_space_for_a_snapshot_only_in_a_group_of_several_members() {
+    let metrics = Metrics::new(Path::new("."));
+    for (members, disk_bytes, expected) in [(3, 90, "53.0"), (3, 20, "21.0"), (1, 90, "0.0")] {
+        let text = metrics.scrape(Some(&Status {
+            bytes: 50,
+            disk_bytes,
+            members: vec![MemberStatus::default(); members],
+            disk_reserve_bytes: Some(u64::MAX),
+            ..Status::default()
+        }));
+        let value = |name: &str| text.lines().find(|line| line.starts_with(name))?.rsplit(' ').next();
+        assert_eq!(value("eraft_store_snapshot_bytes{disk="), Some(expected));
+        assert_eq!(value("eraft_disk_usable_bytes{disk="), Some("0.0"), "the reserve takes all free space");
+    }
+}
+
+#[test]
 fn scrape_reports_zero_shards_only_for_a_shard_group_that_holds_none() {
     let metrics = Metrics::new(Path::new("."));
     for (config, expected) in [(3, Some("0.0")), (0, None)] {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{StatVfs, statvfs};
 use tracing::level_filters::LevelFilter;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::heat::Heat;
 use eraft_base::types::ShardId;
@@ -32,6 +34,8 @@ pub(super) const TIMED: [&str; 10] =
 pub(super) struct Vitals {
     begun: Instant,
     directory: PathBuf,
+    /// The kernel's random ID, which containers on one machine share. Only Linux has one.
+    boot_id: Option<Vec<u8>>,
     leaders: Mutex<VecDeque<Instant>>,
     served: [AtomicU64; BUCKETS],
     /// Set while the node is drained or shutting down.
@@ -54,6 +58,7 @@ impl Vitals {
         Self {
             begun: Instant::now(),
             directory: directory.to_owned(),
+            boot_id: std::fs::read("/proc/sys/kernel/random/boot_id").ok(),
             leaders: Mutex::default(),
             served: Default::default(),
             is_draining: Arc::default(),
@@ -65,6 +70,11 @@ impl Vitals {
     /// Returns the statistics of the file system that holds the data directory.
     pub(super) fn disk(&self) -> io::Result<StatVfs> {
         Ok(statvfs(&self.directory)?)
+    }
+
+    /// Identifies the file system that holds the data directory, among those of all machines.
+    pub(super) fn disk_id(&self) -> Option<u64> {
+        Some(xxh3_64_with_seed(self.boot_id.as_ref()?, self.directory.metadata().ok()?.dev()))
     }
 
     /// Records a leader change.
@@ -104,6 +114,7 @@ impl Vitals {
         if let Ok(disk) = self.disk() {
             process.disk_free_bytes = disk.f_bavail * disk.f_frsize;
             process.disk_size_bytes = disk.f_blocks * disk.f_frsize;
+            process.disk_id = self.disk_id().unwrap_or_default();
             process.files_free = disk.f_favail;
             process.files_max = disk.f_files;
         }
@@ -123,6 +134,15 @@ mod tests {
         }
         let served = vitals.now().served;
         assert_eq!((&served[..4], served[BUCKETS - 1]), (&[2, 1, 1, 0][..], 1), "{served:?}");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn disk_id_is_equal_only_on_the_same_file_system() {
+        let id = |directory: &str| Vitals::new(Path::new(directory)).now().disk_id;
+        assert_ne!(id("/proc"), 0);
+        assert_eq!(id("/proc"), id("/proc/self"));
+        assert_ne!(id("/proc"), id("."));
     }
 
     #[test]

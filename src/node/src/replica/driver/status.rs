@@ -29,6 +29,7 @@ impl Driver {
             replica_hash: self.applier.replica_hash(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             log_bytes: raft.log().bytes() as u64,
+            log_bytes_max: self.context.options.log_bytes_max as u64,
             snapshot_sent_bytes: self.snapshot_sender.traffic().sent_bytes(),
             snapshot_received_bytes: self.snapshot_sender.traffic().received_bytes(),
             notice: notices.iter().map(|notice| notice.text.as_str()).collect::<Vec<_>>().join("; "),
