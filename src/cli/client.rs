@@ -138,8 +138,12 @@ impl CtrlersArgs {
 impl Ctrlers {
     /// Creates a client of the controllers. It connects when it is first used, and needs a runtime.
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        let connection = self.reach.connect(&Target::Ctrlers(self.addresses.clone()))?;
-        Ok(connection.ctrlers().expect("the target is a sharded cluster"))
+        Ok(self.connection()?.ctrlers().expect("the target is a sharded cluster"))
+    }
+
+    /// Returns a connection to the whole cluster.
+    pub(super) fn connection(&self) -> Result<Connection, Failure> {
+        self.reach.connect(&Target::Ctrlers(self.addresses.clone()))
     }
 }
 

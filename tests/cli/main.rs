@@ -53,6 +53,7 @@ mod rolling;
 mod round_trips;
 mod servers;
 mod shell;
+mod space;
 mod store;
 mod supervisor;
 mod support;

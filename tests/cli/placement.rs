@@ -5,9 +5,9 @@ use serde_json::json;
 use crate::support::{Ctrlers, addresses, eraft, free_ports, run};
 
 /// A group with addresses on which no node listens. That does not matter, because controllers never connect to groups, and with
-/// --force the command does not look there either.
+/// --force the command does not require a response.
 fn group(id: u64) -> String {
-    format!("{id}=10.0.0.{id}:6001,10.0.0.{id}:6002,10.0.0.{id}:6003")
+    format!("{id}=127.0.0.{id}:6001,127.0.0.{id}:6002,127.0.0.{id}:6003")
 }
 
 fn owners(ctrlers: &Ctrlers) -> Vec<u64> {
@@ -29,14 +29,14 @@ fn groups_join_shards_move_and_every_config_can_be_asked_for() {
     ctrlers.run(&["move", "0", "101"]).printed("OK: config 2\n");
     let shown = "config 2, the latest: 10 shards\n\
         GROUP\tSTATE\tSHARDS\tWHICH\tPINNED\tADDRESSES\n\
-        100\tjoined\t5\t1-5\t-\t10.0.0.100:6001,10.0.0.100:6002,10.0.0.100:6003\n\
-        101\tjoined\t5\t0,6-9\t0\t10.0.0.101:6001,10.0.0.101:6002,10.0.0.101:6003\n";
+        100\tjoined\t5\t1-5\t-\t127.0.0.100:6001,127.0.0.100:6002,127.0.0.100:6003\n\
+        101\tjoined\t5\t0,6-9\t0\t127.0.0.101:6001,127.0.0.101:6002,127.0.0.101:6003\n";
     ctrlers.run(&["query"]).printed(shown);
     ctrlers.run(&["leave", "100", "-o", "json"]).printed("{\"config\":3}\n");
     let shown = "config 3, the latest: 10 shards\n\
         GROUP\tSTATE\tSHARDS\tWHICH\tPINNED\tADDRESSES\n\
-        101\tjoined\t10\t0-9\t0\t10.0.0.101:6001,10.0.0.101:6002,10.0.0.101:6003\n\
-        100\tleft\t0\t-\t-\t10.0.0.100:6001,10.0.0.100:6002,10.0.0.100:6003\n";
+        101\tjoined\t10\t0-9\t0\t127.0.0.101:6001,127.0.0.101:6002,127.0.0.101:6003\n\
+        100\tleft\t0\t-\t-\t127.0.0.100:6001,127.0.0.100:6002,127.0.0.100:6003\n";
     ctrlers.run(&["query"]).printed(shown);
 
     ctrlers.run(&["unpin", "0"]).printed("OK: config 4\n");
@@ -51,7 +51,7 @@ fn groups_join_shards_move_and_every_config_can_be_asked_for() {
     assert_eq!(old["groups"][1]["pinned"], json!([0]));
     let joined = json!({
         "group": 100, "joined": true, "shards": [1, 2, 3, 4, 5], "pinned": [],
-        "addresses": ["10.0.0.100:6001", "10.0.0.100:6002", "10.0.0.100:6003"],
+        "addresses": ["127.0.0.100:6001", "127.0.0.100:6002", "127.0.0.100:6003"],
     });
     assert_eq!(old["groups"][0], joined);
 }
@@ -116,7 +116,7 @@ fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
     let ctrlers = Ctrlers::start_at(directory.path(), port);
     ctrlers.run(&["join", "--force", &group(100), &group(101)]).printed("OK: config 1\n");
     let before = ctrlers.run(&["query", "-o", "json"]).json();
-    let taken = "102=10.0.0.9:1,10.0.0.100:6002";
+    let taken = "102=127.0.0.9:1,127.0.0.100:6002";
     let cases: [(&[&str], i32, &[&str]); 16] = [
         (&["join", "100:typo"], 2, &["100:typo", "such as 100=HOST:PORT,HOST:PORT"]),
         (&["join", "102="], 2, &["102=", "HOST:PORT"]),
@@ -138,10 +138,10 @@ fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
         (&["rollback", "99999"], 1, &["config 99999 does not exist", "0 to 1 are available"]),
         (&["rollback", "1"], 1, &["change nothing"]),
         (&["unpin", "3"], 1, &["shard 3 is not pinned", "eraft move"]),
-        (&["join", "--force", "0=10.0.0.9:1"], 1, &["0 is not a valid group ID"]),
-        (&["join", "--force", "102=10.0.0.9:1", "102=10.0.0.8:1"], 1, &["group 102 is named twice"]),
-        (&["join", "--force", taken], 1, &["10.0.0.100:6002 is an address of group 100 already"]),
-        (&["update", "--force", "102=10.0.0.9:1"], 1, &["group 102 is not joined"]),
+        (&["join", "--force", "0=127.0.0.9:1"], 1, &["0 is not a valid group ID"]),
+        (&["join", "--force", "102=127.0.0.9:1", "102=127.0.0.8:1"], 1, &["group 102 is named twice"]),
+        (&["join", "--force", taken], 1, &["127.0.0.100:6002 is an address of group 100 already"]),
+        (&["update", "--force", "102=127.0.0.9:1"], 1, &["group 102 is not joined"]),
     ];
     for (arguments, code, words) in cases {
         ctrlers.run(arguments).failed(code, words);
@@ -161,11 +161,11 @@ fn eraft_b18_a_joined_group_is_not_joined_again_and_its_addresses_can_be_changed
     let directory = tempfile::tempdir().unwrap();
     let ctrlers = Ctrlers::start(directory.path());
     ctrlers.run(&["join", "--force", &group(100)]).printed("OK: config 1\n");
-    let other = "100=10.0.1.1:6001,10.0.1.2:6001";
+    let other = "100=127.0.1.1:6001,127.0.1.2:6001";
     ctrlers.run(&["join", "--force", other]).failed(1, &["group 100 is joined already", "update"]);
     ctrlers.run(&["update", "--force", other]).printed("OK: config 2\n");
     let config = ctrlers.run(&["query", "-o", "json"]).json();
-    assert_eq!(config["groups"][0]["addresses"], json!(["10.0.1.1:6001", "10.0.1.2:6001"]));
+    assert_eq!(config["groups"][0]["addresses"], json!(["127.0.1.1:6001", "127.0.1.2:6001"]));
     assert_eq!(config["shards"][0]["epoch"], 1, "no shard moved");
     ctrlers.run(&["update", "--force", other]).failed(1, &["change nothing"]);
 }

@@ -5,6 +5,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::super::drain::set_drained;
 use super::super::failure::{Code, Failure};
+use super::super::output::note;
 use super::super::placement::make;
 use super::super::target::Target;
 use super::super::values::to_hex;
@@ -14,6 +15,7 @@ use crate::env::Surroundings;
 use crate::ops::Connection;
 use crate::ops::inspect::cluster_of;
 use crate::ops::members::transfer_leadership;
+use crate::ops::space::warnings_about;
 use crate::ops::status::gather;
 use crate::proto::ctrler::Move;
 use crate::proto::ctrler::change::Change;
@@ -59,7 +61,7 @@ pub(super) fn changes(at: At, around: Surroundings) -> Result<(Changes, Actor), 
 }
 
 impl Changes {
-    /// Has the action done, and returns what was done.
+    /// Has the action done, and returns what was done. Any further lines are warnings.
     pub(super) async fn ask(&self, action: Action) -> Result<String, Failure> {
         let (reply, answer) = oneshot::channel();
         let stopping = || Failure::new(Code::Unavailable, "the dashboard is stopping");
@@ -85,7 +87,11 @@ impl Actor {
                 let client = Client::new(self.at.reach.options(ctrlers.nodes()), self.around.clone(), None);
                 let change = Change::Move(Move { shard, group });
                 let config = make(&client, &format!("move {shard}"), change).await?;
-                Ok(format!("shard {shard} is moving to group {group} (config {config})"))
+                let connection = self.at.reach.connection(&self.at.target, self.around.clone());
+                let warnings = warnings_about(&connection, &client, config).await;
+                warnings.iter().for_each(|warning| note(warning));
+                let done = format!("shard {shard} is moving to group {group} (config {config})");
+                Ok(std::iter::once(done).chain(warnings).collect::<Vec<_>>().join("\n"))
             }
             Action::Drain { group, node, end } => {
                 set_drained(&self.connect(group).await?, NodeId(node), end).await

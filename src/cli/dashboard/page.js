@@ -290,14 +290,21 @@ function ask(question, effect, button, action) {
   byId("question").textContent = question;
   byId("effect").textContent = effect;
   byId("answer").textContent = "";
+  byId("no").textContent = "Cancel";
   Object.assign(byId("yes"), { textContent: button, disabled: false });
   byId("yes").onclick = async () => {
     byId("yes").disabled = true;
     byId("answer").textContent = "…";
     try {
       const answer = await fetch("change", { method: "POST", headers: { "x-eraft-token": token }, body: JSON.stringify(action) });
-      if (answer.ok) return byId("ask").close();
-      byId("answer").textContent = await answer.text();
+      const text = await answer.text();
+      // The first line of a success says what was done, and any further lines are warnings.
+      if (answer.ok && !text.includes("\n")) return byId("ask").close();
+      byId("answer").textContent = text.trim().replaceAll("\n", "; ");
+      if (answer.ok) {
+        byId("no").textContent = "Close";
+        return;
+      }
     } catch (error) {
       byId("answer").textContent = `No response: ${error.message}. Check whether the change was applied before retrying.`;
     }

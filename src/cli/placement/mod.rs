@@ -23,6 +23,7 @@ use super::output::{Output, note};
 use super::target::Fallback;
 use crate::client::{Client, Outcome, Which};
 use crate::errors::ErrorCode;
+use crate::ops::space::warnings_about;
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
 use crate::types::{ConfigNum, GroupId};
@@ -221,6 +222,7 @@ impl PlacementCommand {
         };
         let may_remove_groups = matches!(change, Change::Leave(_) | Change::Rollback(_));
         let client = ctrlers.client()?;
+        let connection = ctrlers.connection()?;
         if overrides_stops {
             override_stops(&client, &change).await;
         }
@@ -228,6 +230,7 @@ impl PlacementCommand {
         if may_remove_groups {
             notes.extend(warn_after_removal(&client, num).await);
         }
+        notes.extend(warnings_about(&connection, &client, num).await);
         notes.iter().for_each(|words| note(words));
         match output.is_json() {
             true => output.json(&json!({ "config": num })),

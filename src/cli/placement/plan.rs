@@ -1,20 +1,22 @@
 //! `rebalance plan`: shows what a change would do, by the same pure function that the controllers use. It only queries
-//! the controllers and changes nothing.
+//! the controllers and the groups, and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use bytesize::ByteSize;
 use serde::Serialize;
 
 use super::super::client::CtrlersArgs;
 use super::super::failure::{Code, Failure};
-use super::super::output::Output;
+use super::super::output::{Output, note};
 use super::super::target::Fallback;
 use super::advice::with_advice;
 use super::groups::{GroupAt, ids};
 use super::query::ask;
 use crate::client::Which;
 use crate::machine::ctrler::{Change, Config, Refusal};
+use crate::ops::space::{Forecast, forecast};
 use crate::types::{ConfigNum, GroupId, ShardId};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -67,6 +69,8 @@ struct Moved {
     shard: ShardId,
     from: GroupId,
     to: GroupId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -75,14 +79,28 @@ struct Share {
     shards: usize,
     shards_after: usize,
     pinned_after: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes_after: Option<u64>,
+    /// The most data that the group's disks and its quota allow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    capacity_bytes: Option<u64>,
 }
 
 impl Plan {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (config, ..) =
-            ask(&self.ctrlers.resolve(Fallback::Silent).await?.client()?, "rebalance plan", Which::Latest)
-                .await?;
-        let report = Report::new(&config, &self.after(&config)?);
+        let ctrlers = self.ctrlers.resolve(Fallback::Silent).await?;
+        let (config, ..) = ask(&ctrlers.client()?, "rebalance plan", Which::Latest).await?;
+        let mut after = self.after(&config)?;
+        // After several changes, the config may no longer list a group that has the data.
+        after
+            .left
+            .extend(config.groups.clone().into_iter().filter(|(group, _)| !after.groups.contains_key(group)));
+        let groups = config.groups.keys().chain(after.groups.keys()).copied().collect();
+        let forecast = forecast(&ctrlers.connection()?, &after, &groups).await;
+        forecast.shortages.iter().for_each(|shortage| note(&shortage.warning()));
+        let report = Report::new(&config, &after, &forecast);
         if output.is_json() {
             return output.json(&report);
         }
@@ -93,12 +111,18 @@ impl Plan {
             }
         };
         output.line(&title)?;
-        output
-            .rows(&["GROUP", "SHARDS", "AFTER", "PINNED"], report.groups.iter().map(Share::row).collect())?;
+        // The sizes are the last columns, which are omitted if no group has reported any.
+        let table = |header: &[&str], size_columns: usize, mut rows: Vec<Vec<String>>| {
+            let width = header.len() - if forecast.shard_bytes.is_empty() { size_columns } else { 0 };
+            rows.iter_mut().for_each(|row| row.truncate(width));
+            output.rows(&header[..width], rows)
+        };
+        let header = ["GROUP", "SHARDS", "AFTER", "PINNED", "SIZE", "SIZE_AFTER", "CAPACITY"];
+        table(&header, 3, report.groups.iter().map(Share::row).collect())?;
         if report.moves.is_empty() {
             return Ok(());
         }
-        output.rows(&["SHARD", "FROM", "TO"], report.moves.iter().map(Moved::row).collect())
+        table(&["SHARD", "FROM", "TO", "SIZE"], 1, report.moves.iter().map(Moved::row).collect())
     }
 
     /// Returns the config after the requested changes. Without any it stays the same: every config is as level as its
@@ -128,11 +152,16 @@ impl Plan {
 }
 
 impl Report {
-    fn new(before: &Config, after: &Config) -> Self {
+    fn new(before: &Config, after: &Config, forecast: &Forecast) -> Self {
         let places = before.placements().zip(&after.shards);
         let moves = places.filter_map(|((shard, before), after)| {
             let (from, to) = (before.home()?, after.owner?);
-            (from != to).then_some(Moved { shard, from, to })
+            (from != to).then_some(Moved {
+                shard,
+                from,
+                to,
+                bytes: forecast.shard_bytes.get(&shard).copied(),
+            })
         });
         let share = |group: &GroupId| {
             let pins = after.placements().filter(|(_, at)| at.pinned && at.owner == Some(*group));
@@ -141,6 +170,9 @@ impl Report {
                 shards: before.shards_of(*group).count(),
                 shards_after: after.shards_of(*group).count(),
                 pinned_after: pins.count(),
+                bytes: forecast.group_bytes(before, *group),
+                bytes_after: forecast.group_bytes(after, *group),
+                capacity_bytes: forecast.capacity_bytes.get(group).copied(),
             }
         };
         let groups: BTreeSet<_> = before.groups.keys().chain(after.groups.keys()).collect();
@@ -150,13 +182,18 @@ impl Report {
 
 impl Share {
     fn row(&self) -> Vec<String> {
-        let Self { group, shards, shards_after, pinned_after } = self;
-        vec![group.to_string(), shards.to_string(), shards_after.to_string(), pinned_after.to_string()]
+        let counts = [self.shards, self.shards_after, self.pinned_after].map(|count| count.to_string());
+        let sizes = [self.bytes, self.bytes_after, self.capacity_bytes].map(size);
+        std::iter::once(self.group.to_string()).chain(counts).chain(sizes).collect()
     }
 }
 
 impl Moved {
     fn row(&self) -> Vec<String> {
-        vec![self.shard.to_string(), self.from.to_string(), self.to.to_string()]
+        vec![self.shard.to_string(), self.from.to_string(), self.to.to_string(), size(self.bytes)]
     }
+}
+
+fn size(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| "-".to_owned(), |bytes| ByteSize(bytes).to_string())
 }

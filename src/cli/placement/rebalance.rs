@@ -7,12 +7,12 @@ use serde::Serialize;
 use super::super::client::{Ctrlers, CtrlersArgs, signals};
 use super::super::failure::{Code, Failure};
 use super::super::output::{Output, note};
-use super::super::target::{Fallback, Target};
+use super::super::target::Fallback;
 use super::super::values::positive_ms;
 use super::follow::Followed;
 use super::scale::{ScaleArgs, say_waiting, wait, waiting_printer};
 use super::{leaders, plan};
-use crate::ops::rebalance::{Balancer, Metric, Plan, RebalanceOptions, apply, measure};
+use crate::ops::rebalance::{Balancer, Load, Metric, Plan, RebalanceOptions, apply, measure, shortages};
 use crate::ops::rpc::{ANSWER_MAX, ask_each};
 use crate::ops::status::gather;
 use crate::ops::{Connection, ErrorKind};
@@ -57,7 +57,8 @@ enum Subcommand {
   eraft rebalance plan --leave 100 --move 3=101
 
 The numbers of shards are always as even as pins allow, so nothing moves without a change. Changes are applied in
-this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
+this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.
+If the groups respond, the output includes the sizes, and a warning names each group that cannot store its shards.")]
     Plan(plan::Plan),
     /// Spread the groups' leaders evenly over the machines, for example after a rolling restart.
     #[command(after_help = "Examples:
@@ -126,9 +127,11 @@ impl Rebalance {
         }
         let ctrlers =
             self.ctrlers.resolve(if self.apply { Fallback::Never } else { Fallback::Silent }).await?;
-        let connection = ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()))?;
+        let connection = ctrlers.connection()?;
         note(&measuring);
-        let plan = Plan::new(&measure(&connection, window).await?, &options);
+        let load = measure(&connection, window).await?;
+        let plan = Plan::new(&load, &options);
+        warn_of_shortages(&connection, &load, &plan).await;
         let applied =
             if self.apply && !plan.moves.is_empty() { Some(apply(&connection, &plan).await?) } else { None };
         print(&Report { plan: &plan, applied }, output)
@@ -137,7 +140,7 @@ impl Rebalance {
     /// Finds the controllers, and checks that they accept this command. Only [`Code::Unavailable`] is worth waiting for.
     async fn connect(&self) -> Result<Ctrlers, Failure> {
         let ctrlers = self.ctrlers.resolve(Fallback::Never).await?;
-        let connection = ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()))?;
+        let connection = ctrlers.connection()?;
         let status = gather(&connection).await;
         if let Some(why) = status.total_outage() {
             return Err(match status.nodes.iter().all(|node| node.refuses) {
@@ -174,12 +177,15 @@ async fn run_continuously(
     let mut balancer = Balancer::new(options);
     loop {
         let round = ctrlers.round(async |connection| {
-            let error = match measure(connection, window).await.map(|load| balancer.observe(load)) {
-                Ok(None) => return Ok(()),
-                Ok(Some(plan)) => match apply(connection, &plan).await {
-                    Ok(config) => return print(&Report { plan: &plan, applied: Some(config) }, output),
-                    Err(error) => error,
-                },
+            let error = match measure(connection, window).await {
+                Ok(load) => {
+                    let Some(plan) = balancer.observe(load.clone()) else { return Ok(()) };
+                    warn_of_shortages(connection, &load, &plan).await;
+                    match apply(connection, &plan).await {
+                        Ok(config) => return print(&Report { plan: &plan, applied: Some(config) }, output),
+                        Err(error) => error,
+                    }
+                }
                 Err(error) if error.kind == ErrorKind::Unavailable => error,
                 Err(error) => return Err(error.into()),
             };
@@ -191,6 +197,10 @@ async fn run_continuously(
             Err(failure) => wait(say_waiting, &failure.message, window).await,
         }
     }
+}
+
+async fn warn_of_shortages(connection: &Connection, load: &Load, plan: &Plan) {
+    shortages(connection, load, plan).await.iter().for_each(|shortage| note(&shortage.warning()));
 }
 
 fn print(report: &Report<'_>, output: Output) -> Result<(), Failure> {

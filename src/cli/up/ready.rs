@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,6 +18,8 @@ use crate::client::{Client, ClientOptions, Found, Outcome, Which};
 use crate::env::Surroundings;
 use crate::errors::ErrorCode;
 use crate::machine::ctrler::Config;
+use crate::ops::Connection;
+use crate::ops::space::warnings_about;
 use crate::proto::admin::Status;
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, Group, Groups};
@@ -25,6 +28,9 @@ use crate::types::{ConfigNum, GroupId};
 
 /// The most time that a new cluster may take until it serves.
 const READY_MAX: Duration = Duration::from_secs(30);
+
+/// The longest wait for the groups to report their sizes.
+const SIZES_MAX: Duration = Duration::from_secs(3);
 
 /// The most time for one attempt to find the cluster ready.
 const ATTEMPT: Duration = Duration::from_millis(500);
@@ -104,7 +110,10 @@ impl Waiting {
             let answer = client.change(change).await;
             // The groups may have reported their addresses meanwhile.
             if answer.code() != Some(ErrorCode::NoChange) {
-                outcome("joining the groups", answer, "check the node logs")?;
+                let num = outcome("joining the groups", answer, "check the node logs")?;
+                if !is_first {
+                    self.warn_of_shortages(ctrlers, groups, &client, num).await;
+                }
             }
         }
         config = self.until("no controller is available", latest).await?;
@@ -131,6 +140,23 @@ impl Waiting {
             }
         }
         Ok(config)
+    }
+
+    /// Warns if the shards that config `num` moves do not fit.
+    async fn warn_of_shortages(
+        &self,
+        ctrlers: &RaftGroup,
+        groups: &[RaftGroup],
+        client: &Client,
+        num: ConfigNum,
+    ) {
+        // The nodes have only just been started. If one is late, the wait for its shards reports that.
+        let is_led = async |group| self.ask_all(group).await.iter().any(|node| node.is(NodeRole::Leader));
+        let are_led = async || join_all(groups.iter().map(is_led)).await.iter().all(|led| *led).then_some(());
+        let _ = self.around.clock.within(SIZES_MAX, pin!(self.until("no leader", are_led))).await;
+        let mut connection = Connection::sharded(ctrlers.cluster(), self.around.clone());
+        connection.cluster_id = Some(self.cluster_id.clone());
+        warnings_about(&connection, client, num).await.iter().for_each(|warning| note(warning));
     }
 
     /// Creates a client of `group`.

@@ -36,6 +36,8 @@ pub mod recovery;
 mod report;
 #[doc(hidden)] // shared with the command line
 pub mod rpc;
+#[doc(hidden)] // shared with the command line
+pub mod space;
 pub mod status;
 #[doc(hidden)] // shared with the command line
 pub mod text;

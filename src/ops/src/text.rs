@@ -79,6 +79,22 @@ pub fn ranges(shards: impl IntoIterator<Item = ShardId>) -> String {
     if shown.is_empty() { "-".to_owned() } else { shown.join(",") }
 }
 
+/// Formats a list for a sentence: `a`, `a and b`, `a, b and c`.
+pub(crate) fn listed(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    match (names.pop(), names.is_empty()) {
+        (None, _) => String::new(),
+        (Some(last), true) => last,
+        (Some(last), false) => format!("{} and {last}", names.join(", ")),
+    }
+}
+
+/// Formats shards as `shard 3` or `shards 3-5`. They must be in ascending order.
+pub(crate) fn shard_list(shards: impl IntoIterator<Item = ShardId>) -> String {
+    let shards: Vec<ShardId> = shards.into_iter().collect();
+    format!("{} {}", if shards.len() == 1 { "shard" } else { "shards" }, ranges(shards))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

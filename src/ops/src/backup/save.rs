@@ -32,9 +32,10 @@ use super::writer::Writer;
 use crate::config_json::config_as_json;
 use crate::error::{Error, ErrorKind, outcome};
 use crate::report::Meter;
+use crate::text::shard_list;
 use crate::{Cluster, Connection, Reporter, Stage, rpc};
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_base::types::GroupId;
+use eraft_base::types::{GroupId, ShardId};
 use eraft_client::{Client, Which};
 use eraft_env::timers::Moment;
 use eraft_machine::txn::LOG_VERSION_QUEUES;
@@ -378,7 +379,7 @@ impl Save<'_> {
             }
         }
         match missing.first() {
-            Some(shard) => Err(Trouble::Lost(why.unwrap_or_else(|| format!("shard {shard} is migrating")))),
+            Some(_) => Err(Trouble::Lost(why.unwrap_or_else(|| unserved(&missing)))),
             None => Ok(snapshots),
         }
     }
@@ -405,9 +406,11 @@ impl Save<'_> {
             }
             idle_rounds += 1;
             if idle_rounds >= IDLE_ROUNDS_MAX && around.clock.now().since(since) >= self.connection.timeout {
-                let why = why.unwrap_or_else(|| "they are migrating to another group".to_owned());
-                let message =
-                    format!("backup: cannot read {} shards: {why}; try again later", copy.missing.len());
+                let why = why.unwrap_or_else(|| unserved(&copy.missing));
+                let message = format!(
+                    "backup: cannot read {} shards: {why}; run `eraft inspect` to find the cause, and then try again",
+                    copy.missing.len()
+                );
                 return Err(Error::new(ErrorKind::Unavailable, message).into());
             }
             around.clock.sleep(PAUSE).await;
@@ -653,6 +656,11 @@ fn owners(
         Some(Owner { group: Some(group.0), nodes, shards, is_previous, recorded: registry.of(group) })
     };
     asked.into_iter().filter_map(owner).collect()
+}
+
+/// Describes shards that neither their owners nor their previous owners offer. They may be migrating, or a group may lack its data.
+fn unserved(shards: &BTreeSet<u64>) -> String {
+    format!("no group serves {}", shard_list(shards.iter().copied().map(ShardId)))
 }
 
 async fn latest(ctrlers: &Client) -> Result<eraft_machine::ctrler::Config, Error> {

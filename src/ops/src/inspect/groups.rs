@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::finding::Finding;
 use crate::Cluster;
 use crate::DEFAULT_CLUSTER_ID;
 use crate::status::{ClusterStatus, Node};
 use crate::text::command_line;
+pub(super) use crate::text::listed;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::status::{MemberRole, NodeRole};
@@ -41,16 +43,6 @@ pub(super) fn groups(found: &ClusterStatus) -> Vec<RaftGroup<'_>> {
         group.ctrlers = ctrlers.clone().unwrap_or_default();
     }
     groups
-}
-
-/// Formats a list for a sentence: `a`, `a and b`, `a, b and c`.
-pub(super) fn listed(names: impl IntoIterator<Item = impl ToString>) -> String {
-    let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    match (names.pop(), names.is_empty()) {
-        (None, _) => String::new(),
-        (Some(last), true) => last,
-        (Some(last), false) => format!("{} and {last}", names.join(", ")),
-    }
 }
 
 /// Formats an `eraft` command for the controllers at `ctrlers`.
@@ -150,6 +142,14 @@ impl<'a> RaftGroup<'a> {
             words.extend(["--cluster-id", name]);
         }
         command_line(words) + r#" --db "${DIR:?its data directory}""#
+    }
+
+    /// Adds to `finding` the command that starts the group's first node with `--data-lost`.
+    pub(super) fn with_data_lost(&self, finding: Finding) -> Finding {
+        match self.nodes.first() {
+            Some(node) => finding.command(self.start(node.id) + " --data-lost"),
+            None => finding,
+        }
     }
 
     /// Formats an `eraft member` command for this group.

@@ -44,14 +44,18 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
     listed(nodes.into_iter().map(Node::name))
 }
 
-/// Reports file systems that are low on space or inodes. Nodes with the same host and disk size are assumed to share one.
+/// Reports file systems that are low on space or inodes. Nodes that do not identify theirs are assumed to share one
+/// if they have the same host and disk size.
 fn disks(nodes: &[Node]) -> Vec<Finding> {
-    let mut disks: BTreeMap<(&str, u64), Vec<(&Node, &Process)>> = BTreeMap::new();
+    let mut disks: BTreeMap<_, Vec<(&Node, &Process)>> = BTreeMap::new();
     for (node, process) in processes(nodes).filter(|(_, process)| process.disk_size_bytes > 0) {
-        disks.entry((node.host(), process.disk_size_bytes)).or_default().push((node, process));
+        disks
+            .entry((node.host(), process.disk_size_bytes, process.disk_id))
+            .or_default()
+            .push((node, process));
     }
     let mut found = Vec::new();
-    for ((host, size), on_it) in disks {
+    for ((host, size, _), on_it) in disks {
         let names = names(on_it.iter().map(|(node, _)| *node));
         let remedy = "enlarge the disk or free up space outside the data directories; a node exits when its disk is full, without \
                       losing data";

@@ -3,6 +3,7 @@
 //! Each check is a function from a [`ClusterStatus`] to a list of findings. The dashboard shows the same
 //! findings.
 
+mod behind;
 mod epochs;
 mod finding;
 mod groups;
@@ -13,6 +14,7 @@ mod machines;
 mod members;
 mod settings;
 mod shards;
+mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
@@ -105,6 +107,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     all.extend(heat::check(found, &groups));
     all.extend(leaders::check(found, &groups));
     all.extend(machines::check(&found.nodes));
+    all.extend(space::snapshots(&found.nodes));
     all
 }
 
@@ -114,6 +117,7 @@ pub fn check_node(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> = groups::groups(found).iter().flat_map(members::check_own).collect();
     all.extend(groups::groups(found).iter().flat_map(latency::check));
     all.extend(machines::check(&found.nodes));
+    all.extend(space::snapshots(&found.nodes));
     all.sort_by_key(|finding| finding.severity);
     all
 }

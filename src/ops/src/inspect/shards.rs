@@ -11,11 +11,13 @@ use bytesize::ByteSize;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::RaftGroup;
+use super::{behind, space};
 use crate::status::ClusterStatus;
-use crate::text::ranges;
+use crate::text::{ranges, shard_list};
 use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement};
 use eraft_machine::shardkv::ShardState;
+use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{ShardStatus, Status};
 
 pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
@@ -36,10 +38,13 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
         return vec![Finding::new(Warning, "joined", what, why, remedy)];
     }
     let cluster = Shards::new(config, groups);
+    let mut lacking_space = space::moves(config, &found.nodes, groups);
     let mut all = Vec::new();
     for group in groups {
         let Some((id, leader)) = group.id.zip(group.leader()) else { continue };
-        all.extend(cluster.migrations(id, group, leader));
+        let lack_of_space = lacking_space.remove(&id);
+        let migrations = cluster.migrations(id, group, leader, lack_of_space.is_some());
+        all.extend(lack_of_space.into_iter().chain(migrations));
         all.extend(cluster.old_copies(id, leader));
         all.extend(cluster.missing(id, leader));
         all.extend(handed_over_by_lost_config(config, id, leader));
@@ -47,14 +52,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
             let what = format!("group {id} has left and holds no shards");
             all.push(Finding::new(Advice, "left", what, "the cluster no longer needs it", "stop its nodes"));
         } else if !group.has_left && leader.config < config.num.0 {
-            let what = format!("group {id} is at config {}, but the latest is {}", leader.config, config.num);
-            let why = "the group does not know yet which shards to serve or hand over";
-            let remedy = format!(
-                "check that its leader can reach the controllers; if all of them have moved, restart its nodes with --ctrlers {}",
-                group.ctrlers
-            );
-            let progress = format!("{id} {}", leader.config);
-            all.push(Finding::new(Warning, "config", what, why, remedy).if_lasting(progress));
+            all.push(behind::finding(config, (id, group), leader, &cluster.unserved(id)));
         }
     }
     all
@@ -111,15 +109,7 @@ struct Shards<'a> {
 fn named<'a>(shards: impl IntoIterator<Item = &'a ShardStatus>) -> (String, bool) {
     let numbers: BTreeSet<ShardId> = shards.into_iter().map(|shard| ShardId(shard.shard)).collect();
     let is_one = numbers.len() == 1;
-    (format!("{} {}", if is_one { "shard" } else { "shards" }, ranges(numbers)), is_one)
-}
-
-/// Adds the command that starts the first node of `group` with `--data-lost`.
-fn with_data_lost(finding: Finding, group: &RaftGroup<'_>) -> Finding {
-    match group.nodes.first() {
-        Some(node) => finding.command(group.start(node.id) + " --data-lost"),
-        None => finding,
-    }
+    (shard_list(numbers), is_one)
 }
 
 impl<'a> Shards<'a> {
@@ -145,6 +135,16 @@ impl<'a> Shards<'a> {
 
     fn tenures_of(&self, shard: u64) -> impl Iterator<Item = (GroupId, &'a ShardStatus)> {
         self.tenures.get(&shard).into_iter().flatten().copied()
+    }
+
+    /// Returns the shards of group `id` that no group serves, and that it has not begun to receive.
+    fn unserved(&self, id: GroupId) -> Vec<ShardId> {
+        let is_accounted_for = |(group, tenure): (GroupId, &ShardStatus)| {
+            ShardState::is_served(&tenure.state) || (group == id && tenure.state == "Pulling")
+        };
+        let is_unknown = self.group(id).and_then(RaftGroup::leader).is_some_and(Status::omits_shards);
+        let is_unserved = |shard: &ShardId| !is_unknown && !self.tenures_of(shard.0).any(is_accounted_for);
+        self.config.shards_of(id).filter(is_unserved).collect()
     }
 
     /// Whether the owner of some shard still needs the data or a confirmation from group `source`.
@@ -207,13 +207,26 @@ impl<'a> Shards<'a> {
     }
 
     /// Reports the unfinished migrations of a group, with one finding per cause and source.
-    fn migrations(&self, id: GroupId, group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
+    fn migrations(
+        &self,
+        id: GroupId,
+        group: &RaftGroup<'_>,
+        leader: &Status,
+        has_space_finding: bool,
+    ) -> Vec<Finding> {
         let mut waiting: BTreeMap<(Wait, Option<GroupId>), Vec<&ShardStatus>> = BTreeMap::new();
         for tenure in &leader.shards {
             if let Some(cause) = self.diagnose(id, tenure) {
                 waiting.entry(cause).or_default().push(tenure);
             }
         }
+        let space_remedy = if has_space_finding {
+            Some(format!("resolve the finding about the space of group {id} first"))
+        } else {
+            leader.notices.iter().any(|notice| notice.cause() == Cause::DiskSpace).then(|| {
+                format!("free up disk space on the nodes of group {id}; even after a rollback, a shard passes through that group")
+            })
+        };
         let finding = |((wait, source), shards): ((Wait, Option<GroupId>), Vec<&ShardStatus>)| {
             let (which, is_one) = named(shards.iter().copied());
             let is = if is_one { "is" } else { "are" };
@@ -228,6 +241,14 @@ impl<'a> Shards<'a> {
             };
             let from = source.and_then(|source| self.group(source));
             let on_source = |severity, state: &str, effect: String| {
+                let is_copying = matches!(wait, Wait::Leaving | Wait::Pulling);
+                let has_source = from.is_some_and(|from| from.leader().is_some());
+                if is_copying
+                    && has_source
+                    && let Some(remedy) = &space_remedy
+                {
+                    return stuck(severity, state, effect, remedy.clone());
+                }
                 let (cause, remedy) = source_status(from);
                 let finding = stuck(severity, state, effect + &cause, remedy);
                 match from.and_then(|from| Some(from.start(from.silent().first()?.id))) {
@@ -271,8 +292,8 @@ impl<'a> Shards<'a> {
                     let why = "the handover is complete, but the old copy still uses disk space".to_owned();
                     stuck(Warning, "Deleting", why, format!("read the log of the leader of group {id}"))
                 }
-                Wait::Lost => with_data_lost(lost(id, &which), group),
-                Wait::Stale => with_data_lost(stale(id, &which), group),
+                Wait::Lost => group.with_data_lost(lost(id, &which)),
+                Wait::Stale => group.with_data_lost(stale(id, &which)),
             };
             finding.if_lasting(format!("{id} {wait:?} {source:?} {which} {bytes}"))
         };

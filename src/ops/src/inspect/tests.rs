@@ -292,7 +292,9 @@ fn a_shard_that_does_not_arrive_names_the_group_that_has_it() {
             Some(status) if group == 101 && id == 1 => {
                 let state = "Pulling".to_owned();
                 status.shards = vec![ShardStatus { state, bytes: 12 << 20, ..ShardStatus::default() }];
+                status.process = None; // the default disk is too small for the shard
             }
+            _ if group == 101 => status.iter_mut().for_each(|status| status.process = None),
             _ if group == 100 && !source_is_up => *status = None,
             Some(status) if group == 100 => {
                 let state = "BePulling".to_owned();
@@ -528,6 +530,142 @@ fn groups_that_are_behind_or_missing_are_found() {
     assert_eq!(names(&none), ["joined"]);
     (none.config, none.config_error) = (None, Some("no answer".to_owned()));
     assert_eq!(names(&none), ["config"]);
+}
+
+/// A cluster whose group 101 is at config 0 and holds nothing. `change` alters the answers further.
+fn with_empty_group(change: impl Fn(u64, &mut Status)) -> ClusterStatus {
+    sharded(|group, _, status| {
+        let status = status.as_mut().unwrap();
+        if group == 101 {
+            status.config = 0;
+            status.shards.clear();
+        }
+        change(group, status);
+    })
+}
+
+fn report_stuck(group: u64, status: &mut Status) {
+    let notice = Notice { cause: Cause::Migration.into(), text: "no controller responds".to_owned() };
+    status.notices.extend((group == 101).then_some(notice));
+}
+
+fn critical(found: &ClusterStatus) -> Vec<Finding> {
+    check(found).into_iter().filter(|finding| finding.severity == Severity::Critical).collect()
+}
+
+#[test]
+fn group_without_its_data_is_critical_and_names_the_unserved_shards() {
+    let mut found = with_empty_group(report_stuck);
+    let [stuck] = &critical(&found)[..] else { panic!("{:?}", check(&found)) };
+    assert_eq!(stuck.what, "group 101 is at config 0, but the latest is 2, and no group serves shards 0,3");
+    assert_eq!((&stuck.why[..], &stuck.command), ("no controller responds", &None));
+
+    found.nodes[6].group_had_reached = Some(ConfigNum(2));
+    let [lost] = &critical(&found)[..] else { panic!("{:?}", check(&found)) };
+    assert_eq!(lost.what, "group 101 runs without its data, and does not serve shards 0,3");
+    assert!(lost.why.contains("had reached config 2") && !lost.remedy.contains("--ctrlers"), "{lost:?}");
+    assert!(lost.command.as_ref().unwrap().ends_with(" --data-lost"), "{lost:?}");
+}
+
+#[test]
+fn group_that_is_behind_is_not_critical_while_it_catches_up_or_its_shards_are_served() {
+    let still_served = |group, status: &mut Status| {
+        report_stuck(group, status);
+        let leaving = |shard| ShardStatus { shard, state: "Leaving".to_owned(), ..ShardStatus::default() };
+        status.shards.extend(if group == 100 { vec![leaving(0), leaving(3)] } else { Vec::new() });
+    };
+    let overloaded = |group, status: &mut Status| {
+        report_stuck(group, status);
+        status.user_bytes = 1;
+    };
+    for found in [with_empty_group(|_, _| {}), with_empty_group(still_served), with_empty_group(overloaded)] {
+        assert!(names(&found).contains(&"config"));
+        assert_eq!(critical(&found), []);
+    }
+}
+
+/// Gives a node 1,000 bytes of data, and `usable` free bytes. The disk is so small that its percentage raises no finding.
+fn on_disk(status: &mut Status, disk_id: u64, usable: u64) {
+    status.bytes = 1_000;
+    status.disk_reserve_bytes = Some(0);
+    status.process =
+        Some(Process { disk_id, disk_free_bytes: usable, disk_size_bytes: usable + 1, ..Process::default() });
+}
+
+#[test]
+fn snapshot_check_warns_once_the_state_exceeds_the_usable_space() {
+    let with = |usable| kv(|id, status| on_disk(status, id, if id == 3 { usable } else { 4_000 }));
+    assert_eq!(check(&with(1_062)), []);
+    let finding = only(&with(1_061));
+    assert_eq!(finding.what, "the disk of n3 at 127.0.0.1 has too little space for a snapshot");
+    assert!(finding.why.starts_with("a snapshot needs 1.0 KiB, but only"), "{finding:?}");
+    let alone = gathered(nodes(Service::Kv, 1, |_, status| on_disk(status.as_mut().unwrap(), 1, 10)));
+    assert_eq!(names(&alone), ["redundancy"]);
+}
+
+#[test]
+fn snapshot_check_adds_up_the_groups_on_a_disk_but_not_the_members_of_one() {
+    assert_eq!(check(&kv(|_, status| on_disk(status, 1, 1_062))), []);
+    let with = |usable| {
+        sharded(|_, id, status| on_disk(status.as_mut().unwrap(), id, if id == 2 { usable } else { 4_000 }))
+    };
+    assert_eq!(check(&with(2_124)), []);
+    assert!(only(&with(2_123)).what.starts_with("the disk of g100/n2 and g101/n2 at"));
+}
+
+/// A cluster in which shard 0 has 500 bytes, and these states at its source and at its new owner, which has `usable` bytes.
+fn moving(states: [&str; 2], usable: u64, change: impl Fn(u64, &mut Option<Status>)) -> ClusterStatus {
+    sharded(|group, id, answer| {
+        let status = answer.as_mut().unwrap();
+        on_disk(status, group + 10 * id, if group == 101 { usable } else { 4_000 });
+        let state = states[usize::from(group == 101)];
+        let bytes = if state == "Pulling" { 0 } else { 500 };
+        let copy = ShardStatus { state: state.to_owned(), bytes, ..ShardStatus::default() };
+        status.shards = if state.is_empty() { status.shards.clone() } else { vec![copy] };
+        status.bytes = if state.is_empty() { 0 } else { bytes };
+        change(group, answer);
+    })
+}
+
+#[test]
+fn move_that_does_not_fit_comes_with_the_rollback() {
+    let with = |usable| moving(["Leaving", "Pulling"], usable, |_, _| {});
+    assert_eq!(names(&with(500)), ["shards"]);
+    let [space, stuck] = &check(&with(499))[..] else { panic!("{:?}", check(&with(499))) };
+    assert_eq!(space.what, "group 101 has too little space to receive shard 0 (500 B)");
+    assert!(space.command.as_ref().unwrap().starts_with("eraft rollback 1 --ctrlers "), "{space:?}");
+    assert_eq!(space.severity, Severity::Warning);
+    assert_eq!(stuck.remedy, "resolve the finding about the space of group 101 first");
+}
+
+#[test]
+fn group_that_a_move_has_filled_gets_the_rollback_only_if_its_source_can_take_the_shards() {
+    let with = |source: fn(&mut Option<Status>)| {
+        let found = moving(["", "Serving"], 4_000, |group, status| match group {
+            101 => status.as_mut().unwrap().full = "the group takes only deletes".to_owned(),
+            _ => source(status),
+        });
+        check(&found).into_iter().find(|finding| finding.check == "move_space")
+    };
+    let filled = with(|_| {}).unwrap();
+    assert_eq!(
+        (&filled.what[..], filled.severity),
+        ("group 101 is full after it was given shard 0", Severity::Critical)
+    );
+    assert_eq!(with(|status| *status = None), None);
+    assert_eq!(with(|status| status.as_mut().unwrap().quota_bytes = 499), None);
+}
+
+#[test]
+fn stuck_migration_blames_a_full_receiver_even_after_the_rollback() {
+    let mut found = moving(["Leaving", "Pulling"], 4_000, |group, status| {
+        let notice = Notice { cause: Cause::DiskSpace.into(), text: "the disk is full".to_owned() };
+        status.as_mut().unwrap().notices.extend((group == 101).then_some(notice));
+    });
+    let back = Change::Move { shard: ShardId(0), group: GroupId(100) };
+    found.config = found.config.map(|config| back.apply(&config).unwrap());
+    let stuck = check(&found).into_iter().find(|finding| finding.check == "shards").unwrap();
+    assert!(stuck.remedy.starts_with("free up disk space on the nodes of group 101"), "{stuck:?}");
 }
 
 fn at_epoch(status: &mut Status, epoch: u64) {

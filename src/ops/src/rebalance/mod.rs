@@ -23,6 +23,7 @@ pub use self::scaler::{Action, Decision, GroupCommand, Scaler};
 use crate::Connection;
 use crate::error::{Error, ErrorKind, outcome};
 pub use crate::leaders::{LeaderPlan, LeaderTransfer, MachineLeaders};
+use crate::space::{Shortage, forecast};
 use crate::status::{ClusterStatus, gather};
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_client::Client;
@@ -159,6 +160,20 @@ pub async fn apply(connection: &Connection, plan: &Plan) -> Result<ConfigNum, Er
         ctrlers.close().await;
     }
     result
+}
+
+/// Returns the groups that cannot store the shards that `plan`, which was made for `load`, gives to them.
+#[doc(hidden)] // shared with the command line
+pub async fn shortages(connection: &Connection, load: &Load, plan: &Plan) -> Vec<Shortage> {
+    if plan.moves.is_empty() {
+        return Vec::new();
+    }
+    let mut after = load.config.clone();
+    for moved in &plan.moves {
+        after.shards[moved.shard.0 as usize].owner = Some(moved.to);
+    }
+    let involved = plan.moves.iter().flat_map(|moved| [moved.from, moved.to]).collect();
+    forecast(connection, &after, &involved).await.shortages
 }
 
 fn reassign(plan: &Plan) -> Change {

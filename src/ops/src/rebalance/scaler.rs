@@ -22,7 +22,8 @@ use super::policy::{Advice, ScaleOptions, Space, advise, check_moves, describe_f
 use super::standby::{Stopped, Survey};
 use super::{Balancer, Load, measure_from, not_sharded, obstacles, reassign, submit, unsettled};
 use crate::inspect::inspect;
-use crate::status::{ClusterStatus, Node, gather, usable_bytes};
+use crate::space::{Demand, Growth, capacities};
+use crate::status::{ClusterStatus, Node, gather};
 use crate::{Connection, Error, ErrorKind};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
@@ -361,15 +362,8 @@ pub(super) async fn resize<E>(
 
 /// Returns the bytes that each group can store on all of its nodes. Data needs twice its size on disk.
 pub(super) fn space(nodes: &[Node]) -> Space {
-    let mut space = Space::new();
-    for (group, status) in nodes.iter().filter_map(|node| node.group.zip(node.status())) {
-        let disk = status.process.as_ref().filter(|process| process.disk_size_bytes > 0);
-        let disk = disk.map(|disk| status.bytes.saturating_add(usable_bytes(status, disk) / 2));
-        // A node that is low on space or inodes accepts no shard, however small.
-        let disk = if status.no_room.is_empty() { disk } else { Some(0) };
-        let quota = (status.quota_bytes > 0).then_some(status.quota_bytes);
-        let least = space.entry(group).or_insert(u64::MAX);
-        *least = disk.into_iter().chain(quota).fold(*least, u64::min);
-    }
-    space
+    capacities(nodes, &Growth::new(), Demand::Recommended)
+        .into_iter()
+        .map(|(group, capacity)| (group, capacity.bytes))
+        .collect()
 }

@@ -2,16 +2,17 @@
 
 mod member;
 mod node;
+mod prompt;
 mod split_brain;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use eraft_base::mutants::mutate;
-use eraft_base::types::{GroupId, NodeId};
+use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::{one_dialable, written};
-use eraft_machine::ctrler::Config;
+use eraft_machine::ctrler::{Config, Past};
 use eraft_node::replica::{Service, cluster_name};
 use eraft_proto::admin::{MemberStatus, Process, Status};
 use futures_util::future::join_all;
@@ -20,6 +21,7 @@ use futures_util::future::join_all;
 pub use self::member::behind;
 pub(crate) use self::member::{expected, identity_of};
 pub use self::node::Node;
+pub(crate) use self::prompt::gather_promptly;
 pub use self::split_brain::split_brain;
 use crate::foreign::OwnControllers;
 use crate::rpc::{ANSWER_MAX, answer, is_refusal, leader};
@@ -98,6 +100,9 @@ pub async fn gather(connection: &Connection) -> ClusterStatus {
     let answers = join_all(groups.iter().map(|group| ask_all(group, connection))).await;
     let mut nodes: Vec<Node> = answers.into_iter().flatten().collect();
     disown_foreign(&mut nodes, connection).await;
+    if let Ok(Some(config)) = &config {
+        join_all(nodes.iter_mut().map(|node| look_up_past(node, config, connection))).await;
+    }
     let (config, config_error) = match config {
         Ok(config) => (config, None),
         Err(reason) => {
@@ -126,17 +131,36 @@ async fn disown_foreign(nodes: &mut [Node], connection: &Connection) {
     join_all(nodes.iter_mut().map(check)).await;
 }
 
+/// If `node` leads a group that is stuck behind `config`, asks the controllers whether the group had been further. Only their record
+/// distinguishes a group that has lost its data from one that is new, or cannot reach them.
+async fn look_up_past(node: &mut Node, config: &Config, connection: &Connection) {
+    let Some((group, status)) = node.group.zip(node.status()) else { return };
+    let is_behind = status.config < config.num.0 && !status.omits_shards();
+    if !is_behind || status.migration_notice().is_none() {
+        return;
+    }
+    let ctrlers = impatient_client(connection);
+    let answer = ctrlers.next_config(ConfigNum(status.config), (group, Default::default()), false).await;
+    if let Outcome::Ok((_, Past::Lost(reached))) = answer {
+        node.group_had_reached = Some(reached);
+    }
+}
+
 /// Queries the nodes of a shard group, whether or not it has joined.
 pub(crate) async fn gather_group(connection: &Connection, group: GroupId, nodes: &Cluster) -> Vec<Node> {
     ask_all(&Members { service: Service::Shard(group), nodes: nodes.nodes() }, connection).await
 }
 
-/// Returns the latest config, or the reason why the controllers returned none.
-async fn latest(connection: &Connection) -> Result<Config, String> {
+/// Returns a client of the controllers that waits no longer than for the status of a node.
+fn impatient_client(connection: &Connection) -> Client {
     let mut options = connection.options();
     options.deadline_ms = options.deadline_ms.min(ANSWER_MAX.as_millis() as u64);
-    let reason = match Client::new(options, connection.surroundings.clone(), None).query(Which::Latest).await
-    {
+    Client::new(options, connection.surroundings.clone(), None)
+}
+
+/// Returns the latest config, or the reason why the controllers returned none.
+async fn latest(connection: &Connection) -> Result<Config, String> {
+    let reason = match impatient_client(connection).query(Which::Latest).await {
         Outcome::Ok(Found { config: Some(config), .. }) => return Ok(config),
         Outcome::Ok(_) => "the response contains no config".to_owned(),
         Outcome::Refused(refused) => refused.detail,

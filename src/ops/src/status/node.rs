@@ -34,6 +34,9 @@ pub struct Node {
     /// Whether a node is running at the address, but rejected the request or belongs to another group.
     #[serde(skip)]
     pub refuses: bool,
+    /// Set on a leader whose group has lost data: the later config that the group had reached, according to the controllers.
+    #[serde(skip)]
+    pub(crate) group_had_reached: Option<ConfigNum>,
     /// How far the node's clock is ahead of the local clock. A negative value means that it is behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
@@ -134,6 +137,7 @@ impl Node {
                 .map(|error| ErrorCode::from_message(error).unwrap_or(ErrorCode::Unavailable)),
             error,
             refuses: false,
+            group_had_reached: None,
             clock_ahead_ms: None,
             answer,
             status,
@@ -171,6 +175,11 @@ impl Node {
     /// The host in the node's address.
     pub(crate) fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+
+    /// The ID of the node's file system, if it reports one.
+    pub(crate) fn disk_id(&self) -> Option<u64> {
+        Some(self.status()?.process.as_ref()?.disk_id).filter(|id| *id != 0)
     }
 
     /// The number of committed entries that the node has not applied yet.
