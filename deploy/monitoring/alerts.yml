@@ -151,6 +151,20 @@ groups:
             A shard in Pulling is unavailable unless another group still serves it. Run `eraft inspect` to see which shards
             are affected and which group they are waiting for.
           manual: operate/TROUBLESHOOTING.md#a-shard-is-not-served
+      # A group never returns to an earlier config, unless it has lost data.
+      - alert: EraftGroupLostData
+        expr: >-
+          max by (job, group) (eraft_shard_config_number)
+          < max by (job, group) (max_over_time(eraft_shard_config_number[1d]))
+          and on (job, group) eraft_raft_is_leader == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Group {{ $labels.group }} runs without its latest data
+          description: >-
+            Its nodes were started on empty or old disks, and are back at config {{ $value }}. Run `eraft inspect` to see which
+            shards are not served.
+          manual: operate/TROUBLESHOOTING.md#a-group-runs-without-its-data
 
   - name: eraft-disks
     rules:
@@ -183,6 +197,20 @@ groups:
           description: >-
             A node exits when its disk is full. Enlarge the disk, or add a group to take over some shards.
           manual: operate/TROUBLESHOOTING.md#a-full-disk
+      # After a reboot, all nodes on a file system may need snapshots at the same time. Members of one group count once.
+      - alert: EraftSnapshotWouldNotFit
+        expr: >-
+          eraft_disk_usable_bytes
+          < on (disk) group_left sum by (disk) (max by (disk, job, group) (eraft_store_snapshot_bytes))
+          and on (job, instance) eraft_store_snapshot_bytes > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of {{ $labels.instance }} has too little space for a snapshot
+          description: >-
+            Only {{ $value | humanize1024 }}B is free above `--disk-reserve`. If the node falls behind, it must delete its state
+            before it receives a snapshot, or wait for space. Enlarge the disk, or add a group to take over some shards.
+          manual: operate/TROUBLESHOOTING.md#a-snapshot-would-not-fit
       - alert: EraftDiskFull
         expr: eraft_disk_free_bytes / eraft_disk_size_bytes < 0.1
         for: 1m

@@ -127,6 +127,49 @@ tests:
           - { labels: '{alertname="EraftDiskFullSoon",instance="soon"}', value: 1 }
           - { labels: '{alertname="EraftInodesLow",instance="few"}', value: 1 }
 
+  - name: snapshots that just fit and just do not, on disks of one node, of two groups, and of two members of one group
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="100",instance="fits",disk="1"}', values: "500x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="100",instance="fits",disk="1"}', values: "500x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="100",instance="short",disk="2"}', values: "499x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="100",instance="short",disk="2"}', values: "500x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="101",instance="shared1",disk="3"}', values: "700x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="101",instance="shared1",disk="3"}', values: "400x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="102",instance="shared2",disk="3"}', values: "700x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="102",instance="shared2",disk="3"}', values: "400x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="103",instance="alone",disk="3"}', values: "700x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="103",instance="alone",disk="3"}', values: "0x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="104",instance="twin1",disk="4"}', values: "700x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="104",instance="twin1",disk="4"}', values: "400x20" }
+      - { series: 'eraft_disk_usable_bytes{job="eraft",group="104",instance="twin2",disk="4"}', values: "700x20" }
+      - { series: 'eraft_store_snapshot_bytes{job="eraft",group="104",instance="twin2",disk="4"}', values: "400x20" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="EraftSnapshotWouldNotFit",instance="short"}', value: 1 }
+          - { labels: '{alertname="EraftSnapshotWouldNotFit",instance="shared1"}', value: 1 }
+          - { labels: '{alertname="EraftSnapshotWouldNotFit",instance="shared2"}', value: 1 }
+
+  - name: group 100 boots on empty disks, group 101 replaces one disk, and group 102 replays its configs after a restore
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'eraft_shard_config_number{job="eraft",group="100",instance="a"}', values: "7x5 0x15" }
+      - { series: 'eraft_raft_is_leader{job="eraft",group="100",instance="a"}', values: "1x21" }
+      - { series: 'eraft_shard_config_number{job="eraft",group="101",instance="b"}', values: "7x21" }
+      - { series: 'eraft_raft_is_leader{job="eraft",group="101",instance="b"}', values: "1x21" }
+      - { series: 'eraft_shard_config_number{job="eraft",group="101",instance="c"}', values: "7x5 0x15" }
+      - { series: 'eraft_shard_config_number{job="eraft",group="102",instance="d"}', values: "7x8 3 7x10" }
+      - { series: 'eraft_raft_is_leader{job="eraft",group="102",instance="d"}', values: "1x21" }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 9m30s
+        exp_samples:
+          - { labels: '{alertname="EraftGroupLostData",group="100"}', value: 1 }
+
   - name: a certificate that expires in a week, one that expires in a month, and a node without TLS
     interval: 30s
     input_series:
