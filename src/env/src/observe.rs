@@ -112,6 +112,9 @@ pub trait Observer: Send + Sync + 'static {
     /// Called when `node` has evidence that its `leader` is down, and starts a fast failover.
     fn leader_suspected(&self, _node: NodeId, _leader: NodeId) {}
 
+    /// Called before `node` deletes its state up to `applied`, to make space for a snapshot.
+    fn state_discarded(&self, _node: NodeId, _applied: Position) {}
+
     /// Adds the observer's statistics to its node's status.
     fn describe(&self, _status: &mut Status) {}
 
@@ -163,6 +166,10 @@ impl<O: Observer + ?Sized> Observer for Arc<O> {
 
     fn leader_suspected(&self, node: NodeId, leader: NodeId) {
         (**self).leader_suspected(node, leader);
+    }
+
+    fn state_discarded(&self, node: NodeId, applied: Position) {
+        (**self).state_discarded(node, applied);
     }
 
     fn describe(&self, status: &mut Status) {
@@ -223,6 +230,11 @@ impl<A: Observer, B: Observer> Observer for Both<A, B> {
     fn leader_suspected(&self, node: NodeId, leader: NodeId) {
         self.0.leader_suspected(node, leader);
         self.1.leader_suspected(node, leader);
+    }
+
+    fn state_discarded(&self, node: NodeId, applied: Position) {
+        self.0.state_discarded(node, applied);
+        self.1.state_discarded(node, applied);
     }
 
     fn describe(&self, status: &mut Status) {

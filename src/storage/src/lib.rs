@@ -122,6 +122,16 @@ pub trait Volume: Send + Sync + 'static {
     /// An estimate of the disk space used, in bytes, for the node status.
     fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>>;
 
+    /// An estimate of the disk space that deleting the store `name` would free, in bytes; 0 if that is not known.
+    fn store_bytes(&self, _name: &str) -> BoxFuture<Result<u64, StorageError>> {
+        Box::pin(std::future::ready(Ok(0)))
+    }
+
+    /// The free space on the disk, in bytes, or `None` if it is not known. A replica calls this often, so it must be quick.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Has no effect. It remains for the volumes of earlier releases that implement it.
     #[doc(hidden)]
     fn is_original(&self) -> bool {

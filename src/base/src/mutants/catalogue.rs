@@ -477,6 +477,21 @@ catalogue! {
     RoomFollowersIgnored = "room"."followers_ignored", caught by "resource.reserve" at [Simulation],
         "A leader accepts writes although the followers that it needs for a quorum are low on disk space.",
         seen in "no public report known";
+    RoomSnapshotUnchecked = "room"."snapshot_unchecked", caught by "resource.space" at [Simulation],
+        "A member receives a snapshot beside its state without regard to the free space, so it fills its disk and starts over.",
+        seen in "this project, up to release ae153d3e";
+    RoomStateNeverDiscarded = "room"."state_never_discarded", caught by "resource.space" at [Simulation],
+        "A member keeps its outdated state although the snapshot that it needs fits only in place of that state.",
+        seen in "this project, up to release ae153d3e";
+    RoomMajorityAssumed = "room"."majority_assumed", caught by "resource.space" at [Simulation],
+        "A member deletes its state to make space for a snapshot, without asking whether a majority has a newer one.",
+        seen in "no public report known";
+    RoomMoveUnchecked = "room"."move_unchecked", caught by "resource.space" at [Simulation],
+        "A group pulls shards until its disks reach their reserve, so that its own shards become unwritable.",
+        seen in "this project, up to release ae153d3e";
+    RoomFrozenBeforeCheck = "room"."frozen_before_check", caught by "resource.space" at [Simulation],
+        "A group has a shard frozen before it knows whether the shard fits, so that nobody serves a shard that does not.",
+        seen in "no public report known";
     RoomDeletesRefused = "room"."deletes_refused", caught by "sim.script" at [Simulation],
         "A group that is low on disk space also rejects deletes, so clients cannot free any space.",
         seen in "openzfs/zfs#5843, openvstorage/alba#573";

@@ -1,4 +1,5 @@
-//! Monitors a node's free disk space, and notifies the node when it drops below the reserve.
+//! Tells a replica the reserve for its disk's current size, and when the disk runs out of inodes. The replica measures the free
+//! bytes itself, because only it knows what it has yet to write.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use rustix::fs::{StatVfs, statvfs};
 
-use crate::replica::Handle;
+use crate::replica::{Handle, is_low};
 use eraft_machine::StateMachine;
 
 /// The pause between two looks at the disk.
@@ -16,9 +17,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The files (inodes) that stay free on a disk that can have a bounded number of them: 1%, and this many at most. A store
 /// makes some dozens at a time.
 const FILES_RESERVE_MAX: u64 = 256;
-
-/// Hysteresis: a disk stops being low on space once its free space exceeds the reserve by the reserve divided by this.
-const RESERVE_PARTS: u64 = 4;
 
 /// The disk space that a node keeps free, so that its log, its store and deletes can still make progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -57,20 +55,11 @@ impl FromStr for Reserve {
     }
 }
 
-/// Whether a disk with `free` bytes is low on space.
-fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
-    free < if was_short { reserve.saturating_add(reserve / RESERVE_PARTS) } else { reserve }
-}
-
-/// Says what `disk` is short of, if it has less free than is to stay.
-fn shortage(disk: &StatVfs, reserve: Reserve, was_short: bool) -> Option<String> {
-    let reserve = reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
-    if is_short(disk.f_bavail.saturating_mul(disk.f_frsize), reserve, was_short) {
-        return Some(format!("less than {} free on its disk", ByteSize(reserve)));
-    }
+/// Describes the free inodes of `disk`, if they are fewer than its reserve.
+fn shortage(disk: &StatVfs, was_short: bool) -> Option<String> {
     // A file system that makes inodes as it needs them has none at all.
     let files = (disk.f_files / 100).min(FILES_RESERVE_MAX);
-    is_short(disk.f_favail, files, was_short)
+    is_low(disk.f_favail, files, was_short)
         .then(|| format!("fewer than {files} files (inodes) free on its disk"))
 }
 
@@ -84,7 +73,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Monitors free disk space for the replica behind `handle`. Runs until it is dropped.
+    /// Monitors the disk for the replica behind `handle`. Runs until it is dropped.
     pub async fn watch<M: StateMachine>(self, handle: Handle<M>) {
         let Self { directory, reserve } = self;
         let mut told = None;
@@ -93,7 +82,7 @@ impl Disk {
             // problem.
             if let Ok(disk) = statvfs(&directory) {
                 handle.set_disk_reserve(reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize)));
-                let why = shortage(&disk, reserve, told.is_some());
+                let why = shortage(&disk, told.is_some());
                 if why != told {
                     told.clone_from(&why);
                     match &why {
@@ -101,7 +90,7 @@ impl Disk {
                             tracing::warn!(target: "eraft::node", "low on disk space: this node has {why} (--disk-reserve)")
                         }
                         None => {
-                            tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again")
+                            tracing::info!(target: "eraft::node", "the disk has enough free inodes again")
                         }
                     }
                     handle.set_no_room(why);
@@ -127,20 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_short_of_room_needs_a_little_more_than_the_reserve() {
-        assert!(is_short(99, 100, false) && !is_short(100, 100, false));
-        assert!(is_short(124, 100, true) && !is_short(125, 100, true));
-    }
-
-    #[test]
     fn a_disk_that_can_have_few_more_files_is_short_of_room() {
         let mut disk = statvfs(".").expect("there is a disk");
-        let reserve = Reserve::Bytes(0);
         for (files, free, is_short) in
             [(0, 0, false), (1_000_000, 255, true), (1_000_000, 256, false), (60, 0, false)]
         {
             (disk.f_files, disk.f_favail) = (files, free);
-            assert_eq!(shortage(&disk, reserve, false).is_some(), is_short, "{free} of {files}");
+            assert_eq!(shortage(&disk, false).is_some(), is_short, "{free} of {files}");
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::round_trips::RoundTrips;
+use super::space::{Shortage, SpareSpace};
 use eraft_base::types::NodeId;
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
@@ -38,6 +39,15 @@ pub(crate) trait TxnMonitor: Send + Sync {
     fn status(&self, now: Moment) -> Option<eraft_proto::txn::Status>;
 }
 
+/// The reasons why a node is low on disk space.
+#[derive(Default)]
+pub(super) struct LowSpace {
+    /// The driver's own finding.
+    pub measured: Option<String>,
+    /// The finding of the node's process.
+    pub reported: Option<String>,
+}
+
 /// The condition of one replica, shared by its driver, streams and handles.
 #[derive(Default)]
 pub(super) struct Condition {
@@ -57,6 +67,11 @@ pub(super) struct Condition {
     traffic: Mutex<BTreeMap<NodeId, PeerTraffic>>,
     /// The free space that the node keeps on its disk, if its process monitors that.
     disk_reserve: Mutex<Option<u64>>,
+    low_space: Mutex<LowSpace>,
+    /// The group's disk space for migrating shards, as of the last time that this replica led.
+    spare_space: Mutex<Option<SpareSpace>>,
+    /// The last snapshot that did not fit, until another one is admitted.
+    shortage: Mutex<Option<Shortage>>,
     pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,
@@ -92,6 +107,23 @@ impl Condition {
 
     pub fn disk_reserve(&self) -> MutexGuard<'_, Option<u64>> {
         lock(&self.disk_reserve)
+    }
+
+    /// Changes the reasons why the node is low on disk space, and reports one of them to the peers.
+    pub fn set_low_space(&self, change: impl FnOnce(&mut LowSpace)) {
+        let mut low = lock(&self.low_space);
+        change(&mut low);
+        self.tell(|own| {
+            own.no_room = low.measured.as_ref().or(low.reported.as_ref()).cloned().unwrap_or_default()
+        });
+    }
+
+    pub fn spare_space(&self) -> MutexGuard<'_, Option<SpareSpace>> {
+        lock(&self.spare_space)
+    }
+
+    pub fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
+        lock(&self.shortage)
     }
 
     pub fn concern(&self) -> String {

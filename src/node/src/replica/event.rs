@@ -9,6 +9,7 @@ use super::machine::{AnyAnswer, AnyQuery, AnyReply};
 use super::members::{Change, ChangeError};
 use super::options::Tuning;
 use super::outcome::{Decision, Denial, TransferError};
+use super::space::{Remedy, Shortage};
 use super::stores::state::StateCopy;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::timers::Moment;
@@ -100,6 +101,12 @@ pub(super) enum Event {
         position: Position,
         decision: OfferReply,
     },
+    /// Ends the incoming snapshot stream, like `SnapshotReceived`. The reply is the remedy that the driver has chosen.
+    SnapshotTooLarge {
+        shortage: Box<Shortage>,
+        obsolete_stores: Vec<String>,
+        reply: oneshot::Sender<Remedy>,
+    },
     SnapshotReceived {
         from: NodeId,
         staged: Result<Staged, String>,
@@ -128,6 +135,7 @@ impl Event {
             Event::SnapshotOffered { decision, .. } => drop(decision.send(Err(reason.to_owned()))),
             Event::SnapshotReceived { installed, .. } => drop(installed.send(Err(reason.to_owned()))),
             Event::CopyState { .. }
+            | Event::SnapshotTooLarge { .. }
             | Event::Inspect(_)
             | Event::Unreadable(_)
             | Event::PeerOpened { .. }
@@ -208,9 +216,19 @@ pub(super) type OfferReply = oneshot::Sender<Result<SnapshotOrder, String>>;
 pub(super) struct SnapshotOrder {
     /// The name of the store to write.
     pub name: String,
+    /// The store that the snapshot will replace.
+    pub current: StateStore,
     /// Resolves once a leader of a later term offers its own snapshot. The receiver then aborts this stream after a
     /// shorter idle timeout.
     pub superseded: oneshot::Receiver<()>,
+}
+
+/// The store that holds a replica's state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StateStore {
+    pub number: u64,
+    /// The size of its keys and values.
+    pub content_bytes: u64,
 }
 
 /// A complete, verified and durable snapshot beside the current state.

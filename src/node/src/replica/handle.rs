@@ -22,6 +22,7 @@ use super::membership::fencing::adopt::{PREFIX, draw};
 use super::membership::status::ask_status;
 use super::options::{self, Options, Tuning};
 use super::outcome::{Decision, Denial, TransferError};
+use super::space::SpareSpace;
 use super::standby;
 use super::stores::state::StateCopy;
 use super::stores::sum;
@@ -346,12 +347,12 @@ impl<M> Handle<M> {
     /// Reports why this node is low on disk space, or `None` if it has enough. Unless a majority of the voters has
     /// enough space, the leader rejects writes that grow the state.
     pub fn set_no_room(&self, why: Option<String>) {
-        self.context.condition.tell(|told| told.no_room = why.unwrap_or_default());
+        self.context.condition.set_low_space(|low| low.reported = why);
     }
 
-    /// Publishes the disk reserve in the status.
-    #[cfg(not(madsim))]
-    pub(crate) fn set_disk_reserve(&self, bytes: u64) {
+    /// Sets the free disk space below which this node is low on space.
+    #[doc(hidden)] // shared with the simulator
+    pub fn set_disk_reserve(&self, bytes: u64) {
         *self.context.condition.disk_reserve() = Some(bytes);
     }
 
@@ -411,6 +412,11 @@ impl<M> Handle<M> {
     /// The reason why the group rejects writes that grow its state, if this replica is the leader and rejects them.
     pub fn full(&self) -> Option<Full> {
         self.leadership.term().and_then(|_| self.context.condition.full())
+    }
+
+    /// On a leader, the group's disk space for migrating shards; `None` if no reachable voter has reported its own.
+    pub(crate) fn spare_space(&self) -> Option<SpareSpace> {
+        self.leadership.term().and_then(|_| *self.context.condition.spare_space())
     }
 
     /// The replica's status; `None` if it has stopped.

@@ -33,6 +33,7 @@ pub mod salvage;
 mod service;
 mod setup;
 mod snapshots;
+mod space;
 mod standby;
 mod stores;
 
@@ -76,6 +77,9 @@ pub use options::{Options, Tuning};
 pub use outcome::{Decision, Denial, ReplicaError, TransferError};
 pub use service::RaftService;
 pub use setup::Setup;
+#[cfg(not(madsim))]
+pub(crate) use space::is_low;
+pub(crate) use space::{Density, SpareSpace};
 pub(crate) use stores::log_store::LOG_STORE;
 pub use stores::state::APPLIED_KEY;
 #[doc(hidden)]

@@ -49,8 +49,8 @@ pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor
         ));
     }
     if opened.raft.lacks_state() {
-        let reason = "its state was corrupt and it is waiting for a snapshot from another member, so a group cannot be \
-             recovered from it";
+        let reason = "its state was corrupt or was deleted to free disk space, and it is waiting for a snapshot from \
+             another member, so a group cannot be recovered from it";
         return Err(ReplicaError::Inconsistent(reason.to_owned()));
     }
     Ok(Survivor { id, opened })

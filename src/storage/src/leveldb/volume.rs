@@ -50,6 +50,7 @@ pub struct LevelDbVolume {
     /// `None` only while the volume is dropped.
     requests: Option<SyncSender<Request>>,
     thread: Option<JoinHandle<()>>,
+    path: PathBuf,
 }
 
 impl LevelDbVolume {
@@ -89,7 +90,7 @@ impl LevelDbVolume {
         };
         let thread = thread::Builder::new().name("leveldb-volume".to_string()).spawn(run);
         let thread = thread.map_err(|error| from_io("starting the I/O thread for", path, &error))?;
-        Ok(Self { requests: Some(requests), thread: Some(thread) })
+        Ok(Self { requests: Some(requests), thread: Some(thread), path: path.to_path_buf() })
     }
 
     /// Runs `work` on the volume's thread.
@@ -164,6 +165,20 @@ impl Volume for LevelDbVolume {
 
     fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>> {
         self.request(|directory| bytes_below(&directory.path))
+    }
+
+    fn store_bytes(&self, name: &str) -> BoxFuture<Result<u64, StorageError>> {
+        let name = name.to_string();
+        self.request(move |directory| {
+            check_store_name(&name)?;
+            bytes_below(&directory.stores.join(name))
+        })
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        // Some virtual file systems report no blocks at all.
+        let disk = rustix::fs::statvfs(&self.path).ok().filter(|disk| disk.f_blocks > 0)?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 }
 

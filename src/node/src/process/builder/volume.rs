@@ -57,4 +57,12 @@ impl Volume for ClosableVolume {
     fn bytes_used(&self) -> Pending<u64> {
         self.with(LevelDbVolume::bytes_used)
     }
+
+    fn store_bytes(&self, name: &str) -> Pending<u64> {
+        self.with(|volume| volume.store_bytes(name))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).as_ref()?.free_bytes()
+    }
 }

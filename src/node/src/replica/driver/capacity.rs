@@ -17,6 +17,8 @@ use super::peers::PeerConditions;
 use super::snapshot_sender::log_bytes_max_with_snapshot;
 use crate::replica::condition::{Condition, Full};
 use crate::replica::options::Options;
+use crate::replica::space::SpareSpace;
+use crate::replica::stores::state::State;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId};
 use eraft_raft::Raft;
@@ -43,10 +45,10 @@ impl Capacity {
         Self { condition }
     }
 
-    /// On a leader, decides again whether the group accepts writes that grow its state, of which clients have `user_bytes`.
+    /// On a leader, decides again whether the group accepts writes that grow its `state`, and how much space it has for shards.
     pub fn update(
         &self,
-        user_bytes: u64,
+        state: &State,
         raft: &Raft,
         peers: &PeerConditions,
         liveness: &Liveness,
@@ -55,11 +57,13 @@ impl Capacity {
         if !raft.is_leader() {
             return;
         }
+        let spare_space = self.spare_space(state, raft, peers, liveness, context);
+        *self.condition.spare_space() = spare_space;
         let before = self.condition.full();
         // Disk space takes precedence, because it also blocks incoming shard migrations and the quota does not.
         let full = self
             .check_disks(raft, peers, liveness, context)
-            .or_else(|| check_quota(user_bytes, context.options.quota_bytes, before.as_ref()));
+            .or_else(|| check_quota(state.user_bytes(), context.options.quota_bytes, before.as_ref()));
         let after = mutate!(context.mutants, full, RoomStaysShort => full.or_else(|| before.clone()));
         match (&before, &after) {
             (None, Some(full)) => tracing::warn!(target: "eraft::node", node = %context.id, "{}", full.why),
@@ -71,6 +75,27 @@ impl Capacity {
         if before != after {
             self.condition.set_full(after);
         }
+    }
+
+    /// Returns the reachable voter with the least space for migrating shards. A quorum is not enough, because every member applies
+    /// the shard, and exits if its disk fills. A voter of an earlier release reports only whether it is low on space.
+    fn spare_space(
+        &self,
+        state: &State,
+        raft: &Raft,
+        peers: &PeerConditions,
+        liveness: &Liveness,
+        context: &Context,
+    ) -> Option<SpareSpace> {
+        let own = self.condition.told();
+        let spare_space = |node: NodeId| {
+            let condition = if node == context.id { own.as_ref() } else { peers.verified(node, raft) }?;
+            let state_bytes_max = if condition.no_room.is_empty() { condition.state_bytes_max? } else { 0 };
+            Some(SpareSpace { bytes: state_bytes_max.saturating_sub(state.now().content.bytes), node })
+        };
+        let membership = raft.membership();
+        let voters = membership.voters.union(&membership.outgoing).copied();
+        voters.filter(|node| liveness.may_be_reachable(*node, context)).filter_map(spare_space).min()
     }
 
     /// Returns a reason if some voters are low on disk space and the other reachable voters do not form a quorum.

@@ -3,6 +3,7 @@
 use super::applier::Progress;
 use super::timers::Alarm;
 use super::{Driver, fence, state_stores};
+use crate::replica::event::StateStore;
 use crate::replica::membership::fencing::adopt::identities_in;
 use crate::replica::outcome::ReplicaError;
 use crate::replica::stores::sum::MARK;
@@ -78,7 +79,9 @@ impl Driver {
                 Effect::Disarm(timer) => self.timers.disarm(Alarm::Raft(timer)),
                 Effect::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
                 Effect::AcceptSnapshot { .. } => {
-                    self.snapshot_receiver.accept_offer(self.state_stores.next_name(), &mut self.timers);
+                    let content_bytes = self.applier.state().durable().content.bytes;
+                    let current = StateStore { number: self.state_stores.current(), content_bytes };
+                    self.snapshot_receiver.accept_offer(current, &mut self.timers);
                 }
                 Effect::RefuseSnapshot { .. } => self.snapshot_receiver.reject_offer(),
                 Effect::InstallSnapshot { base } => self.install_snapshot(base).await?,

@@ -34,6 +34,11 @@ impl Driver {
                 Event::Identities(learned) => {
                     fence::learn_identities(learned, self.members.state(), &self.context).await?;
                 }
+                Event::SnapshotTooLarge { shortage, obsolete_stores, reply } => {
+                    self.propose_queued();
+                    self.execute_effects().await?;
+                    let _ = reply.send(self.relieve_shortage(*shortage, obsolete_stores).await?);
+                }
                 Event::Propose { .. } => self.handle(event),
                 _ => {
                     self.propose_queued();
@@ -49,7 +54,8 @@ impl Driver {
     pub(super) fn handle(&mut self, event: Event) {
         let Some(event) = self.failover.hold(event, &self.timers) else { return };
         match event {
-            Event::Identities(_) | Event::Fenced => {} // The async callers handle these, because they write to disk.
+            // The async callers handle these, because they write to disk.
+            Event::Identities(_) | Event::Fenced | Event::SnapshotTooLarge { .. } => {}
             Event::PeerOpened { from } => {
                 self.peers.stream_opened(from);
                 self.snapshot_sender.stop_waiting_for(from);
@@ -77,7 +83,12 @@ impl Driver {
                     self.reads.admit(Read::new(query, reply), deadline, &mut self.request_ids, &self.context);
                 self.step_if_some(id.map(Input::Read));
             }
-            Event::Status { reply } => drop(reply.send(self.status())),
+            Event::Status { reply } => {
+                if self.disk_space.measure(self.raft.log(), self.applier.state(), &self.context) {
+                    self.update_capacity();
+                }
+                let _ = reply.send(self.status());
+            }
             Event::Tuning { tuning, reply } => drop(reply.send(self.tune(tuning))),
             Event::CopyState { reply } => drop(reply.send(self.applier.state().copy())),
             Event::Inspect(inspect) => inspect(self.applier.state()),
@@ -355,9 +366,16 @@ impl Driver {
         }
     }
 
+    /// Measures the free disk space if that is due, and acts on the result.
+    pub(super) fn watch_disk_space(&mut self) {
+        if self.disk_space.poll(self.raft.log(), self.applier.state(), &self.context) {
+            self.update_capacity();
+        }
+    }
+
     fn update_capacity(&self) {
         self.capacity.update(
-            self.applier.state().user_bytes(),
+            self.applier.state(),
             &self.raft,
             self.peers.conditions(),
             self.members.liveness(),

@@ -19,6 +19,7 @@ mod commit_notices;
 mod compaction;
 mod consistency;
 mod context;
+mod disk_space;
 mod effects;
 mod election_backoff;
 mod events;
@@ -71,6 +72,7 @@ use commit_notices::CommitNotices;
 use compaction::Compactor;
 use consistency::ConsistencyCheck;
 use context::Context;
+use disk_space::DiskSpace;
 use eraft_base::mutants::mutate;
 use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
@@ -141,6 +143,7 @@ pub(super) struct Driver {
     consistency: ConsistencyCheck,
     spot_check: SpotCheck,
     capacity: Capacity,
+    disk_space: DiskSpace,
     commit_notices: CommitNotices,
     catch_up: CatchUp,
     apply_spans: ApplySpans,
@@ -184,6 +187,7 @@ impl Driver {
             consistency: ConsistencyCheck::new(condition.clone(), opened.is_upgraded),
             spot_check: SpotCheck::new(condition.clone()),
             capacity: Capacity::new(condition.clone()),
+            disk_space: DiskSpace::new(condition.clone()),
             commit_notices: CommitNotices::new(condition.clone()),
             catch_up: CatchUp::new(condition),
             apply_spans,
@@ -299,6 +303,7 @@ impl Driver {
             self.release_requests();
             self.propose_queued();
             self.execute_effects().await?;
+            self.watch_disk_space();
             self.compare_with_leader();
             if self.needs_rebuild() {
                 self.rebuild().await?;
@@ -371,6 +376,8 @@ mod open_tests;
 mod reads_tests;
 #[cfg(all(test, not(madsim)))]
 mod shortage_tests;
+#[cfg(all(test, not(madsim)))]
+mod space_tests;
 #[cfg(all(test, not(madsim)))]
 mod testing;
 #[cfg(all(test, not(madsim)))]

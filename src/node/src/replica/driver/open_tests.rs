@@ -199,7 +199,7 @@ async fn a_damaged_state_makes_way_for_a_snapshot_that_has_no_room_beside_it() {
     assert!(notice.is_some_and(|notice| notice.contains("stores/state.9")), "no snapshot is being received");
     let (reply, _order) = tokio::sync::oneshot::channel();
     assert!(driver.snapshot_receiver.offer(Term(4), reply));
-    driver.snapshot_receiver.accept_offer(driver.state_stores.next_name(), &mut driver.timers);
+    driver.snapshot_receiver.accept_offer(Default::default(), &mut driver.timers);
     driver.prune_corrupt_store();
     assert_eq!(driver.state_stores.notice(), None);
 }

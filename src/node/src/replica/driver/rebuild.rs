@@ -1,4 +1,5 @@
-//! Discards and rebuilds a state that has diverged from the other replicas, without restarting the process.
+//! Discards and rebuilds a state without restarting the process, if it has diverged from the other replicas or leaves no disk
+//! space for the snapshot that must replace it.
 //!
 //! The procedure is the same as for a restart with a corrupt state: an empty store replaces the state, and the Raft
 //! core is reinitialized from disk. The log and the vote are kept, so the node continues to vote and acknowledge
@@ -6,11 +7,13 @@
 //! retains only what would survive a crash, so this is as safe as a crash, even on a leader.
 //!
 //! A state that differs without being corrupt may come from wrong entries, which would produce it again. Its log is therefore
-//! compacted first, so that the new state comes from the majority.
+//! compacted first, so that the new state comes from the majority. So is the log of an outdated state, which would otherwise
+//! take the freed space again.
 
 use super::Driver;
 use super::timers::Alarm;
 use crate::replica::outcome::ReplicaError;
+use crate::replica::space::{Remedy, Shortage};
 use crate::replica::stores::pointer::Trust;
 use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
@@ -36,10 +39,40 @@ impl Driver {
         self.execute_effects().await
     }
 
+    /// Ends the stream of a snapshot that does not fit on the disk, and frees space for the next offer if that is safe.
+    pub(super) async fn relieve_shortage(
+        &mut self,
+        shortage: Shortage,
+        obsolete_stores: Vec<String>,
+    ) -> Result<Remedy, ReplicaError> {
+        self.snapshot_receiver.stream_abandoned(&mut self.timers, &self.context);
+        let commit = self.raft.commit();
+        let remedy = mutate!(self.context.mutants, shortage.remedy(commit),
+            RoomStateNeverDiscarded if shortage.is_due_to_state() => Remedy::AwaitSpace);
+        let previous = self.peers.own_condition().shortage().replace(shortage);
+        if previous.is_none_or(|previous| previous.remedy(commit) != remedy) {
+            tracing::warn!(target: "eraft::node", node = %self.context.id, "{}", shortage.notice(remedy));
+        }
+        if matches!(remedy, Remedy::DeleteObsoleteStores | Remedy::DiscardState) {
+            self.state_stores.delete_obsolete(obsolete_stores, &self.context);
+        }
+        if remedy == Remedy::DiscardState {
+            self.context.observer.state_discarded(self.context.id, self.applier.applied());
+            self.discard_applied_entries().await?;
+            self.discard_state().await?;
+        }
+        Ok(remedy)
+    }
+
+    /// Replaces a state that has diverged.
     pub(super) async fn rebuild(&mut self) -> Result<(), ReplicaError> {
         if self.consistency.is_intact() {
             self.discard_applied_entries().await?;
         }
+        self.discard_state().await
+    }
+
+    async fn discard_state(&mut self) -> Result<(), ReplicaError> {
         self.consistency.state_replaced(self.raft.is_leader(), &self.context);
         self.spot_check.reset();
         // The new core starts from the log in memory, so all of that log must be durable.

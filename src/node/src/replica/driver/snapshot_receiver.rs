@@ -7,10 +7,11 @@ use tokio::sync::oneshot;
 
 use super::context::Context;
 use super::timers::{Alarm, Timers};
-use crate::replica::event::{OfferReply, SnapshotOrder, Staged};
+use crate::replica::event::{OfferReply, SnapshotOrder, Staged, StateStore};
 use crate::replica::options::ms;
 use crate::replica::outcome::ReplicaError;
 use crate::replica::snapshots::BUSY;
+use crate::replica::stores::pointer;
 use eraft_base::types::Term;
 use eraft_raft::Base;
 
@@ -60,11 +61,12 @@ impl SnapshotReceiver {
         false
     }
 
-    /// Accepts the pending offer, and directs its stream to the staging store `name`.
-    pub fn accept_offer(&mut self, name: String, timers: &mut Timers) {
+    /// Accepts the pending offer, and directs its stream to the store that follows the `current` one.
+    pub fn accept_offer(&mut self, current: StateStore, timers: &mut Timers) {
         let Some((term, reply)) = self.offer.take() else { return };
         let (supersede, superseded) = oneshot::channel();
-        if reply.send(Ok(SnapshotOrder { name, superseded })).is_ok() {
+        let name = pointer::store_name(current.number + 1);
+        if reply.send(Ok(SnapshotOrder { name, current, superseded })).is_ok() {
             self.stream = Some(Stream { term, supersede: Some(supersede) });
             timers.disarm(Alarm::DeletePartialSnapshot);
         }
@@ -89,6 +91,12 @@ impl SnapshotReceiver {
         self.stream = None;
         let staged = self.staged.insert(result.inspect_err(|_| keep_partial(timers, context))?);
         Ok((staged.term, staged.base.clone()))
+    }
+
+    /// Records the end of a stream whose snapshot does not fit on the disk.
+    pub fn stream_abandoned(&mut self, timers: &mut Timers, context: &Context) {
+        self.stream = None;
+        keep_partial(timers, context);
     }
 
     /// Closes the staged snapshot, which the core has rejected.
@@ -122,7 +130,7 @@ mod tests {
         for _ in 0..2 {
             let (reply, _order) = oneshot::channel();
             assert!(receiver.offer(Term(1), reply));
-            receiver.accept_offer("state.1".to_owned(), &mut timers);
+            receiver.accept_offer(StateStore::default(), &mut timers);
             assert!(receiver.uses_staging_store() && !timers.is_armed(Alarm::DeletePartialSnapshot));
             assert!(receiver.stream_ended(Err("reset".to_owned()), &mut timers, &context).is_err());
             assert!(receiver.is_idle() && timers.is_armed(Alarm::DeletePartialSnapshot));
@@ -133,7 +141,7 @@ mod tests {
     async fn snapshot_receiver_stays_idle_if_the_sender_has_disconnected() {
         let (mut receiver, mut timers) = (SnapshotReceiver::default(), Timers::new(&context()));
         assert!(receiver.offer(Term(1), oneshot::channel().0));
-        receiver.accept_offer("state.1".to_owned(), &mut timers);
+        receiver.accept_offer(StateStore::default(), &mut timers);
         assert!(receiver.is_idle());
     }
 }

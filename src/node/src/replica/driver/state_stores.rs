@@ -1,8 +1,8 @@
 //! Manages the numbered state stores in the data directory, and the pointer file that names the current one.
 //!
 //! A snapshot or a rebuild creates the store with the next number. A corrupt store is retained until a snapshot has
-//! arrived, because it is the only copy if no other member survives. If the disk is low on space, it is deleted as soon
-//! as a leader starts sending the snapshot.
+//! arrived, because it is the only copy if no other member survives. It is deleted earlier if a leader sends the
+//! snapshot while the disk is low on space, or if the snapshot does not fit beside it.
 
 use std::sync::Arc;
 
@@ -23,6 +23,11 @@ pub(super) struct StateStores {
 impl StateStores {
     pub fn new(current: u64, corrupt: Option<String>) -> Self {
         Self { current, corrupt }
+    }
+
+    /// The number of the store that holds the state.
+    pub fn current(&self) -> u64 {
+        self.current
     }
 
     /// The name of the store into which a snapshot is received.
@@ -75,6 +80,12 @@ impl StateStores {
             tracing::info!(target: "eraft::node", node = %context.id, store, "deleting the corrupt state store");
             delete(store, context);
         }
+    }
+
+    /// Deletes `obsolete`, which are the stores of all earlier states, including a corrupt one.
+    pub fn delete_obsolete(&mut self, obsolete: Vec<String>, context: &Context) {
+        self.corrupt.take_if(|corrupt| obsolete.contains(corrupt));
+        obsolete.into_iter().for_each(|store| delete(store, context));
     }
 
     /// Tells operators where the corrupt store is.

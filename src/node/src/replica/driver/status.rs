@@ -56,6 +56,13 @@ impl Driver {
         self.members.log_regression().notice(&self.raft).or_else(|| self.spot_check.notice())
     }
 
+    /// Explains why this replica does not receive the snapshot that it needs. Another leader may since have sent it entries instead.
+    fn shortage_notice(&self) -> Option<String> {
+        let shortage = (*self.peers.own_condition().shortage())?;
+        let is_behind = self.applier.applied().index < shortage.index;
+        is_behind.then(|| shortage.notice(shortage.remedy(self.raft.commit())))
+    }
+
     /// Collects the components' messages for operators.
     pub(super) fn notices(&self) -> Vec<Notice> {
         let is_leader = self.raft.is_leader();
@@ -67,6 +74,7 @@ impl Driver {
             (Cause::Membership, self.members.liveness().notice(self.raft.membership(), &self.context)),
             (if is_disk { Cause::DiskSpace } else { Cause::Quota }, full),
             (Cause::DiskSpace, low_space),
+            (Cause::DiskSpace, self.shortage_notice()),
             (Cause::Replica, self.consistency.notice(is_leader)),
             (Cause::Replica, self.state_stores.notice()),
             (Cause::Contradiction, self.contradiction()),

@@ -14,8 +14,10 @@
 //!   pointer file to the new store.
 //! - After a failure the sender keeps its store snapshot for `snapshot_hold_ms`, so that the next attempt offers the
 //!   same state. The receiver keeps its partial copy for the same time.
+//! - The receiver stops a transfer that would fill its disk ([`budget`]).
 //! - Transfers of a large state are throttled while clients are being served ([`throttle`]).
 
+mod budget;
 mod receive;
 mod send;
 mod staging;
@@ -30,7 +32,7 @@ pub(super) use send::{BUSY, Sending, send};
 pub(super) use throttle::Load;
 
 /// The checksum of one chunk.
-fn checksum(pairs: &[pb::KeyValue]) -> u64 {
+pub(super) fn checksum(pairs: &[pb::KeyValue]) -> u64 {
     let mut hasher = Xxh3Default::new();
     for part in pairs.iter().flat_map(|pair| [&pair.key, &pair.value]) {
         hasher.update(&(part.len() as u64).to_le_bytes());

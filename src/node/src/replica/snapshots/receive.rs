@@ -1,6 +1,7 @@
 //! The receiving side: from the offer to a complete, verified and durable store that the driver can switch to.
 
 use std::future::{Future, pending};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -9,10 +10,12 @@ use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::super::options::ms;
+use super::budget::{Budget, TooLarge};
 use super::bytes_of;
 use super::staging::Staging;
 use crate::replica::context::Context;
 use crate::replica::event::{Event, SnapshotOrder, Staged};
+use crate::replica::space::Remedy;
 use crate::replica::stores::state::Summary;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Term};
@@ -21,6 +24,7 @@ use eraft_env::link::Frames;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::snapshot_answer::Content as Answer;
 use eraft_proto::raft::snapshot_frame::Content;
+use eraft_storage::Store;
 
 /// One stream of a snapshot, after its hello.
 pub(in crate::replica) struct Receiving<'a> {
@@ -29,6 +33,24 @@ pub(in crate::replica) struct Receiving<'a> {
     /// The frames of the answers to the sender.
     pub answers: &'a mpsc::Sender<Bytes>,
     pub context: &'a Context,
+}
+
+/// Why a snapshot was not staged.
+enum Interruption {
+    Failed(String),
+    TooLarge(TooLarge),
+}
+
+impl From<String> for Interruption {
+    fn from(reason: String) -> Self {
+        Self::Failed(reason)
+    }
+}
+
+impl From<TooLarge> for Interruption {
+    fn from(size: TooLarge) -> Self {
+        Self::TooLarge(size)
+    }
 }
 
 /// Receives one snapshot. The driver decides at the start whether it is wanted, and at the end whether it is installed.
@@ -49,36 +71,30 @@ pub(in crate::replica) async fn receive(
     let (decision, decided) = oneshot::channel();
     let offered = Event::SnapshotOffered { from, term, position: summary.base.position, decision };
     inbox.send(offered).await.map_err(|_| stopping)?;
-    let SnapshotOrder { name, mut superseded } = decided.await.map_err(|_| stopping)??;
+    let SnapshotOrder { name, current, superseded } = decided.await.map_err(|_| stopping)??;
 
-    let staged = async {
-        let staging = Staging::open(&*context.volume, &name, summary.clone(), context.mutants).await;
-        let mut staging = staging.map_err(|error| error.to_string())?;
-        let wanted = staging.wanted();
-        tracing::debug!(
-            target: "eraft::replica::snapshots::receive",
-            %from, pairs = wanted.pairs,
-            "receiving a snapshot; `pairs` is the number of key-value pairs already stored"
-        );
-        // If the sender is gone, its frames end, and the loop below notices.
-        let _ = receiving.answers.send(answer_frame(Answer::Wanted(wanted))).await;
-        loop {
-            match receiving.next(&mut joiner, &mut superseded).await? {
-                Content::Chunk(chunk) => {
-                    let bytes = bytes_of(&chunk.pairs);
-                    staging.add(chunk).await?;
-                    context.travelled.received_bytes.fetch_add(bytes, Ordering::Relaxed);
-                }
-                Content::End(end) => return staging.finish(&end).await,
-                _ => {
-                    return Err(
-                        "protocol error: unexpected offer or hello during a snapshot transfer".to_owned()
-                    );
-                }
+    let mut budget = Budget::new(context, &summary, &name, current);
+    let staged = match receiving.stage(&name, &summary, &mut budget, joiner, superseded).await {
+        Ok(store) => Ok(store),
+        Err(Interruption::Failed(reason)) => Err(reason),
+        Err(Interruption::TooLarge(size)) => {
+            let (shortage, obsolete_stores) = budget.shortage(size).await;
+            let (reply, remedy) = oneshot::channel();
+            let event = Event::SnapshotTooLarge { shortage: Box::new(shortage), obsolete_stores, reply };
+            inbox.send(event).await.map_err(|_| stopping)?;
+            let remedy = remedy.await.map_err(|_| stopping)?;
+            if remedy != Remedy::DiscardState {
+                // A leader repeats its offer as soon as it has the answer, so only the receiver can space the attempts.
+                let options = &context.options;
+                context
+                    .surroundings
+                    .clock
+                    .sleep(ms(options.peer_silence_ms.min(options.snapshot_silence_ms / 4)))
+                    .await;
             }
+            return Err(shortage.notice(remedy));
         }
-    }
-    .await;
+    };
     let staged = staged.map(|store| Staged { term, base: summary.base, name, store });
     mutate!(context.mutants, (),
         AsyncPanicSwallowed if staged.is_err() =>
@@ -90,6 +106,44 @@ pub(in crate::replica) async fn receive(
 }
 
 impl Receiving<'_> {
+    /// Writes the snapshot that `summary` describes to the store `name`. The store is closed unless it is returned.
+    async fn stage(
+        &mut self,
+        name: &str,
+        summary: &Summary,
+        budget: &mut Budget<'_>,
+        mut joiner: Joiner,
+        mut superseded: oneshot::Receiver<()>,
+    ) -> Result<Arc<dyn Store>, Interruption> {
+        let context = self.context;
+        budget.admit_offer()?;
+        let staging = Staging::open(&*context.volume, name, summary.clone(), context.mutants).await;
+        let mut staging = staging.map_err(|error| error.to_string())?;
+        let wanted = staging.wanted();
+        tracing::debug!(
+            target: "eraft::replica::snapshots::receive",
+            from = %self.from, pairs = wanted.pairs,
+            "receiving a snapshot; `pairs` is the number of key-value pairs already stored"
+        );
+        // If the sender is gone, its frames end, and the loop below notices.
+        let _ = self.answers.send(answer_frame(Answer::Wanted(wanted))).await;
+        loop {
+            match self.next(&mut joiner, &mut superseded).await? {
+                Content::Chunk(chunk) => {
+                    let bytes = bytes_of(&chunk.pairs);
+                    budget.admit_chunk(staging.received_bytes(), bytes).await?;
+                    staging.add(chunk).await?;
+                    context.travelled.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+                }
+                Content::End(end) => return Ok(staging.finish(&end).await?),
+                _ => {
+                    let reason = "protocol error: unexpected offer or hello during a snapshot transfer";
+                    return Err(reason.to_owned().into());
+                }
+            }
+        }
+    }
+
     /// Returns the next message. Gives the sender up after a long silence, or after a shorter one if the snapshot is
     /// `superseded`.
     async fn next(

@@ -127,6 +127,11 @@ impl Staging {
         pb::SnapshotWanted { after: self.after.clone(), pairs: self.content.keys }
     }
 
+    /// The size of the keys and values that have been received.
+    pub fn received_bytes(&self) -> u64 {
+        self.content.bytes
+    }
+
     /// Writes the next chunk, durably.
     pub async fn add(&mut self, chunk: pb::SnapshotChunk) -> Result<(), String> {
         if checksum(&chunk.pairs) != chunk.checksum {

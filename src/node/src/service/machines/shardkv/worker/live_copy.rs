@@ -32,9 +32,14 @@ impl Worker {
             let live =
                 chunk.live.clone().ok_or_else(|| "the source did not continue the live copy".to_owned())?;
             let next = live.next.clone().unwrap_or_default();
+            let chunk_bytes = bytes_of(&chunk) as u64;
+            if !live.is_frozen {
+                self.admit_live_chunk(&pull, chunk_bytes).await?;
+            }
+            self.release_chunk(&pull, chunk_bytes);
             let was_throttled = convergence.write_interval_us() > 0;
             convergence.observe(&chunk, &live, clock.now());
-            progress.bytes += bytes_of(&chunk) as u64;
+            progress.bytes += chunk_bytes;
             if !was_throttled && convergence.write_interval_us() > 0 {
                 tracing::info!(
                     target: "eraft::node", node = %self.node, shard = %pull.shard,

@@ -7,6 +7,7 @@
 //!   up the task slots of other sources.
 //! - A live copy (`live_copy.rs`) is paced while clients are being served, and throttles the writers if it cannot catch
 //!   up otherwise (`convergence.rs`).
+//! - A shard is pulled only while it fits on the disks (`space.rs`).
 //! - Every call has a deadline, and every failure is followed by an increasing, jittered backoff. Slow transfers get
 //!   longer timeouts (`sources.rs`). Nothing is proposed unless there is work to do, so an idle cluster's logs do not
 //!   grow.
@@ -24,6 +25,7 @@ mod rate;
 mod registration;
 mod restart;
 mod sources;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -147,6 +149,7 @@ pub(crate) struct Worker {
     live: Arc<LiveMigration>,
     /// The running tasks that have made progress, so that their earlier failures no longer count.
     advanced: Mutex<BTreeSet<TaskId>>,
+    reservations: Mutex<space::Reservations>,
     /// See [`Self::handed_over_in`].
     handed_over_in: AtomicU64,
 }
@@ -201,6 +204,7 @@ impl Worker {
             listing: Default::default(),
             live: Arc::default(),
             advanced: Mutex::default(),
+            reservations: Mutex::default(),
             handed_over_in: AtomicU64::default(),
             options,
             surroundings,
@@ -223,6 +227,7 @@ impl Worker {
         loop {
             let term = leadership.begin().await;
             self.tell(|_| true, Concerns::new());
+            self.reservations().clear();
             let work = futures_util::future::join3(
                 self.follow_configs(),
                 self.move_shards(),

@@ -140,6 +140,7 @@ impl Worker {
             let ids: BTreeSet<TaskId> = todo.iter().map(|(shard, task)| task.id(*shard)).collect();
             let advanced = std::mem::take(&mut *self.advanced());
             waiting.retain(|id, _| ids.contains(id) && !advanced.contains(id));
+            self.reservations().retain(|id, _| ids.contains(id) || under_way.contains(id));
             self.tell(|topic| matches!(topic, Topic::Shards { .. }), concerns(&waiting, &ids, now));
             todo.retain(|(shard, task)| {
                 waiting.get(&task.id(*shard)).is_none_or(|waiting| waiting.until <= now)
@@ -226,6 +227,9 @@ impl Worker {
                     |failed: &Failed| !failed.is_refused && from.keeps_turns(self.surroundings.clock.now());
                 if !ended.as_ref().is_err_and(keeps_turn) {
                     *turn = None;
+                }
+                if ended.as_ref().is_err_and(|failed| failed.is_refused) {
+                    self.reservations().remove(&task.id(shard));
                 }
                 ended
             }
@@ -331,11 +335,12 @@ impl Worker {
                 && self.live.is_allowed(&self.handle, &self.surroundings)
         };
         let live = (cursor.is_some() || may_start()).then(pb::LivePull::default);
+        let pull = Pull { source, shard, task, handover };
+        self.admit_pull(&pull, &after).await?;
         if source.is_silent() {
             self.size(source, shard, handover, live).await?;
         }
         let mut progress = Progress { since: self.surroundings.clock.now(), bytes: 0 };
-        let pull = Pull { source, shard, task, handover };
         let is_urgent = cursor.is_some_and(|cursor| cursor.phase() == pb::CopyPhase::Cutover);
         let mut chunk = self.pull_chunk(&pull, Wanted { after, live, is_urgent }).await?;
         if chunk.live.is_some() {
@@ -352,6 +357,7 @@ impl Worker {
                 let total = self.size(source, shard, handover, None).await.map_or(0, |size| size.bytes);
                 self.log(&pull, total, &mut progress).await;
             }
+            self.release_chunk(&pull, bytes_of(&chunk) as u64);
             let inserted = self.complete(task, shard, Some(Answered::Chunk(chunk)));
             let (inserted, next) = match last.filter(|_| !is_whole) {
                 Some(after) => {
@@ -401,9 +407,7 @@ impl Worker {
     pub(super) async fn pull_chunk(&self, pull: &Pull<'_>, wanted: Wanted) -> Result<pb::Chunk, Failed> {
         let (&Pull { source, shard, handover, .. }, Wanted { after, live, is_urgent }) = (pull, wanted);
         let by = handover.by;
-        if let Some(full) = self.handle.full().filter(|full| full.is_disk) {
-            return Err(full.why.into());
-        }
+        self.check_writable(&after)?;
         let clock = &self.surroundings.clock;
         if !is_urgent {
             self.await_rate().await;
@@ -454,7 +458,7 @@ impl Worker {
 
     /// Asks how much there is of a shard. Unless the request is `live`, the source freezes the shard for that. The answer
     /// is small: a source that does not give it is gone, and not slow.
-    async fn size(
+    pub(super) async fn size(
         &self,
         source: &Source,
         shard: ShardId,
@@ -510,7 +514,7 @@ impl Worker {
     }
 
     /// What this group has of a shard since the tenure `by`.
-    async fn held(&self, shard: ShardId, by: TenureId) -> Option<Held> {
+    pub(super) async fn held(&self, shard: ShardId, by: TenureId) -> Option<Held> {
         let Ok(ShardAnswer::Held(held)) = self.look(ShardQuery::Held).await else { return None };
         held.into_iter().find(|held| held.shard == shard && held.born == by.epoch)
     }

@@ -1,0 +1,79 @@
+//! Measures the free disk space, and tells the peers whether it is below the reserve and how much the state may still grow.
+//!
+//! Entries that are in the log but not in the flushed state count as used space, because the node cannot refuse to apply them.
+//! The disk is measured once per heartbeat interval, and whenever the log has taken a part of the space above the reserve. A
+//! fast writer therefore cannot use up the reserve between two measurements.
+
+use std::sync::Arc;
+
+use bytesize::ByteSize;
+
+use super::context::Context;
+use crate::replica::condition::Condition;
+use crate::replica::options::ms;
+use crate::replica::space::{is_low, margin};
+use crate::replica::stores::state::State;
+use eraft_env::timers::Moment;
+use eraft_raft::{Entry, Log};
+
+/// The disk is measured again once the log has grown by the space above the reserve divided by this.
+const GROWTH_PARTS: u64 = 16;
+
+pub(super) struct DiskSpace {
+    condition: Arc<Condition>,
+    due: Moment,
+    /// The smallest size of the log since the last measurement.
+    log_bytes: usize,
+    /// The space above the reserve; `None` if the volume does not report its free space.
+    spare_bytes: Option<u64>,
+    is_low: bool,
+}
+
+impl DiskSpace {
+    pub fn new(condition: Arc<Condition>) -> Self {
+        Self { condition, due: Moment::default(), log_bytes: 0, spare_bytes: None, is_low: false }
+    }
+
+    /// Measures the disk if that is due. Returns whether there is a new result.
+    pub fn poll(&mut self, log: &Log, state: &State, context: &Context) -> bool {
+        self.log_bytes = self.log_bytes.min(log.bytes());
+        let growth = (log.bytes() - self.log_bytes) as u64;
+        let has_grown = !self.is_low && self.spare_bytes.is_some_and(|spare| growth > spare / GROWTH_PARTS);
+        (has_grown || context.now() >= self.due) && self.measure(log, state, context)
+    }
+
+    /// Measures the disk, and publishes the result. Returns false if the volume does not report its free space, as before.
+    pub fn measure(&mut self, log: &Log, state: &State, context: &Context) -> bool {
+        self.due = context.now().after(ms(context.options.heartbeat_ms));
+        self.log_bytes = log.bytes();
+        let free = context.volume.free_bytes();
+        if free.is_none() && self.spare_bytes.is_none() {
+            return false;
+        }
+        let unflushed = log.range(state.durable().base.position.index.next(), log.last().index);
+        let unflushed_bytes = unflushed.map(Entry::bytes).sum::<usize>() as u64;
+        let free = free.map(|free| free.saturating_sub(unflushed_bytes));
+        let reserve = self.condition.disk_reserve().unwrap_or(0);
+        self.spare_bytes = free.map(|free| free.saturating_sub(reserve));
+        self.set_low(free.is_some_and(|free| is_low(free, reserve, self.is_low)), reserve);
+        // Unlike the free space, this limit stays true for a leader whose state is ahead of this one.
+        let limit =
+            |spare: u64| state.now().content.bytes.saturating_add(spare).saturating_sub(margin(reserve));
+        self.condition.tell(|own| own.state_bytes_max = self.spare_bytes.map(limit));
+        true
+    }
+
+    fn set_low(&mut self, is_low: bool, reserve: u64) {
+        if std::mem::replace(&mut self.is_low, is_low) == is_low {
+            return;
+        }
+        let why = is_low.then(|| format!("less than {} free on its disk", ByteSize(reserve)));
+        match &why {
+            Some(why) => {
+                tracing::warn!(target: "eraft::node", "low on disk space: this node has {why} (--disk-reserve)")
+            }
+            None => tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again"),
+        }
+        self.condition.set_low_space(|low| low.measured = why);
+    }
+}

@@ -1,0 +1,270 @@
+//! Tests of a replica on a small disk, with peers that never answer.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::StreamExt as _;
+
+use super::tests::replica_on;
+use super::*;
+use crate::replica::handle::Handle;
+use crate::replica::snapshots::{Receiving, checksum, receive};
+use crate::replica::space::{Remedy, Shortage};
+use crate::replica::stores::state::Summary;
+use crate::replica::{Options, Replica, Start};
+use eraft_base::types::{Index, NodeId, StoreId, Term};
+use eraft_env::frames::Splitter;
+use eraft_env::observe::NoObserver;
+use eraft_machine::Content;
+use eraft_machine::kv::KvMachine;
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::snapshot_frame::Content as Frame;
+use eraft_raft::{Base, Body, Config, Entry, Membership, Message, Payload, Position};
+use eraft_storage::memory::MemoryVolume;
+use eraft_storage::{Store, Volume};
+
+/// An in-memory disk with a capacity. A store takes the bytes that were written to it, divided by `compression`.
+struct SmallDisk {
+    volume: MemoryVolume,
+    capacity: AtomicU64,
+    compression: u64,
+    written: Mutex<BTreeMap<String, Arc<AtomicU64>>>,
+}
+
+struct CountedStore(Arc<dyn Store>, Arc<AtomicU64>);
+
+impl SmallDisk {
+    fn new(capacity: u64, compression: u64) -> Arc<Self> {
+        let capacity = capacity.into();
+        Arc::new(Self { volume: MemoryVolume::default(), capacity, compression, written: Mutex::default() })
+    }
+
+    fn used(&self, is_meant: impl Fn(&str) -> bool) -> u64 {
+        let written = self.written.lock().unwrap();
+        let stores = written.iter().filter(|(name, _)| is_meant(name));
+        stores.map(|(_, bytes)| bytes.load(Ordering::Relaxed)).sum::<u64>() / self.compression
+    }
+}
+
+impl Volume for SmallDisk {
+    fn open(&self, name: &str) -> BoxFuture<Result<Arc<dyn Store>, StorageError>> {
+        let written = self.written.lock().unwrap().entry(name.to_owned()).or_default().clone();
+        let opened = self.volume.open(name);
+        Box::pin(async move { Ok(Arc::new(CountedStore(opened.await?, written)) as Arc<dyn Store>) })
+    }
+
+    fn remove(&self, name: &str) -> BoxFuture<Result<(), StorageError>> {
+        self.written.lock().unwrap().remove(name);
+        self.volume.remove(name)
+    }
+
+    fn list(&self) -> BoxFuture<Result<Vec<String>, StorageError>> {
+        self.volume.list()
+    }
+
+    fn read_file(&self, name: &str) -> BoxFuture<Result<Option<Vec<u8>>, StorageError>> {
+        self.volume.read_file(name)
+    }
+
+    fn replace_file(&self, name: &str, content: Vec<u8>) -> BoxFuture<Result<(), StorageError>> {
+        self.volume.replace_file(name, content)
+    }
+
+    fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>> {
+        self.volume.bytes_used()
+    }
+
+    fn store_bytes(&self, name: &str) -> BoxFuture<Result<u64, StorageError>> {
+        Box::pin(std::future::ready(Ok(self.used(|store| store == name))))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(
+            self.capacity
+                .load(Ordering::Relaxed)
+                .checked_sub(self.used(|_| true))
+                .expect("the disk is overfull"),
+        )
+    }
+}
+
+impl View for CountedStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
+        self.0.get(key)
+    }
+
+    fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
+        self.0.page(range, limit)
+    }
+}
+
+impl Store for CountedStore {
+    fn write(&self, batch: Batch) -> BoxFuture<Result<(), StorageError>> {
+        self.1.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        self.0.write(batch)
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
+        self.0.snapshot()
+    }
+}
+
+const KB: u64 = 1_000;
+
+async fn follower(disk: &Arc<SmallDisk>) -> Replica<KvMachine> {
+    // The heartbeat interval is so long that no disk is measured by the clock, and a short silence shortens the pause after a shortage.
+    let options = Options {
+        heartbeat_ms: 30_000,
+        election_timeout_ms: (60_000, 120_000),
+        snapshot_silence_ms: 200,
+        ..Options::default()
+    };
+    replica_on(3, options, Config::new(NodeId(1)), Arc::new(NoObserver), disk.clone()).await
+}
+
+fn driver_of(replica: Replica<KvMachine>) -> Driver {
+    let Start::Member { setup, opened, inbox } = replica.start else { panic!("it is a member") };
+    Driver::new(setup, replica.shared, inbox, opened)
+}
+
+/// Sends the replica a snapshot of `values` values of 10 kB, as of entry `index`.
+async fn send_snapshot(handle: &Handle<KvMachine>, index: u64, values: u8) -> Result<(), String> {
+    let pair = |key| pb::KeyValue { key: vec![b'k', b'/', key].into(), value: vec![7; 10_000].into() };
+    let pairs: Vec<_> = (0..values).map(pair).collect();
+    let content = pairs.iter().fold(Content::default(), |sum, pair| sum.with(&pair.key, &pair.value));
+    let position = Position { index: Index(index), term: Term(1) };
+    let base = Base { position, membership: Membership::of([1, 2, 3].map(NodeId)) };
+    let offer = Frame::Offer(pb::SnapshotOffer { term: 1, state: Some(Summary { base, content }.record()) });
+    let chunks = (0..).zip(pairs).map(|(before, pair)| {
+        let pairs = vec![pair];
+        Frame::Chunk(pb::SnapshotChunk { checksum: checksum(&pairs), before, pairs })
+    });
+    let contents =
+        [offer].into_iter().chain(chunks).chain([Frame::End(pb::SnapshotEnd { pairs: content.keys })]);
+    let mut splitter = Splitter::default();
+    let frames =
+        contents.flat_map(move |content| splitter.split(&pb::SnapshotFrame { content: Some(content) }));
+    let frames = Box::pin(futures_util::stream::iter(frames).map(Ok));
+    let (answers, _unread) = mpsc::channel(2);
+    receive(
+        Receiving { from: NodeId(2), frames, answers: &answers, context: &handle.context },
+        &handle.events,
+    )
+    .await
+}
+
+/// Returns a running follower whose state has 400 kB as of entry 10.
+async fn half_full(disk: &Arc<SmallDisk>) -> Handle<KvMachine> {
+    let replica = follower(disk).await;
+    let handle = replica.handle();
+    tokio::spawn(replica.run(std::future::pending()));
+    assert_eq!(send_snapshot(&handle, 10, 40).await, Ok(()));
+    handle
+}
+
+#[tokio::test]
+async fn snapshot_that_fits_beside_the_state_is_installed_also_if_only_compression_makes_it_fit() {
+    for disk in [SmallDisk::new(900 * KB, 1), SmallDisk::new(300 * KB, 4)] {
+        let handle = half_full(&disk).await;
+        assert_eq!(send_snapshot(&handle, 20, 41).await, Ok(()));
+        let status = handle.status().await.unwrap();
+        assert_eq!((status.applied, status.keys), (20, 41));
+    }
+}
+
+/// Regression: the snapshot filled the disk, was discarded, and started again without end.
+#[tokio::test]
+async fn snapshot_that_does_not_fit_waits_with_a_notice_and_keeps_the_state_until_space_appears() {
+    for (values, reason) in
+        [(41, "until a majority of the voters confirms"), (80, "until the disk is enlarged")]
+    {
+        let disk = SmallDisk::new(700 * KB, 1);
+        let handle = half_full(&disk).await;
+        let mut received = Vec::new();
+        for _ in 0..2 {
+            assert!(send_snapshot(&handle, 20, values).await.is_err());
+            let status = handle.status().await.unwrap();
+            assert!(status.notice.contains(reason), "{}", status.notice);
+            assert_eq!((status.applied, status.keys), (10, 40));
+            assert_eq!(disk.list().await.unwrap(), ["log", "state.1"]);
+            received.push(status.snapshot_received_bytes);
+        }
+        assert_eq!(received[0], received[1], "the second offer is rejected without a sample");
+        disk.capacity.store(1_400 * KB, Ordering::Relaxed);
+        assert_eq!(send_snapshot(&handle, 20, values).await, Ok(()));
+        assert!(!handle.status().await.unwrap().notice.contains("disk space"));
+    }
+}
+
+#[tokio::test]
+async fn obsolete_store_is_deleted_for_a_snapshot_that_does_not_fit_beside_it() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let handle = half_full(&disk).await;
+    let batch = Batch { writes: vec![(b"k/old".to_vec(), Some(vec![0; 400_000]))] };
+    disk.open("state.0").await.unwrap().write(batch).await.unwrap();
+    assert!(send_snapshot(&handle, 20, 41).await.is_err());
+    assert_eq!(handle.status().await.unwrap().applied, 10);
+    assert_eq!(send_snapshot(&handle, 20, 41).await, Ok(()));
+}
+
+/// Hands the driver a message of n2 in term 3, and completes the writes that follow.
+async fn deliver(driver: &mut Driver, body: Body) {
+    let messages = vec![Message { term: Term(3), body }];
+    driver.handle(Event::Messages {
+        from: NodeId(2),
+        store: StoreId(0),
+        condition: Default::default(),
+        messages,
+    });
+    driver.execute_effects().await.unwrap();
+    driver.log_writer.submit(&driver.context);
+    if let Some(write) = driver.log_writer.finish().await.unwrap() {
+        driver.log_written(write);
+    }
+    driver.execute_effects().await.unwrap();
+}
+
+/// Returns an AppendEntries request with one entry at `index`.
+fn append(index: u64, payload: Payload, commit: u64) -> Body {
+    let previous = Position { index: Index(index - 1), term: Term(if index == 1 { 0 } else { 3 }) };
+    let entries = vec![Entry { index: Index(index), term: Term(3), payload }];
+    Body::Append { previous, entries, commit: Index(commit) }
+}
+
+#[tokio::test]
+async fn discarded_state_leaves_the_term_the_vote_and_the_end_of_the_log_also_after_a_crash() {
+    let disk = SmallDisk::new(700 * KB, 1);
+    let mut driver = driver_of(follower(&disk).await);
+    deliver(&mut driver, Body::Vote { last: Position::default(), transfer: false }).await;
+    deliver(&mut driver, append(1, Payload::Noop, 1)).await;
+    deliver(&mut driver, append(2, Payload::Noop, 1)).await;
+    let promises = |raft: &Raft| (raft.hard(), raft.log().last());
+    let before = promises(&driver.raft);
+    assert_eq!((before.0.vote, before.1.index), (Some(NodeId(2)), Index(2)));
+
+    let shortage =
+        Shortage { snapshot_bytes: 5, state_bytes: 5, majority_applied: Index(9), ..Shortage::default() };
+    assert_eq!(driver.relieve_shortage(shortage, Vec::new()).await.unwrap(), Remedy::DiscardState);
+    assert!(driver.raft.lacks_state() && promises(&driver.raft) == before);
+    assert_eq!(disk.list().await.unwrap(), ["log", "state.1"]);
+    drop(driver);
+    let driver = driver_of(follower(&disk).await);
+    assert!(driver.raft.lacks_state() && promises(&driver.raft) == before);
+}
+
+/// Regression: the disk was measured twice per second, so a fast import used up the reserve unnoticed.
+#[tokio::test]
+async fn disk_is_low_as_soon_as_unapplied_entries_would_reach_the_reserve() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let replica = follower(&disk).await;
+    replica.handle().set_disk_reserve(500 * KB);
+    let mut driver = driver_of(replica);
+    driver.watch_disk_space();
+    for (index, is_low) in [(1, false), (2, false), (3, true)] {
+        deliver(&mut driver, append(index, Payload::Command(vec![0; 100_000].into()), 0)).await;
+        driver.watch_disk_space();
+        assert_eq!(driver.capacity.low_space().is_some(), is_low, "after entry {index}");
+    }
+}
