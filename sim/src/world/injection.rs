@@ -147,6 +147,10 @@ pub(super) fn of(action: &Action) -> Injection {
             fired.nodes().filter(|id| run.world.tell_of_room(*id, true)).count() > 0
         })
         .undo(|run, fired| fired.nodes().for_each(|id| _ = run.world.tell_of_room(id, false))),
+        Action::DiskSmall { free_percent, reserve_bytes } => Injection::once(move |run, fired| {
+            run.excuse_full_groups();
+            run.shrink_disks(fired.nodes(), free_percent, reserve_bytes)
+        }),
         Action::DiskIoError { stores } => Injection::counted_by(Counter::Disk(|disk| disk.write_errors))
             .start(move |run, fired| {
                 fired.stores = run.stores_of(fired, stores);

@@ -12,6 +12,7 @@ mod panics;
 mod phases;
 pub(crate) mod scale;
 mod script;
+mod small_disks;
 mod targets;
 
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ pub(crate) struct Run {
     admin: Arc<Admin>,
     /// The faults that have started and not ended.
     active: Mutex<BTreeMap<String, Active>>,
+    small_disks: Mutex<small_disks::SmallDisks>,
 }
 
 /// What is left after the runtime has ended.
@@ -168,7 +170,7 @@ impl Run {
     fn new(world: Arc<World>, backups: Option<PathBuf>) -> Self {
         let (clients, operators, admin) =
             (Clients::new(&world), Operators::new(&world), Admin::new(&world, backups));
-        Self { world, clients, operators, admin, active: Mutex::default() }
+        Self { world, clients, operators, admin, active: Mutex::default(), small_disks: Mutex::default() }
     }
 
     fn checks(&self) -> Checks<'_> {

@@ -91,6 +91,10 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
             looking_after.look_for_lost_wakeups(&mut pulse);
         }
     });
+    if world.plans(FaultKind::DiskSmall) {
+        let run = run.clone();
+        world.spawn(async move { run.watch_small_disks().await });
+    }
     let configuration = world.plan.configuration.clone();
     run.operators.bootstrap().await;
     run.clients.start_clients();
@@ -118,6 +122,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     run.end_all();
     world.watcher.faults_ended();
     world.check_nobody_is_fenced();
+    run.enlarge_small_disks().await;
     let healthy: Vec<Vec<NodeId>> =
         (0..).zip(world.places()).map(|(number, (_, nodes))| heal(&run, number, nodes)).collect();
     world.phases.enter(Phase::Liveness);

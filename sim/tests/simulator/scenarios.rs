@@ -153,13 +153,36 @@ fn a_lost_wakeup_is_noticed_although_time_goes_on() {
     assert!(violation.message.contains("after its deadline"), "{}", violation.message);
 }
 
+/// Regression: a snapshot filled a half-full disk without end, and a leave made the remaining group unwritable.
+#[test]
+fn small_disks_report_each_broken_rule_in_a_run_that_otherwise_passes() {
+    let all = sources("dense");
+    for (file, mutant, words) in [
+        ("small_disks.toml", "room.snapshot_unchecked", "fills its disk"),
+        ("small_disks.toml", "room.state_never_discarded", "could hold a snapshot"),
+        ("small_receiver.toml", "room.move_unchecked", "migrations grow the state"),
+        ("small_receiver.toml", "room.frozen_before_check", "nobody serves shard"),
+    ] {
+        let source = all.iter().find(|source| source.file.ends_with(file)).expect("it is there");
+        let violation = |seed, mutant| {
+            let outcome = run(eraft_sim::world::run, &source.request(seed, mutant), &RunOptions::default());
+            outcome.expect("no internal error").violation
+        };
+        let (seed, found) =
+            (0..30).find_map(|seed| Some((seed, violation(seed, Some(mutant))?))).expect(mutant);
+        assert!(found.oracle == "resource.space" && found.message.contains(words), "{mutant}: {found:?}");
+        assert_eq!(violation(seed, None), None, "{file}, seed {seed}");
+    }
+}
+
 #[test]
 fn combined_scenarios_enable_every_fault() {
     let combined = sources("swarm").into_iter().filter(|source| source.file.ends_with("combined.toml"));
     let random = combined.flat_map(|source| source.scenario.random_faults).flat_map(|random| random.kinds);
     let enabled: Vec<FaultKind> = random.map(|fault| fault.profile.kind).collect();
-    // The oracle of a degradation does not allow for lost data or rejected writes.
-    let is_combinable = |kind: &FaultKind| kind.drill_module().is_none() && !kind.is_degradation();
+    // The oracle of a degradation does not allow for lost data or rejected writes, and a capacity needs a large, steady state.
+    let needs_own_scenario = |kind: &FaultKind| kind.is_degradation() || *kind == FaultKind::DiskSmall;
+    let is_combinable = |kind: &FaultKind| kind.drill_module().is_none() && !needs_own_scenario(kind);
     let is_missing = |kind: &FaultKind| is_combinable(kind) && !enabled.contains(kind);
     assert_eq!(FaultKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
 }

@@ -89,6 +89,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         }
         Action::ClientIdle
         | Action::DiskLow
+        | Action::DiskSmall { .. }
         | Action::OpsBackup
         | Action::OpsShutdown
         | Action::OpsDrain

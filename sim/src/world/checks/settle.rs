@@ -35,7 +35,7 @@ impl Checks<'_> {
     }
 
     /// What is not in its place, according to what the groups have committed.
-    fn unsettled(&self) -> Option<Statement> {
+    pub(crate) fn unsettled(&self) -> Option<Statement> {
         let Some(config) = self.world.watcher.latest_config() else {
             return Some(statement!(
                 "{group} has created no config",

@@ -52,6 +52,7 @@ catalogue! {
     DiskExit = "disk.exit",
     ReplacedDisk = "disk.new",
     RetiredDisk = "disk.retired",
+    DiscardedState = "disk.discarded_state",
     CorruptState = "corruption.state",
     CorruptModel = "corruption.model",
     CorruptValue = "corruption.value",

@@ -21,6 +21,7 @@ use eraft_storage::StorageError;
 use madsim::time::TimeHandle;
 
 use super::DiskConfig;
+use super::capacity::Capacity;
 use super::fault::{DiskCounters, Failure, Wrong, Wrongs};
 use crate::scenario::places;
 use crate::scene::Stage;
@@ -50,7 +51,7 @@ impl Work {
     }
 
     /// The bytes that the operation moves.
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Write { batch, .. } => batch.bytes() as u64,
             Self::Replace { content, .. } => content.len() as u64,
@@ -163,6 +164,7 @@ pub(super) struct State {
     /// The node's own directory, while the node runs on another one.
     pub(super) unmounted: Option<Directory>,
     pub(super) wrongs: Wrongs,
+    pub(super) capacity: Capacity,
     pub(super) counters: DiskCounters,
     pub(super) queue: VecDeque<Operation>,
     operations: u64,
@@ -200,6 +202,10 @@ impl Device {
 
     pub(super) fn writes_so_far(&self) -> u64 {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).counters.writes
+    }
+
+    pub(super) fn has_capacity(&self) -> bool {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).capacity.bytes.is_some()
     }
 
     /// Puts `work` at the end of the queue.
@@ -297,8 +303,11 @@ impl Device {
         Ok(())
     }
 
-    /// Fails the operation if its target or the whole device has a fault that applies.
+    /// Fails the operation if it exceeds the capacity, or if its target or the whole device has a fault that applies.
     fn judge(&self, state: &mut State, number: u64, work: &Work) -> Result<(), StorageError> {
+        if state.overflows(work) {
+            return Err(StorageError::Full { action: work.action(self.node) });
+        }
         if state.wrongs.is_empty() {
             return Ok(());
         }

@@ -15,6 +15,7 @@
 //!
 //! Every random choice is a function of the seed, the node and the operation number.
 
+mod capacity;
 mod copy;
 mod device;
 mod fault;

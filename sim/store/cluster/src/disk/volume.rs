@@ -114,11 +114,17 @@ impl Volume for SimVolume {
     }
 
     fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>> {
-        let bytes = self.lock().map(|state| {
-            let stores: u64 = state.stores.values().map(|stored| stored.bytes).sum();
-            stores + state.files.values().map(|content| content.len() as u64).sum::<u64>()
-        });
+        Box::pin(std::future::ready(self.lock().map(|state| state.bytes_used())))
+    }
+
+    fn store_bytes(&self, name: &str) -> BoxFuture<Result<u64, StorageError>> {
+        let bytes = self.lock().map(|state| state.stores.get(name).map_or(0, |stored| stored.bytes));
         Box::pin(std::future::ready(bytes))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        // Locking the device completes the operations that are due, which would change the runs that have no small disk.
+        self.device.has_capacity().then(|| self.lock().ok()?.free_bytes())?
     }
 }
 

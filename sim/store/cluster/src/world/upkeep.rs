@@ -26,6 +26,17 @@ impl World {
         true
     }
 
+    /// Tells a running replica the reserve of its disk, as its process would.
+    #[doc(hidden)]
+    pub fn set_disk_reserve(&self, id: NodeId, bytes: u64) {
+        match self.reached(id) {
+            Some(Reached::Kv(handle)) => handle.set_disk_reserve(bytes),
+            Some(Reached::Ctrler(handle)) => handle.set_disk_reserve(bytes),
+            Some(Reached::Shard(handle)) => handle.set_disk_reserve(bytes),
+            None => {}
+        }
+    }
+
     /// Whether node `id` has been low on disk space from `since` until now.
     pub fn has_been_low(&self, id: NodeId, since: Duration) -> bool {
         lock(&self.nodes).get(&id).and_then(|node| node.low_since).is_some_and(|low| low <= since)

@@ -53,7 +53,7 @@ use crate::coverage::Placement;
 use crate::invariants::configs::{Asked, Configs, Open, Told};
 use crate::invariants::shards::{Known, Shards};
 use crate::outcome::Violation;
-use crate::scenario::oracles::SHARD_PREMISES;
+use crate::scenario::oracles::{RESOURCE_SPACE, SHARD_PREMISES};
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Cluster, Trigger};
 use crate::scene::Stage;
@@ -463,6 +463,23 @@ impl Observer for Watcher {
         // A node reports only a suspicion that its core has accepted, which is one about its current term.
         if let (Some(group), Some(view)) = (state.groups.get_mut(&Place::of(node)), state.views.get(&node)) {
             group.suite.leader_suspected(node, leader, view.term);
+        }
+    }
+
+    fn state_discarded(&self, node: NodeId, applied: eraft_raft::Position) {
+        self.note(&places::name(node), "state.discarded", &format!("up to entry {}", applied.index));
+        let mut state = self.lock();
+        // The node must still keep its term, its vote and the entries that it has acknowledged.
+        Exemption::DiscardedState.apply();
+        if let Some(group) = state.groups.get_mut(&Place::of(node)) {
+            group.suite.state_is_bad(node);
+        }
+        let checked = state.health.as_mut().map(|health| health.state_discarded(node, applied.index));
+        drop(state);
+        if let Some(Err(breach)) = checked
+            && self.checks(RESOURCE_SPACE)
+        {
+            self.report(breach);
         }
     }
 

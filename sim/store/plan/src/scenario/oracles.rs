@@ -110,6 +110,8 @@ pub const RESOURCE_DISK: &str = "resource.disk";
 pub const RESOURCE_IDLE: &str = "resource.idle";
 #[doc(hidden)]
 pub const RESOURCE_RESERVE: &str = "resource.reserve";
+#[doc(hidden)]
+pub const RESOURCE_SPACE: &str = "resource.space";
 /// It depends on the backoff of the simulated clients, and decodes every request, so it checks only scenarios that name it.
 #[doc(hidden)]
 pub const RESOURCE_RETRIES: &str = "resource.retries";
@@ -559,6 +561,11 @@ pub const ORACLES: &[Oracle] = &[
         id: RESOURCE_RESERVE,
         about: "a group stores no more keys once its leader knows that no quorum has disk space above the reserve",
         source: "this project's settings",
+    },
+    Oracle {
+        id: RESOURCE_SPACE,
+        about: "snapshots and migrations complete if they fit on a small disk, and otherwise cost no disk, no state and no shard",
+        source: "this project's docs/operate/CAPACITY.md",
     },
     Oracle {
         id: RESOURCE_RETRIES,

@@ -30,6 +30,8 @@ struct Watched {
     /// The number of consecutive flushes after which the log was too long.
     excessive_flushes: u32,
     is_batched: bool,
+    /// Whether the node is deleting its state, and all entries in it.
+    is_discarding: bool,
 }
 
 /// The logs of all nodes.
@@ -75,6 +77,10 @@ impl Compaction {
         Ok(())
     }
 
+    pub(super) fn state_discarded(&mut self, node: NodeId) {
+        self.logs.entry(node).or_default().is_discarding = true;
+    }
+
     fn stepped(
         &mut self,
         node: NodeId,
@@ -93,7 +99,7 @@ impl Compaction {
         let deleted = base.0.saturating_sub(std::mem::replace(&mut watched.base, base).0);
         watched.is_batched |=
             self.is_short || (is_compaction && deleted >= Limit::LogCompaction.of(BATCH_ENTRIES));
-        let may_delete_more = self.is_eager || watched.is_batched;
+        let may_delete_more = self.is_eager || watched.is_batched || watched.is_discarding;
         if is_compaction
             && deleted > 0
             && !may_delete_more

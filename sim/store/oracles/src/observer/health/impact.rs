@@ -93,6 +93,8 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {
             Impact::ClusterPermanently
         }
+        // A disk keeps its capacity, and whenever clients fill it, its node exits.
+        K::DiskSmall => Impact::ClusterPermanently,
         // These faults wait for their message, so they may take effect at any later time.
         K::NetLoseOne | K::NetDuplicateOne | K::NetReorderOne => Impact::ClusterPermanently,
         // These faults start separate nodes.

@@ -6,6 +6,7 @@ mod bounds;
 mod calls;
 mod clients;
 mod compaction;
+mod discards;
 mod disturbances;
 mod driver;
 mod failover;
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use eraft_base::types::{ConfigNum, NodeId, ShardId};
+use eraft_base::types::{ConfigNum, Index, NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_env::observe::Event;
 use eraft_raft::Effect;
@@ -35,7 +36,7 @@ use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
     AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
     AVAILABILITY_LEADER, DRIVER_PREMISES, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_RESERVE,
-    RESOURCE_RETRIES, RESOURCE_SESSIONS, occasions_key,
+    RESOURCE_RETRIES, RESOURCE_SESSIONS, RESOURCE_SPACE, occasions_key,
 };
 use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
@@ -46,6 +47,7 @@ pub use calls::{Access, TimedCall};
 pub use clients::Via;
 use clients::{Clients, Route};
 use compaction::Compaction;
+use discards::Discards;
 use disturbances::{Disturbances, Subject};
 use driver::Drivers;
 use failover::{Exit, Failovers};
@@ -73,6 +75,7 @@ pub(super) struct Health {
     flow_control: FlowControl,
     handovers: Handovers,
     retries: Retries,
+    discards: Discards,
     /// `None` if the run does not check its oracle.
     drivers: Option<Drivers>,
     /// Each of these three is `None` if a fault of the plan invalidates its oracle.
@@ -99,6 +102,7 @@ impl Health {
             flow_control: FlowControl::default(),
             handovers: Handovers::new(impact::handovers_undisturbed_until(plan), &Bounds::new(configuration)),
             retries: Retries::new(plan),
+            discards: Discards::default(),
             drivers: configuration.checks.iter().any(|id| id == DRIVER_PREMISES).then(|| Drivers::new(plan)),
             reserves: Reserves::new(plan),
             compaction: applies_to(plan, RESOURCE_LOG).then(|| Compaction::new(configuration)),
@@ -122,6 +126,7 @@ impl Health {
         };
         let usage = self.usage.entry(node).or_default();
         usage.observe(event);
+        self.discards.observe(node, event);
         if let Some(compaction) = &mut self.compaction {
             enabled(compaction.observe(node, event, usage))?;
         }
@@ -174,7 +179,14 @@ impl Health {
         let term = group.and_then(|group| group.replaceable_leader(node, since, now, &self.disturbances));
         self.failovers.exit = term.map(|term| Exit { leader: node, term, at: now });
         self.disturbances.stopped(node);
+        self.discards.down(node);
         self.reserves.iter_mut().for_each(|reserves| reserves.set_low(node, false));
+    }
+
+    /// Checks that `node` may delete its state up to entry `applied`, and with it that part of its log.
+    pub(super) fn state_discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Breach> {
+        self.compaction.iter_mut().for_each(|compaction| compaction.state_discarded(node));
+        self.discards.discarded(node, applied)
     }
 
     pub(super) fn allow_log_limit(&mut self, node: NodeId, bytes: usize) {
@@ -201,6 +213,7 @@ impl Health {
             (RESOURCE_FLOW_CONTROL, self.flow_control.judged, None),
             (RESOURCE_LOG, self.compaction.as_ref().map_or(0, |compaction| compaction.judged), None),
             (RESOURCE_RESERVE, self.reserves.as_ref().map_or(0, |reserves| reserves.judged), None),
+            (RESOURCE_SPACE, self.discards.judged, None),
             (RESOURCE_RETRIES, self.retries.judged, None),
             (DRIVER_PREMISES, self.drivers.as_ref().map_or(0, |drivers| drivers.judged), None),
             (RESOURCE_SESSIONS, self.sessions.as_ref().map_or(0, |sessions| sessions.judged), None),

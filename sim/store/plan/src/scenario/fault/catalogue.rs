@@ -394,6 +394,28 @@ catalogue! {
         rules: Rules { random_targets: &[Random], is_opt_in: true, ..NODES },
         describe: |target| format!("the disk of {target} reaches its reserve"),
     }
+    170: "disk.small" DiskSmall {
+        about: "limit the disk's capacity to little more than its data, until all progress that fits has been made after the fault phase",
+        parameters: {
+            free_percent: u64 in factor = Parameter {
+                key: "free_percent",
+                about: "The free space above the reserve, as a percentage of the size of the group's state.",
+                bounds: 0..=100_000,
+                default: Setting::Range(20, 200),
+            };
+            reserve_bytes: u64 in bytes_per_second = Parameter {
+                key: "reserve_bytes",
+                about: "The node's disk reserve. It should exceed the log and the writes in flight.",
+                bounds: 0..=1 << 40,
+                default: Setting::Fixed(16_000),
+            };
+        },
+        ends: Ends::Immediately,
+        rules: Rules { random_targets: &[All, Random], is_opt_in: true, ..NODES },
+        describe: |target| format!(
+            "the disk of {target} has {free_percent}% of the state's size free above a reserve of {reserve_bytes} bytes"
+        ),
+    }
     16: "disk.io_error" DiskIoError {
         about: "fail one write with an I/O error",
         parameters: { #[serde(default)] stores: Stores in stores = STORES; },

@@ -1,0 +1,90 @@
+//! Checks the part of resource.space that protects data: a member deletes its outdated state for a snapshot only if a majority has a
+//! newer one.
+//!
+//! The member can know that only of peers that have been running at some time since it accepted the offer.
+
+use std::collections::BTreeMap;
+
+use eraft_base::types::{Index, NodeId};
+use eraft_env::observe::Event;
+use eraft_raft::quorum::is_quorum;
+use eraft_raft::{Effect, Membership};
+use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::statement;
+
+use crate::scenario::oracles::RESOURCE_SPACE;
+
+/// The last offer of a snapshot that a node has accepted.
+#[derive(Debug)]
+struct Offer {
+    /// The members according to the receiver and to the sender. They differ only while a change is in progress.
+    memberships: Vec<Membership>,
+    /// The newest durable state that each node has had while it was running since.
+    witnessed: BTreeMap<NodeId, Index>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Discards {
+    /// The last entry in the durable state of each running node.
+    durable: BTreeMap<NodeId, Index>,
+    /// The members according to the leader that has last sent each node a snapshot.
+    sent: BTreeMap<NodeId, Membership>,
+    offers: BTreeMap<NodeId, Offer>,
+    pub judged: u64,
+}
+
+impl Discards {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) {
+        match event {
+            Event::Opened { applied, .. }
+            | Event::Flushed { applied }
+            | Event::SnapshotInstalled { applied, .. } => {
+                self.durable.insert(node, applied.index);
+                for offer in self.offers.values_mut() {
+                    let newest = offer.witnessed.entry(node).or_default();
+                    *newest = applied.index.max(*newest);
+                }
+            }
+            Event::Stopped { .. } => self.down(node),
+            Event::Stepped { effects, raft, .. } => {
+                effects.iter().for_each(|effect| self.executed(node, effect, raft.membership()));
+            }
+            _ => {}
+        }
+    }
+
+    fn executed(&mut self, node: NodeId, effect: &Effect, membership: &Membership) {
+        match effect {
+            Effect::SendSnapshot { to, .. } => drop(self.sent.insert(*to, membership.clone())),
+            Effect::AcceptSnapshot { .. } => {
+                let memberships = [membership].into_iter().chain(self.sent.get(&node)).cloned().collect();
+                self.offers.insert(node, Offer { memberships, witnessed: self.durable.clone() });
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn down(&mut self, node: NodeId) {
+        self.durable.remove(&node);
+    }
+
+    /// Checks that `node` may delete its state, which ends at entry `applied`.
+    pub(super) fn discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Breach> {
+        self.judged += 1;
+        let is_justified = self.offers.get(&node).is_some_and(|offer| {
+            let has_newer =
+                |voter| voter != node && offer.witnessed.get(&voter).is_some_and(|index| *index > applied);
+            offer.memberships.iter().any(|membership| is_quorum(membership, has_newer))
+        });
+        if is_justified {
+            return Ok(());
+        }
+        let message = statement!(
+            "{node} deletes its state up to entry {applied} to make space for a snapshot, although no majority with a newer \
+             state has been running since the offer",
+            node,
+            applied
+        );
+        Err(Breach::of_kind(RESOURCE_SPACE, "a state is deleted without a majority", message))
+    }
+}
