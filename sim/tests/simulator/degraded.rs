@@ -37,6 +37,16 @@ fn degraded_group_makes_progress_at_every_latency() {
     }
 }
 
+/// Regression: the source of a shard refused every pull, because it could not ask the controllers within one attempt.
+#[test]
+fn shard_migrates_although_its_source_is_far_from_the_controllers() {
+    let text = degraded("net.degraded", "s1", 700)
+        .replace("[cluster]\n", "[cluster]\nctrlers = 1\ngroups = 2\nnodes = 1\n")
+        + "[[faults]]\nat_ms = 1600\naction = 'ops.move'\n";
+    let Outcome { verdict, violation, .. } = outcome(&text, None);
+    assert_eq!(verdict, Verdict::Pass, "{violation:?}");
+}
+
 #[test]
 fn progress_oracle_reports_each_fixed_rule() {
     for (mutant, text, kind) in [

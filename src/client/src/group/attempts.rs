@@ -59,6 +59,9 @@ struct Timeouts {
     last: Moment,
 }
 
+/// A deadline extends for this many attempts that are longer than the first.
+const LONGER_ATTEMPTS_MAX: u32 = 2;
+
 /// The retry state of one request, whose attempts may go to several groups.
 pub struct Attempts<'a> {
     context: &'a Context,
@@ -208,6 +211,16 @@ impl<'a> Attempts<'a> {
             && (!self.has_met_other_cluster || group.latest_others().addresses.iter().all(is_barred))
     }
 
+    /// Doubles the time in which the node has to start the next attempt. A deadline that may extend makes room for the first few of
+    /// these attempts. Otherwise a source that has to ask its controllers over a slow link would refuse every request for a shard.
+    fn lengthen_attempts(&mut self) {
+        self.too_short += 1;
+        if self.too_short <= LONGER_ATTEMPTS_MAX {
+            let needed = grown(self.context.attempt_timeout(), self.too_short);
+            self.deadline = self.deadline.max(self.context.clock().now().after(needed).min(self.extends_to));
+        }
+    }
+
     /// Records that a node may have received the request, or may still receive it, without the client seeing the reply.
     fn note_unanswered(&mut self) {
         self.maybe_taken |= self.request.session.is_some();
@@ -352,7 +365,9 @@ impl<'a> Attempts<'a> {
             }
         };
         group.learn(&refused);
-        self.too_short += u32::from(refused.reason() == RefusedReason::RefusedDeadline);
+        if refused.reason() == RefusedReason::RefusedDeadline {
+            self.lengthen_attempts();
+        }
         // An upgraded follower would redirect the request forever if its leader is too old to execute it.
         if let Some(old) =
             self.too_old_at.first().filter(|_| refused.reason() == RefusedReason::RefusedNotLeader)
