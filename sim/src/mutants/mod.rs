@@ -44,6 +44,7 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("election.timer_not_randomised", "lockstep"),
     ("election.no_leader_stickiness", "bad_link"),
     ("failover.reset_is_evidence", "bad_link"),
+    ("client.attempt_timeout_fixed", "../dense/slow_group"),
     ("election.timeout_fixed", "../dense/slow_group"),
     ("failover.slow_leader_stays", "../dense/slow_group"),
     ("failover.slow_majority_ignored", "../dense/slow_group"),

@@ -704,7 +704,8 @@ catalogue! {
     AutoscaleReserveIgnored = "autoscale"."reserve_ignored", caught by "admin.autoscale" at [Simulation],
         "The autoscaler gives shards to a group whose disks have reached their reserve.",
         seen in "this project: 8 of 10 writes were rejected after a scale-in";
-    ClientAttemptTimeoutFixed = "client"."attempt_timeout_fixed", caught by "sim.liveness" at [Unit],
+    ClientAttemptTimeoutFixed = "client"."attempt_timeout_fixed", caught by "availability.progress"
+        at [Unit, Simulation],
         "A client abandons an attempt after a fixed time, although the leader is alive and only slow.",
         seen in "this project: with an fsync of 1.2 s, no new client could write";
     ClientStuckLeaderAwaited = "client"."stuck_leader_awaited", caught by "availability.clients" at [Unit],
