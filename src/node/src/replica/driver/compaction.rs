@@ -27,6 +27,8 @@ struct Compaction {
 #[derive(Default)]
 pub(super) struct Compactor {
     in_progress: Option<Compaction>,
+    /// Whether [`Self::start`] was called during that compaction. An idle node flushes nothing more that would call it again.
+    is_start_deferred: bool,
 }
 
 impl Compactor {
@@ -41,7 +43,8 @@ impl Compactor {
         snapshots: &mut SnapshotSender,
         context: &Context,
     ) -> Option<Input> {
-        if self.in_progress.is_some() {
+        self.is_start_deferred = self.in_progress.is_some();
+        if self.is_start_deferred {
             return None;
         }
         let is_eager = context.forces(Point::EagerCompaction);
@@ -62,6 +65,11 @@ impl Compactor {
             }
         }
         self.batch(log, through, Limit::LogCompaction.of(BATCH_ENTRIES_MAX), context)
+    }
+
+    /// Whether a compaction has ended that kept another one from starting.
+    pub fn is_start_due(&self) -> bool {
+        self.is_start_deferred && self.in_progress.is_none()
     }
 
     /// Returns the next batch of the compaction in progress. Called after each log write.

@@ -70,3 +70,24 @@ async fn compactor_never_deletes_entries_beyond_the_flushed_state() {
     log.compact(Index(BATCH_ENTRIES_MAX));
     assert_eq!(compactor.resume(&log, Index(0), &context), None, "the state was discarded in the meantime");
 }
+
+/// Regression: if the last flush ended during a compaction, the log of an idle node stayed above its limit.
+#[tokio::test]
+async fn compactor_starts_again_for_a_flush_that_ended_during_a_compaction() {
+    let mut context = context();
+    context.options.log_bytes_max = 0;
+    let mut log = Log::new(Base { position: Position::default(), membership: Membership::of([context.id]) });
+    for index in 1..=BATCH_ENTRIES_MAX + 2 {
+        log.push(Entry { index: Index(index), term: Term(1), payload: Payload::Noop });
+    }
+    let (mut compactor, mut snapshots) = (Compactor::default(), SnapshotSender::new(Arc::default()));
+    let last = log.last().index;
+    compactor.start(&log, last.previous(), &mut snapshots, &context);
+    log.compact(Index(BATCH_ENTRIES_MAX));
+    assert_eq!(compactor.start(&log, last, &mut snapshots, &context), None);
+    assert!(!compactor.is_start_due());
+    assert_eq!(compactor.resume(&log, last, &context), Some(Input::Compact { through: last.previous() }));
+    assert!(compactor.is_start_due());
+    assert_eq!(compactor.start(&log, last, &mut snapshots, &context), Some(Input::Compact { through: last }));
+    assert!(!compactor.is_start_due());
+}

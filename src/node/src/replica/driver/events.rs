@@ -402,6 +402,9 @@ impl Driver {
     }
 
     pub(super) fn continue_compaction(&mut self) {
+        if self.compactor.is_start_due() {
+            return self.start_compaction();
+        }
         let batch = self.compactor.resume(self.raft.log(), self.applier.flushed_index(), &self.context);
         self.step_if_some(batch);
     }
