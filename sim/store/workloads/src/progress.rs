@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, Term};
+use eraft_client::store::{Op, Transaction};
 use eraft_client::{Client, ClientOptions, Store};
 use eraft_env::Surroundings;
 use eraft_env::link::Party;
@@ -29,6 +30,7 @@ const NEW_NUMBER: u64 = 96;
 pub const PROBING_CLIENTS: [Party; 2] = [Party::Client(OLD_NUMBER), Party::Client(NEW_NUMBER)];
 
 const KEY: &str = "progress";
+const TRANSACTION_KEYS: u32 = 6;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The old client writes this many times, a second apart, so that every node has observed the degradation for several seconds.
@@ -149,7 +151,28 @@ impl Probe {
             let took = self.write(&self.store, OLD_NUMBER, "an old client").await?;
             sleep(WRITE_PAUSE.saturating_sub(took)).await;
         }
-        self.write(&connect(&self.world, NEW_NUMBER), NEW_NUMBER, "a new client").await.map(drop)
+        self.write(&connect(&self.world, NEW_NUMBER), NEW_NUMBER, "a new client").await?;
+        if self.world.is_sharded() { self.transact().await } else { Ok(()) }
+    }
+
+    /// Commits a transaction over all shards. Their leaders abort it if its coordinator seems to be dead.
+    async fn transact(&self) -> Result<(), Failure> {
+        let put = |transaction: Transaction, key| transaction.then(Op::put(format!("{KEY}/{key}"), "value"));
+        let transaction = (0..TRANSACTION_KEYS).fold(Transaction::new(), put);
+        let bound = self.degradation.request_bound();
+        self.world.watcher.note(&places::client_name(OLD_NUMBER), "client.call", "commit a transaction");
+        let why = match madsim::time::timeout(bound, self.store.transact(transaction)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no acknowledgement has arrived".to_owned(),
+        };
+        let what = statement!(
+            "{client} cannot commit a transaction within {time} ({why})",
+            client = wording::client(OLD_NUMBER),
+            time = wording::ms(bound),
+            why
+        );
+        Err(("transaction", what))
     }
 
     /// The latency returns, a lease lasts, and no leader changes without a reason.
