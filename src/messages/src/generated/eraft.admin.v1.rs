@@ -48,7 +48,7 @@ pub struct Status {
     /// why this node is low on disk space; empty if it has enough
     #[prost(string, tag = "29")]
     pub no_room: ::prost::alloc::string::String,
-    /// absent: the node has not written to its log or heard from a peer recently
+    /// absent: the node has not heard from a peer recently
     #[prost(message, optional, tag = "71")]
     pub latency: ::core::option::Option<super::super::raft::v1::Latency>,
     /// why this node has not caught up with its group; empty: it has

@@ -3,7 +3,12 @@
 //! An election has failed if this node's timer expires in a term that has had no leader. An isolated node only sends pre-votes, which
 //! raise no term, so its timeout does not grow. The first failure is usually a split vote, and does not count, so that a failover stays
 //! as fast as the configured timeout allows.
+//!
+//! A node that already knows its links to be slow does not wait for failures: while it has no leader, its timeout covers two round trips.
 
+use std::time::Duration;
+
+use crate::replica::options::Options;
 use eraft_base::types::Term;
 use eraft_raft::{Raft, Role};
 
@@ -19,19 +24,34 @@ pub(super) struct ElectionBackoff {
     /// The last term that has had a leader or was counted as a failure. It begins with the term of the first timeout.
     settled_term: Option<Term>,
     failures: u32,
+    has_leader: bool,
+    /// The whole election timeouts that fit into two round trips to a majority.
+    timeouts_per_vote: u64,
 }
 
 impl ElectionBackoff {
     /// Ends the backoff once the term has a leader. The leader itself keeps its timeout until a majority has stored its first entry,
     /// because it steps down if no majority responds within that timeout.
     pub fn stepped(&mut self, raft: &Raft) {
-        let has_leader = match raft.role() {
+        self.has_leader = match raft.role() {
             Role::Leader(leader) => raft.commit() >= leader.opened_at,
             _ => raft.leader().is_some(),
         };
-        if has_leader {
-            *self = Self { settled_term: Some(raft.hard().term), failures: 0 };
+        if self.has_leader {
+            self.settled_term = Some(raft.hard().term);
+            self.failures = 0;
         }
+    }
+
+    /// Records the sustained round trip to a majority.
+    pub fn expect_round_trip(&mut self, round_trip: Duration, options: &Options) {
+        let timeouts = 2 * round_trip.as_millis() / u128::from(options.election_timeout_ms.0.max(1));
+        self.timeouts_per_vote = u64::try_from(timeouts).unwrap_or(u64::MAX);
+    }
+
+    /// Whether a vote's round trips take at least the shortest election timeout.
+    pub fn has_slow_links(&self) -> bool {
+        self.timeouts_per_vote > 0
     }
 
     /// Records that the election timer has expired in `term` on a node that does not lead.
@@ -43,7 +63,9 @@ impl ElectionBackoff {
 
     /// The factor for the next election timeout.
     pub fn factor(&self) -> u64 {
-        1 << self.failures.saturating_sub(1).min(DOUBLINGS_MAX)
+        let for_links = if self.has_leader { 1 } else { self.timeouts_per_vote.saturating_add(1) };
+        let for_failures = 1 << self.failures.saturating_sub(1).min(DOUBLINGS_MAX);
+        for_links.max(for_failures).min(FACTOR_MAX)
     }
 }
 
@@ -85,5 +107,16 @@ mod tests {
         raft.step(Input::Message { from: NodeId(2), message }, &mut Vec::new());
         backoff.stepped(&raft);
         assert_eq!(factors(&mut backoff, [5, 6, 7]), [1, 1, 2]);
+    }
+
+    #[test]
+    fn election_backoff_covers_slow_links_only_without_a_leader() {
+        let factor = |round_trip_ms, has_leader| {
+            let mut backoff = ElectionBackoff { has_leader, ..ElectionBackoff::default() };
+            backoff.expect_round_trip(Duration::from_millis(round_trip_ms), &Options::default());
+            backoff.factor()
+        };
+        assert_eq!([149, 150, 500, 60_000].map(|round_trip_ms| factor(round_trip_ms, false)), [1, 2, 4, 64]);
+        assert_eq!(factor(500, true), 1);
     }
 }

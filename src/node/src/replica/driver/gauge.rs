@@ -56,9 +56,9 @@ impl Gauge {
         self.closed.into_iter().fold(self.open_window(), Duration::max)
     }
 
-    /// The last sample, if there is one.
-    pub fn latest(&self) -> Option<Duration> {
-        self.latest.map(|(latency, _)| latency)
+    /// The last sample, or zero.
+    pub fn latest(&self) -> Duration {
+        self.latest.map_or(Duration::ZERO, |(latency, _)| latency)
     }
 
     /// Whether the last sample is older than `age`.

@@ -27,8 +27,8 @@ const LINK_KNOWN_FOR: Duration = Duration::from_secs(4);
 const DISK_KNOWN_FOR: Duration = Duration::from_secs(300);
 
 /// A link that has carried more than this between two samples may be slow because of its own queue. Another leader would have the same
-/// load, so such a sample counts as fast.
-const BUSY_LINK_BYTES: u64 = 256 << 10;
+/// load, so such a sample counts as fast. Less traffic can fill a thin link too, which only a handover shows (`slow_members.rs`).
+const BUSY_LINK_BYTES: u64 = 8 << 20;
 
 /// The shortest round trip that counts as slow. A group that spans regions has a longer election timeout, so its leader stays where the
 /// operator has put it.
@@ -79,7 +79,7 @@ impl Latencies {
         is_due
     }
 
-    /// Returns this replica's latencies, unless it lacks a measurement. `pending` is the age of the log write in flight.
+    /// Returns this replica's latencies, unless it has measured no link. `pending` is the age of the log write in flight.
     pub fn report(
         &mut self,
         pending: Duration,
@@ -93,7 +93,7 @@ impl Latencies {
         if self.disk.is_older_than(DISK_KNOWN_FOR, now) {
             self.disk = Gauge::default();
         }
-        let last_write = self.disk.latest()?.max(pending);
+        let last_write = self.disk.latest().max(pending);
         let [link, link_peak] = [Gauge::sustained, Gauge::peak].map(|value| self.link(value, raft));
         Some(pb::Latency {
             disk_ms: millis(self.disk.sustained()),

@@ -6,6 +6,7 @@
 //!
 //! The leader's own load can be the cause of its latency, and would then follow the leadership from member to member. A member that has
 //! tried to hand over therefore neither tries again nor counts as fast until a pause has passed, which grows with each attempt.
+//! If its link is fast as soon as it no longer leads, the load was the cause, and the pause becomes the longest one immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -81,6 +82,8 @@ impl Reports<'_> {
 #[derive(Default)]
 pub(super) struct Pause {
     last: Option<(Moment, Duration)>,
+    /// Whether the reason for that attempt was a slow link.
+    blames_link: bool,
 }
 
 impl Pause {
@@ -88,7 +91,15 @@ impl Pause {
         self.last.is_some_and(|(started, length)| now.since(started) < length)
     }
 
-    pub fn start(&mut self, now: Moment) {
+    /// Records that this replica's link is fast at `now`.
+    pub fn link_is_fast(&mut self, now: Moment) {
+        if self.blames_link && self.is_active(now) {
+            self.last = self.last.map(|(started, _)| (started, PAUSE.1));
+        }
+    }
+
+    pub fn start(&mut self, now: Moment, blames_link: bool) {
+        self.blames_link = blames_link;
         let recent = self.last.filter(|(started, _)| now.since(*started) < 2 * PAUSE.1);
         let length = recent.map_or(PAUSE.0, |(_, length)| PAUSE.1.min(length * PAUSE_GROWTH));
         self.last = Some((now, length));
@@ -141,13 +152,24 @@ mod tests {
     }
 
     #[test]
+    fn pause_is_longest_only_if_a_slow_link_recovers_right_after_the_handover() {
+        let at = |second| Moment(Duration::from_secs(second));
+        for (blames_link, recovered_at, is_long) in [(true, 5, true), (true, 10, false), (false, 5, false)] {
+            let mut pause = Pause::default();
+            pause.start(at(0), blames_link);
+            pause.link_is_fast(at(recovered_at));
+            assert_eq!([599, 600].map(|second| pause.is_active(at(second))), [is_long, false]);
+        }
+    }
+
+    #[test]
     fn pause_grows_while_handovers_repeat_and_then_starts_again() {
         let mut pause = Pause::default();
         let mut handovers = Vec::new();
         for second in (0..2_000).chain(4_000..4_020) {
             let now = Moment(Duration::from_secs(second));
             if !pause.is_active(now) {
-                pause.start(now);
+                pause.start(now, false);
                 handovers.push(second);
             }
         }

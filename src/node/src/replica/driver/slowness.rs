@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Driver;
 use super::election_backoff::FACTOR_MAX;
-use super::latencies::quorum_latency;
+use super::latencies::{quorum_latency, slow_link_min};
 use super::slow_members::Reports;
 use crate::replica::options::ms;
 use eraft_base::mutants::mutate;
@@ -28,13 +28,23 @@ impl Driver {
         let now = self.context.now();
         let pending = self.log_writer.writing_since().map_or(Duration::ZERO, |started| now.since(started));
         let mut own = self.latencies.report(pending, &self.raft, &self.peers, &self.context);
+        if let Some(round_trip) = own.map(|own| ms(own.link_ms.into())) {
+            self.timers.backoff.expect_round_trip(round_trip, &self.context.options);
+            if round_trip < slow_link_min(&self.context.options) {
+                self.handover_pause.link_is_fast(now);
+            }
+        }
         let is_paused = self.handover_pause.is_active(now);
-        if let Some(own) = own.as_mut().filter(|_| is_paused) {
+        let blames_link = own.is_some_and(|own| own.link_ms > own.disk_ms);
+        // A snapshot can fill the link, and every successor would have to send it again from the start.
+        let blames_snapshot = blames_link && self.snapshot_sender.is_sending();
+        let may_hand_over = !is_paused && !blames_snapshot;
+        if is_paused && let Some(own) = &mut own {
             own.peak_ms = u32::MAX;
         }
         let reports = self.reports(own);
         let slow = reports.slow();
-        let hands_over = mutate!(self.context.mutants, slow.contains(&self.context.id) && !is_paused,
+        let hands_over = mutate!(self.context.mutants, slow.contains(&self.context.id) && may_hand_over,
             FailoverSlowLeaderStays => false);
         let successor = hands_over.then(|| reports.successor(self.context.id, |node| self.can_lead(node)));
         self.peers.own_condition().tell(|condition| {
@@ -47,7 +57,7 @@ impl Driver {
                 node = %self.context.id, %to, log_write_ms = own.disk_ms, round_trip_ms = own.link_ms,
                 "transferring the leadership, because this node is much slower than a majority of its group"
             );
-            self.handover_pause.start(now);
+            self.handover_pause.start(now, blames_link);
             let id = self.request_ids.allocate();
             self.step(Input::Transfer { id, to });
         }
@@ -98,10 +108,11 @@ impl Driver {
     /// Called when the election timer has expired. Returns true if the core must not learn of that yet.
     pub(super) fn postpones_election_timeout(&mut self) -> bool {
         match self.raft.leader() {
-            // The node stops following its leader, so that it grants its vote, but lets the faster members campaign first.
+            // A slow node stops following its leader, so that it grants its vote, but lets the faster members campaign first. Over
+            // slow links, the pre-votes of all followers cross, so they need the tie-break of a fast failover.
             Some(leader) if leader != self.context.id => {
                 let is_slow = self.is_named_slow(leader, self.context.id);
-                if is_slow {
+                if is_slow || self.timers.backoff.has_slow_links() {
                     self.raft.suspect_leader(leader, self.raft.hard().term);
                     self.context.observer.leader_suspected(self.context.id, leader);
                 }

@@ -58,6 +58,10 @@ impl SnapshotSender {
         &self.traffic
     }
 
+    pub fn is_sending(&self) -> bool {
+        !self.streams.is_empty()
+    }
+
     pub fn is_sending_to(&self, node: NodeId) -> bool {
         self.streams.contains_key(&node)
     }
