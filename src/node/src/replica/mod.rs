@@ -57,6 +57,8 @@ use joining::JoiningNode;
 use membership::core::{Input, MembershipCore};
 use membership::membership_state::{MembershipState, grace_period};
 use round_trips::RoundTrips;
+#[doc(hidden)] // shared with eraft-ops, whose warnings must agree with the nodes
+pub use space::{log_footprint, margin as disk_margin};
 
 // Re-exports under older paths, for users of the crate.
 pub(crate) use condition::TxnMonitor;

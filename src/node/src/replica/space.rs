@@ -17,8 +17,13 @@ pub(crate) fn is_low(free: u64, reserve: u64, was_low: bool) -> bool {
 
 /// The space that a bulk transfer leaves to other writes. A migration stops this far above the reserve, so that the group stays
 /// writable. A snapshot may use the reserve down to this much, because the group may need the member in order to delete keys.
-pub(super) fn margin(reserve: u64) -> u64 {
+pub fn margin(reserve: u64) -> u64 {
     reserve.min(MARGIN_RESERVE_MAX) / 2
+}
+
+/// The most that a log with this size limit takes on disk. The log store frees large values only by whole files of 16 MiB.
+pub fn log_footprint(log_bytes_max: u64) -> u64 {
+    log_bytes_max.saturating_add(32 << 20)
 }
 
 /// The ratio between the space that keys and values take on a disk and their size.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::status::{Node, usable_bytes};
 use eraft_base::types::GroupId;
+use eraft_node::replica::{disk_margin, log_footprint};
 use eraft_proto::admin::Status;
 
 /// The bytes by which each group's data is about to grow. The value is negative if the group hands over more than it receives.
@@ -18,18 +19,17 @@ pub(crate) enum Demand {
     Least { footprint: f64 },
 }
 
-/// A migration stops above the disk reserve by half of the reserve, and by at most this much.
-const MIGRATION_MARGIN_MAX: u64 = 128 << 20;
-
 impl Demand {
     /// Returns the data that fits into `usable` bytes, of which the node of `status` gets one in `replicas` parts. `others` is the
     /// growth of the other groups on the disk.
     fn data_for(self, status: &Status, usable: u64, others: f64, replicas: f64) -> f64 {
         let Self::Least { footprint } = self else { return (usable as f64 / 2.0 - others) / replicas };
-        let margin = (status.disk_reserve_bytes.unwrap_or_default() / 2).min(MIGRATION_MARGIN_MAX);
+        let margin = disk_margin(status.disk_reserve_bytes.unwrap_or_default());
         let share = (usable as f64 - margin as f64 - others * footprint) / replicas;
-        // The data also passes through the log, which keeps all of it or `log_bytes_max`, whichever is less.
-        (share / (footprint + 1.0)).max((share - status.log_bytes_max as f64) / footprint)
+        // A node of an earlier release reports no limit.
+        let log_bytes = if status.log_bytes_max == 0 { 0 } else { log_footprint(status.log_bytes_max) };
+        // The data also passes through the log, which keeps all of it or fills up, whichever is less.
+        (share / (footprint + 1.0)).max((share - log_bytes as f64) / footprint)
     }
 }
 

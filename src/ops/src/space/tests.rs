@@ -76,7 +76,7 @@ fn forecast_leaves_the_space_that_a_node_keeps_for_its_log_and_its_reserve() {
             Status { log_bytes_max, disk_reserve_bytes: Some(reserve), ..serving(&before, 1, 1, free) };
         short_groups(&after_leave(&before, 2), [receiver, serving(&before, 2, 2, 0)]).len()
     };
-    for (needed, log_bytes_max, reserve) in [(230, 30, 0), (400, 5_000, 0), (350, 0, 100)] {
+    for (needed, log_bytes_max, reserve) in [(200, 0, 0), (400, 30, 0), (350, 0, 100)] {
         assert_eq!([needed - 1, needed].map(|free| with(free, log_bytes_max, reserve)), [1, 0], "{needed}");
     }
 }

@@ -11,7 +11,7 @@ use bytesize::ByteSize;
 
 use super::moves::Pull;
 use super::{Failed, Worker};
-use crate::replica::{Density, SpareSpace};
+use crate::replica::{Density, SpareSpace, log_footprint};
 use eraft_base::mutants::mutate;
 use eraft_machine::shardkv::{TaskId, decode_cursor};
 use eraft_proto::shardkv as pb;
@@ -19,12 +19,9 @@ use eraft_proto::shardkv as pb;
 /// The bytes of keys and values that have yet to arrive, for each pull that was admitted.
 pub(super) type Reservations = BTreeMap<TaskId, u64>;
 
-/// The space that compacted entries may still take. The log store frees large values only by whole files of 16 MiB.
-const LOG_GARBAGE_BYTES: u64 = 32 << 20;
-
 /// The disk space that `incoming` bytes of keys and values need. They pass through the log, which keeps a bounded part of them.
 fn needed_bytes(incoming: u64, density: Density, log_bytes_max: u64) -> u64 {
-    let in_log = incoming.min(log_bytes_max.saturating_add(LOG_GARBAGE_BYTES));
+    let in_log = incoming.min(log_footprint(log_bytes_max));
     density.of(incoming).saturating_add(in_log)
 }
 
