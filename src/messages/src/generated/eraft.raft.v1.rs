@@ -330,6 +330,9 @@ pub struct Condition {
     /// the applied index at which the sender's replica hash differed from its leader's; 0: none
     #[prost(uint64, tag = "7")]
     pub differs_at: u64,
+    /// the sender has used half of its disk reserve, and wants entries only if a quorum needs it
+    #[prost(bool, tag = "11")]
+    pub disk_exhausted: bool,
     /// migrating shards may grow the state to this size; absent: not known
     #[prost(uint64, optional, tag = "12")]
     pub state_bytes_max: ::core::option::Option<u64>,

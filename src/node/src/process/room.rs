@@ -21,7 +21,8 @@ const FILES_RESERVE_MAX: u64 = 256;
 /// The disk space that a node keeps free, so that its log, its store and deletes can still make progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reserve {
-    /// 1% of the disk, and 256 MiB at most.
+    /// 10% of the disk, and 256 MiB at most, because LevelDB needs up to 150 MiB for a compaction. A disk below 512 MiB keeps only 1%,
+    /// because the log already takes a large part of it.
     Usual,
     /// This many bytes.
     Bytes(u64),
@@ -33,7 +34,8 @@ impl Reserve {
     /// The reserve on a disk of this size.
     pub fn of(self, disk_bytes: u64) -> u64 {
         match self {
-            Reserve::Usual => (disk_bytes / 100).min(256 << 20),
+            Reserve::Usual if disk_bytes < 512 << 20 => disk_bytes / 100,
+            Reserve::Usual => (disk_bytes / 10).min(256 << 20),
             Reserve::Bytes(bytes) => bytes,
             Reserve::Percent(percent) => (disk_bytes as f64 * percent / 100.0) as u64,
         }
@@ -112,7 +114,8 @@ mod tests {
         for wrong in ["", "%", "101%", "-1%", "NaN%", "much"] {
             assert!(wrong.parse::<Reserve>().is_err(), "{wrong:?}");
         }
-        assert_eq!([64 << 20, 1 << 40].map(|size| Reserve::Usual.of(size)), [(64 << 20) / 100, 256 << 20]);
+        let usual_mib = [500, 1_000, 1 << 20].map(|mib| Reserve::Usual.of(mib << 20) >> 20);
+        assert_eq!(usual_mib, [5, 100, 256]);
     }
 
     #[test]

@@ -243,7 +243,7 @@ impl<M: Served> NodeBuilder<M> {
         self
     }
 
-    /// Sets the minimum free disk space. The default is 256 MiB, or 1% on small disks.
+    /// Sets the minimum free disk space. The default is 256 MiB, or less on disks below 2.5 GiB.
     ///
     /// A node with less logs a warning and reports it in its status. Unless a majority of the voters has enough space, a
     /// key-value store rejects all writes except deletes. The commands of a custom application are never rejected, because

@@ -2,7 +2,8 @@
 //!
 //! Entries that are in the log but not in the flushed state count as used space, because the node cannot refuse to apply them.
 //! The disk is measured once per heartbeat interval, and whenever the log has taken a part of the space above the reserve. A
-//! fast writer therefore cannot use up the reserve between two measurements.
+//! fast writer therefore cannot use up the reserve between two measurements. Below the reserve, the margin takes that place: a node that
+//! has used it gets no entries while the group can do without it.
 
 use std::sync::Arc;
 
@@ -26,19 +27,28 @@ pub(super) struct DiskSpace {
     log_bytes: usize,
     /// The space above the reserve; `None` if the volume does not report its free space.
     spare_bytes: Option<u64>,
+    margin_bytes: u64,
     is_low: bool,
 }
 
 impl DiskSpace {
     pub fn new(condition: Arc<Condition>) -> Self {
-        Self { condition, due: Moment::default(), log_bytes: 0, spare_bytes: None, is_low: false }
+        Self {
+            condition,
+            due: Moment::default(),
+            log_bytes: 0,
+            spare_bytes: None,
+            margin_bytes: 0,
+            is_low: false,
+        }
     }
 
     /// Measures the disk if that is due. Returns whether there is a new result.
     pub fn poll(&mut self, log: &Log, state: &State, context: &Context) -> bool {
         self.log_bytes = self.log_bytes.min(log.bytes());
         let growth = (log.bytes() - self.log_bytes) as u64;
-        let has_grown = !self.is_low && self.spare_bytes.is_some_and(|spare| growth > spare / GROWTH_PARTS);
+        let has_grown =
+            self.spare_bytes.is_some_and(|spare| growth > spare.max(self.margin_bytes) / GROWTH_PARTS);
         (has_grown || context.now() >= self.due) && self.measure(log, state, context)
     }
 
@@ -55,11 +65,16 @@ impl DiskSpace {
         let free = free.map(|free| free.saturating_sub(unflushed_bytes));
         let reserve = self.condition.disk_reserve().unwrap_or(0);
         self.spare_bytes = free.map(|free| free.saturating_sub(reserve));
+        self.margin_bytes = margin(reserve);
+        let is_exhausted = free.is_some_and(|free| free < margin(reserve));
         self.set_low(free.is_some_and(|free| is_low(free, reserve, self.is_low)), reserve);
         // Unlike the free space, this limit stays true for a leader whose state is ahead of this one.
         let limit =
             |spare: u64| state.now().content.bytes.saturating_add(spare).saturating_sub(margin(reserve));
-        self.condition.tell(|own| own.state_bytes_max = self.spare_bytes.map(limit));
+        self.condition.tell(|own| {
+            own.state_bytes_max = self.spare_bytes.map(limit);
+            own.disk_exhausted = is_exhausted;
+        });
         true
     }
 

@@ -101,10 +101,18 @@ impl Driver {
             return;
         }
         self.commit_notices.record(to, &message);
-        if !self.peers.would_drop(to, &message, &self.raft) {
+        if !self.peers.would_drop(to, &message, &self.raft) && !self.spares_disk_of(to, &message) {
             mutate!(self.context.mutants, self.peers.send(to, message),
                 AsyncDropIsDelivery => mutated::send_or_acknowledge(self, to, message));
         }
+    }
+
+    /// Whether `message` is withheld so that the disk of `to` does not fill up. A group that takes only deletes needs its members that
+    /// are low on space in order to commit them.
+    pub(super) fn spares_disk_of(&self, to: NodeId, message: &Message) -> bool {
+        let is_needed = || self.capacity.full(&self.raft).is_some_and(|full| full.is_disk);
+        mutate!(self.context.mutants, self.peers.would_exhaust(to, message, &self.raft) && !is_needed(),
+            RoomExhaustedMemberFed => false)
     }
 
     pub(super) fn send_snapshot(&mut self, to: NodeId, term: Term) -> Result<(), ReplicaError> {

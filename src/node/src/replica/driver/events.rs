@@ -373,7 +373,7 @@ impl Driver {
         }
     }
 
-    fn update_capacity(&self) {
+    pub(super) fn update_capacity(&self) {
         self.capacity.update(
             self.applier.state(),
             &self.raft,

@@ -136,6 +136,12 @@ impl Peers {
         has_entries(message) && self.conditions.verified(to, raft).is_some_and(|condition| condition.log_full)
     }
 
+    /// Whether `message` would take disk space that `to` can hardly spare.
+    pub fn would_exhaust(&self, to: NodeId, message: &Message, raft: &Raft) -> bool {
+        has_entries(message)
+            && self.conditions.verified(to, raft).is_some_and(|condition| condition.disk_exhausted)
+    }
+
     /// Queues `message` for `to`. Returns false if the message was dropped instead.
     pub fn send(&self, to: NodeId, message: Message) -> bool {
         self.transport.send(to, message)

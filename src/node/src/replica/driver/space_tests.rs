@@ -21,7 +21,7 @@ use eraft_machine::kv::KvMachine;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::snapshot_frame::Content as Frame;
-use eraft_raft::{Base, Body, Config, Entry, Membership, Message, Payload, Position};
+use eraft_raft::{Base, Body, Config, Entry, Input, Membership, Message, Payload, Position, Timer};
 use eraft_storage::memory::MemoryVolume;
 use eraft_storage::{Store, Volume};
 
@@ -211,13 +211,11 @@ async fn obsolete_store_is_deleted_for_a_snapshot_that_does_not_fit_beside_it() 
 
 /// Hands the driver a message of n2 in term 3, and completes the writes that follow.
 async fn deliver(driver: &mut Driver, body: Body) {
-    let messages = vec![Message { term: Term(3), body }];
-    driver.handle(Event::Messages {
-        from: NodeId(2),
-        store: StoreId(0),
-        condition: Default::default(),
-        messages,
-    });
+    deliver_from(driver, NodeId(2), pb::Condition::default(), Message { term: Term(3), body }).await;
+}
+
+async fn deliver_from(driver: &mut Driver, from: NodeId, condition: pb::Condition, message: Message) {
+    driver.handle(Event::Messages { from, store: StoreId(0), condition, messages: vec![message] });
     driver.execute_effects().await.unwrap();
     driver.log_writer.submit(&driver.context);
     if let Some(write) = driver.log_writer.finish().await.unwrap() {
@@ -267,4 +265,51 @@ async fn disk_is_low_as_soon_as_unapplied_entries_would_reach_the_reserve() {
         driver.watch_disk_space();
         assert_eq!(driver.capacity.low_space().is_some(), is_low, "after entry {index}");
     }
+}
+
+#[tokio::test]
+async fn disk_is_exhausted_once_half_of_the_reserve_is_used() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let replica = follower(&disk).await;
+    replica.handle().set_disk_reserve(1_000 * KB);
+    let mut driver = driver_of(replica);
+    driver.watch_disk_space();
+    for (index, is_exhausted) in [(1, false), (2, false), (3, true)] {
+        deliver(&mut driver, append(index, Payload::Command(vec![0; 100_000].into()), 0)).await;
+        driver.watch_disk_space();
+        let told = driver.peers.own_condition().told().expect("the disk was measured");
+        assert_eq!(told.disk_exhausted, is_exhausted, "after entry {index}");
+    }
+}
+
+/// Regression: a follower with less space than the others received entries until its disk was full, and exited.
+#[tokio::test]
+async fn leader_withholds_entries_from_an_exhausted_disk_unless_a_quorum_needs_it() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let mut driver = driver_of(follower(&disk).await);
+    let reply = |body| Message { term: Term(1), body };
+    let low = pb::Condition { no_room: "1 kB free".into(), ..pb::Condition::default() };
+    let exhausted = pb::Condition { disk_exhausted: true, ..low.clone() };
+    driver.step(Input::Timeout(Timer::Election));
+    for body in [Body::PreVoteReply { granted: true }, Body::VoteReply { granted: true }] {
+        deliver_from(&mut driver, NodeId(2), pb::Condition::default(), reply(body)).await;
+    }
+    assert!(driver.raft.is_leader());
+    deliver_from(&mut driver, NodeId(3), exhausted, reply(Body::VoteReply { granted: true })).await;
+    let withheld = |driver: &Driver| {
+        driver.update_capacity();
+        [2, 3].map(|to| driver.spares_disk_of(NodeId(to), &reply(append(1, Payload::Noop, 0))))
+    };
+    assert_eq!(withheld(&driver), [false, true]);
+    assert!(!driver.spares_disk_of(NodeId(3), &reply(Body::Heartbeat { commit: Index(0), round: 1 })));
+
+    #[cfg(feature = "mutants")]
+    {
+        use eraft_base::mutants::{MutantId, Mutants};
+        driver.context.mutants = Mutants::with(MutantId::RoomExhaustedMemberFed);
+        assert_eq!(withheld(&driver), [false, false]);
+        driver.context.mutants = Mutants::default();
+    }
+    deliver_from(&mut driver, NodeId(2), low, reply(Body::VoteReply { granted: true })).await;
+    assert_eq!(withheld(&driver), [false, false], "deletes must reach the member that is exhausted");
 }
