@@ -67,7 +67,7 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("members", members::test),
     ("sharded", sharded::test),
     ("transactions", sharded::transactions_test),
@@ -77,6 +77,7 @@ const SCENARIOS: [(&str, Scenario); 9] = [
     ("api", api::test),
     ("etcd", etcd::test),
     ("etcd_restores", etcd::restores::test),
+    ("etcd_slow_disks", etcd::slow_disks::test),
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.

@@ -81,6 +81,12 @@ fn deletions_scenario_passes_its_first_seed() {
     assert_first_seed_passes("deletions");
 }
 
+#[test]
+#[ignore = "slow"]
+fn etcd_serves_puts_on_disks_slower_than_its_request_timeout() {
+    assert_first_seed_passes("etcd_slow_disks");
+}
+
 fn assert_first_seed_passes(scenario: &str) {
     let mut fuzz = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
     fuzz.args(["fuzz", scenario, "--seeds", "0..1", "--check-determinism", "0"]);

@@ -92,7 +92,7 @@ pub async fn serve(node: Node) -> Result<(), Error> {
 }
 
 /// Labels the leader, which faults prefer, and measures the host's clock. It never returns.
-async fn observe(node: &Node, leads: impl Fn() -> bool) {
+pub async fn observe(node: &Node, leads: impl Fn() -> bool) {
     loop {
         node.label(if leads() { "leader" } else { "follower" });
         let (start, own_start) = (now(), Instant::now());

@@ -25,6 +25,7 @@ mod prelude;
 mod relay;
 mod replay;
 pub mod restores;
+pub mod slow_disks;
 mod watches;
 
 use std::time::Duration;
