@@ -144,3 +144,19 @@ fn a_value_that_is_kept_keeps_nothing_else_in_memory() {
     };
     assert!(value == read[..10] && value.is_unique());
 }
+
+/// Regression: each quick refusal just before the deadline counted as slow progress, and extended the deadline once more.
+#[tokio::test]
+async fn node_that_keeps_refusing_extends_no_deadline() {
+    use crate::session::{Request, Router as _};
+
+    let node = start_node(|_| testing::refused(RefusedReason::RefusedUnhealthy, "not now", 0)).await;
+    let context = context::Context::new(options(node), surroundings());
+    let group = group::Group::configured(context.clone());
+    let extends_to = Some(context.clock().now().after(std::time::Duration::from_secs(600)));
+    let get = eraft_proto::kv::request::Operation::Get(Default::default());
+    let request = Request { extends_to, ..Request::new(get) };
+    let sending = group.send(&request, context.deadline_within(200));
+    let outcome = tokio::time::timeout(std::time::Duration::from_secs(30), sending).await;
+    assert!(matches!(outcome, Ok(Outcome::Refused(_))), "{outcome:?}");
+}

@@ -296,7 +296,11 @@ impl<'a> Attempts<'a> {
         if has_stray_copy {
             self.note_unanswered();
         }
-        self.deadline = self.deadline.max(extended_to);
+        // An attempt just before the deadline is overdue from its start. If it counted, a node that keeps refusing the request would
+        // extend the deadline again and again.
+        if clock.now().since(started) >= timeout {
+            self.deadline = self.deadline.max(extended_to);
+        }
         reply
     }
 
