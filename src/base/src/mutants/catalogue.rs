@@ -490,7 +490,7 @@ catalogue! {
         "A group pulls shards until its disks reach their reserve, so that its own shards become unwritable.",
         seen in "this project, up to release ae153d3e";
     RoomExhaustedMemberFed = "room"."exhausted_member_fed", caught by "resource.space" at [Unit],
-        "A leader keeps sending entries to a follower that is almost out of disk space, until that follower exits.",
+        "A member that is almost out of disk space keeps leading or receiving entries, until it exits.",
         seen in "this project, up to release ae153d3e";
     RoomFrozenBeforeCheck = "room"."frozen_before_check", caught by "resource.space" at [Simulation],
         "A group has a shard frozen before it knows whether the shard fits, so that nobody serves a shard that does not.",

@@ -154,8 +154,8 @@ impl Capacity {
         let low_space = self.low_space().filter(|_| full.as_ref().is_none_or(|full| !full.is_disk));
         let low_space = low_space.map(|why| {
             format!(
-                "this node has {why}; free up space or enlarge the disk, because the node stops receiving entries \
-                 once half of that is used, and exits when its disk is full"
+                "this node has {why}; free up space or enlarge the disk, because the node stops leading and \
+                 falls behind once half of that is used, and exits if its disk becomes full"
             )
         });
         [full.map(|full| full.why), low_space]

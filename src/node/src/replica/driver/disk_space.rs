@@ -3,22 +3,30 @@
 //! Entries that are in the log but not in the flushed state count as used space, because the node cannot refuse to apply them.
 //! The disk is measured once per heartbeat interval, and whenever the log has taken a part of the space above the reserve. A
 //! fast writer therefore cannot use up the reserve between two measurements. Below the reserve, the margin takes that place: a node that
-//! has used it gets no entries while the group can do without it.
+//! has used it hands over the leadership, and gets no entries while the group can do without it.
 
 use std::sync::Arc;
 
 use bytesize::ByteSize;
 
+use super::Driver;
 use super::context::Context;
 use crate::replica::condition::Condition;
 use crate::replica::options::ms;
 use crate::replica::space::{is_low, margin};
 use crate::replica::stores::state::State;
+use eraft_base::mutants::mutate;
 use eraft_env::timers::Moment;
-use eraft_raft::{Entry, Log};
+use eraft_raft::{Body, Entry, Input, Log, Message, Raft};
 
 /// The disk is measured again once the log has grown by the space above the reserve divided by this.
 const GROWTH_PARTS: u64 = 16;
+
+/// Within the margin, one request may take the free space divided by this. Deletes then still commit, but a backlog waits.
+const REQUEST_PARTS: u64 = 16;
+
+/// An entry is written to the log and to the state.
+const COPIES: u64 = 2;
 
 pub(super) struct DiskSpace {
     condition: Arc<Condition>,
@@ -27,8 +35,11 @@ pub(super) struct DiskSpace {
     log_bytes: usize,
     /// The space above the reserve; `None` if the volume does not report its free space.
     spare_bytes: Option<u64>,
+    /// The free space that remains once all entries are in the log and in the state.
+    left_bytes: Option<u64>,
     margin_bytes: u64,
     is_low: bool,
+    is_exhausted: bool,
 }
 
 impl DiskSpace {
@@ -38,42 +49,58 @@ impl DiskSpace {
             due: Moment::default(),
             log_bytes: 0,
             spare_bytes: None,
+            left_bytes: None,
             margin_bytes: 0,
             is_low: false,
+            is_exhausted: false,
         }
     }
 
     /// Measures the disk if that is due. Returns whether there is a new result.
-    pub fn poll(&mut self, log: &Log, state: &State, context: &Context) -> bool {
+    pub fn poll(&mut self, raft: &Raft, state: &State, context: &Context) -> bool {
+        let log = raft.log();
         self.log_bytes = self.log_bytes.min(log.bytes());
         let growth = (log.bytes() - self.log_bytes) as u64;
         let has_grown =
             self.spare_bytes.is_some_and(|spare| growth > spare.max(self.margin_bytes) / GROWTH_PARTS);
-        (has_grown || context.now() >= self.due) && self.measure(log, state, context)
+        (has_grown || context.now() >= self.due) && self.measure(raft, state, context)
+    }
+
+    /// Whether the disk can take the entries of `message`. The leader learns too late of a lack of space to hold back those in flight.
+    pub fn admits(&self, message: &Message, log: &Log) -> bool {
+        let (Some(left), Body::Append { entries, .. }) = (self.left_bytes, &message.body) else {
+            return true;
+        };
+        let growth = log.bytes().saturating_sub(self.log_bytes) as u64;
+        let left = left.saturating_sub(COPIES * growth);
+        let needed = COPIES * entries.iter().map(Entry::bytes).sum::<usize>() as u64;
+        needed <= left.saturating_sub(self.margin_bytes).max(left / REQUEST_PARTS)
     }
 
     /// Measures the disk, and publishes the result. Returns false if the volume does not report its free space, as before.
-    pub fn measure(&mut self, log: &Log, state: &State, context: &Context) -> bool {
+    pub fn measure(&mut self, raft: &Raft, state: &State, context: &Context) -> bool {
+        let log = raft.log();
         self.due = context.now().after(ms(context.options.heartbeat_ms));
         self.log_bytes = log.bytes();
         let free = context.volume.free_bytes();
         if free.is_none() && self.spare_bytes.is_none() {
             return false;
         }
-        let unflushed = log.range(state.durable().base.position.index.next(), log.last().index);
-        let unflushed_bytes = unflushed.map(Entry::bytes).sum::<usize>() as u64;
-        let free = free.map(|free| free.saturating_sub(unflushed_bytes));
+        let bytes_from = |first| log.range(first, log.last().index).map(Entry::bytes).sum::<usize>() as u64;
+        let free =
+            free.map(|free| free.saturating_sub(bytes_from(state.durable().base.position.index.next())));
+        self.left_bytes = free.map(|free| free.saturating_sub(bytes_from(raft.durable().next())));
         let reserve = self.condition.disk_reserve().unwrap_or(0);
         self.spare_bytes = free.map(|free| free.saturating_sub(reserve));
         self.margin_bytes = margin(reserve);
-        let is_exhausted = free.is_some_and(|free| free < margin(reserve));
+        self.is_exhausted = free.is_some_and(|free| free < margin(reserve));
         self.set_low(free.is_some_and(|free| is_low(free, reserve, self.is_low)), reserve);
         // Unlike the free space, this limit stays true for a leader whose state is ahead of this one.
         let limit =
             |spare: u64| state.now().content.bytes.saturating_add(spare).saturating_sub(margin(reserve));
         self.condition.tell(|own| {
             own.state_bytes_max = self.spare_bytes.map(limit);
-            own.disk_exhausted = is_exhausted;
+            own.disk_exhausted = self.is_exhausted;
         });
         true
     }
@@ -90,5 +117,25 @@ impl DiskSpace {
             None => tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again"),
         }
         self.condition.set_low_space(|low| low.measured = why);
+    }
+}
+
+impl Driver {
+    /// Transfers the leadership if this node has used its margin, because a leader has to store every entry.
+    pub(super) fn hand_over_if_exhausted(&mut self) {
+        mutate!(self.context.mutants, (), RoomExhaustedMemberFed => return);
+        let now = self.context.now();
+        if !self.disk_space.is_exhausted || !self.raft.is_leader() || self.handover_pause.is_active(now) {
+            return;
+        }
+        let own = self.context.id;
+        let voters = self.raft.membership().voters.iter().copied();
+        let is_reachable = |node| self.members.liveness().is_reachable(node, &self.context);
+        let successors = voters.filter(|node| *node != own && is_reachable(*node) && self.can_lead(*node));
+        let Some(to) = successors.min_by_key(|node| self.is_named_slow(own, *node)) else { return };
+        tracing::warn!(target: "eraft::node", node = %own, %to, "transferring the leadership, because this node's disk is almost full");
+        self.handover_pause.start(now, false);
+        let id = self.request_ids.allocate();
+        self.step(Input::Transfer { id, to });
     }
 }

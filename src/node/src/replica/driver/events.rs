@@ -84,7 +84,7 @@ impl Driver {
                 self.step_if_some(id.map(Input::Read));
             }
             Event::Status { reply } => {
-                if self.disk_space.measure(self.raft.log(), self.applier.state(), &self.context) {
+                if self.disk_space.measure(&self.raft, self.applier.state(), &self.context) {
                     self.update_capacity();
                 }
                 let _ = reply.send(self.status());
@@ -126,7 +126,9 @@ impl Driver {
         let is_log_full =
             self.capacity.update_log_full(&self.raft, self.applier.flushed_index(), &self.context.options);
         for message in messages {
-            if is_log_full && has_entries(&message) {
+            let fits = mutate!(self.context.mutants, self.disk_space.admits(&message, self.raft.log()),
+                RoomExhaustedMemberFed => true);
+            if (is_log_full || !fits) && has_entries(&message) {
                 continue; // The leader treats the message as lost and resends the entries.
             }
             if failover::is_resignation(&message, self.raft.hard().term) && self.raft.knows(from, store) {
@@ -368,8 +370,9 @@ impl Driver {
 
     /// Measures the free disk space if that is due, and acts on the result.
     pub(super) fn watch_disk_space(&mut self) {
-        if self.disk_space.poll(self.raft.log(), self.applier.state(), &self.context) {
+        if self.disk_space.poll(&self.raft, self.applier.state(), &self.context) {
             self.update_capacity();
+            self.hand_over_if_exhausted();
         }
     }
 

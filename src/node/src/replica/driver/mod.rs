@@ -302,8 +302,8 @@ impl Driver {
             self.watch_latencies();
             self.release_requests();
             self.propose_queued();
-            self.execute_effects().await?;
             self.watch_disk_space();
+            self.execute_effects().await?;
             self.compare_with_leader();
             if self.needs_rebuild() {
                 self.rebuild().await?;

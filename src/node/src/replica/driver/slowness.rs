@@ -82,7 +82,7 @@ impl Driver {
     }
 
     /// Whether `node` could take over from this leader immediately, and clients could use it.
-    fn can_lead(&self, node: NodeId) -> bool {
+    pub(super) fn can_lead(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = self.raft.role() else { return false };
         let is_current = leader.progress.get(&node).is_some_and(|progress| {
             progress.flow != Flow::Snapshot && progress.matched >= self.raft.applying()

@@ -21,7 +21,7 @@ use eraft_machine::kv::KvMachine;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::snapshot_frame::Content as Frame;
-use eraft_raft::{Base, Body, Config, Entry, Input, Membership, Message, Payload, Position, Timer};
+use eraft_raft::{Base, Body, Config, Entry, Input, Membership, Message, Payload, Position, Role, Timer};
 use eraft_storage::memory::MemoryVolume;
 use eraft_storage::{Store, Volume};
 
@@ -269,32 +269,37 @@ async fn disk_is_low_as_soon_as_unapplied_entries_would_reach_the_reserve() {
 
 #[tokio::test]
 async fn disk_is_exhausted_once_half_of_the_reserve_is_used() {
-    let disk = SmallDisk::new(1_000 * KB, 1);
-    let replica = follower(&disk).await;
-    replica.handle().set_disk_reserve(1_000 * KB);
-    let mut driver = driver_of(replica);
-    driver.watch_disk_space();
-    for (index, is_exhausted) in [(1, false), (2, false), (3, true)] {
-        deliver(&mut driver, append(index, Payload::Command(vec![0; 100_000].into()), 0)).await;
+    for (free, is_exhausted) in [(510, false), (490, true)] {
+        let replica = follower(&SmallDisk::new(free * KB, 1)).await;
+        replica.handle().set_disk_reserve(1_000 * KB);
+        let mut driver = driver_of(replica);
         driver.watch_disk_space();
         let told = driver.peers.own_condition().told().expect("the disk was measured");
-        assert_eq!(told.disk_exhausted, is_exhausted, "after entry {index}");
+        assert_eq!(told.disk_exhausted, is_exhausted, "{free} kB");
     }
 }
 
-/// Regression: a follower with less space than the others received entries until its disk was full, and exited.
-#[tokio::test]
-async fn leader_withholds_entries_from_an_exhausted_disk_unless_a_quorum_needs_it() {
-    let disk = SmallDisk::new(1_000 * KB, 1);
-    let mut driver = driver_of(follower(&disk).await);
-    let reply = |body| Message { term: Term(1), body };
-    let low = pb::Condition { no_room: "1 kB free".into(), ..pb::Condition::default() };
-    let exhausted = pb::Condition { disk_exhausted: true, ..low.clone() };
+fn reply(body: Body) -> Message {
+    Message { term: Term(1), body }
+}
+
+/// Lets n2 elect `replica` in term 1.
+async fn leader(replica: Replica<KvMachine>) -> Driver {
+    let mut driver = driver_of(replica);
     driver.step(Input::Timeout(Timer::Election));
     for body in [Body::PreVoteReply { granted: true }, Body::VoteReply { granted: true }] {
         deliver_from(&mut driver, NodeId(2), pb::Condition::default(), reply(body)).await;
     }
     assert!(driver.raft.is_leader());
+    driver
+}
+
+/// Regression: a follower with less space than the others received entries until its disk was full, and exited.
+#[tokio::test]
+async fn leader_withholds_entries_from_an_exhausted_disk_unless_a_quorum_needs_it() {
+    let mut driver = leader(follower(&SmallDisk::new(1_000 * KB, 1)).await).await;
+    let low = pb::Condition { no_room: "1 kB free".into(), ..pb::Condition::default() };
+    let exhausted = pb::Condition { disk_exhausted: true, ..low.clone() };
     deliver_from(&mut driver, NodeId(3), exhausted, reply(Body::VoteReply { granted: true })).await;
     let withheld = |driver: &Driver| {
         driver.update_capacity();
@@ -312,4 +317,39 @@ async fn leader_withholds_entries_from_an_exhausted_disk_unless_a_quorum_needs_i
     }
     deliver_from(&mut driver, NodeId(2), low, reply(Body::VoteReply { granted: true })).await;
     assert_eq!(withheld(&driver), [false, false], "deletes must reach the member that is exhausted");
+}
+
+/// Regression: the entries in flight, or the backlog of a member that a quorum needed, filled the disk.
+#[tokio::test]
+async fn follower_drops_entries_that_would_use_its_margin_unless_they_are_small() {
+    let replica = follower(&SmallDisk::new(1_000 * KB, 1)).await;
+    replica.handle().set_disk_reserve(1_000 * KB);
+    let mut driver = driver_of(replica);
+    driver.watch_disk_space();
+    for (index, bytes, last) in
+        [(1, 240_000, 1), (2, 100_000, 1), (2, 12_000, 2), (3, 12_000, 3), (4, 100_000, 3)]
+    {
+        deliver(&mut driver, append(index, Payload::Command(vec![0; bytes].into()), 0)).await;
+        assert_eq!(driver.raft.log().last().index, Index(last), "{bytes} bytes at {index}");
+    }
+}
+
+/// Regression: only the leader's disk was short of space, and it led until it exited.
+#[tokio::test]
+async fn leader_hands_over_once_its_disk_is_exhausted_but_only_to_a_member_with_space() {
+    for (free, no_room, successor) in [(400, "", Some(NodeId(2))), (600, "", None), (400, "1 kB free", None)]
+    {
+        let replica = follower(&SmallDisk::new(free * KB, 1)).await;
+        replica.handle().set_disk_reserve(1_000 * KB);
+        let mut driver = leader(replica).await;
+        let condition = pb::Condition { no_room: no_room.into(), ..pb::Condition::default() };
+        deliver_from(&mut driver, NodeId(2), condition, reply(Body::VoteReply { granted: true })).await;
+        driver.watch_disk_space();
+        let Role::Leader(leading) = driver.raft.role() else { panic!("it still leads") };
+        assert_eq!(
+            leading.transfer.as_ref().map(|transfer| transfer.to),
+            successor,
+            "{free} kB, {no_room:?}"
+        );
+    }
 }
