@@ -34,6 +34,7 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
             found.extend(silent(group));
             found.extend(unheard(group, leader));
             found.extend(lagging(group));
+            found.extend(quorum_without_space(group, leader));
             found.extend(unfinished(group, leader));
             found.extend(redundancy(group, leader));
         }
@@ -232,10 +233,35 @@ fn lagging(group: &RaftGroup<'_>) -> Vec<Finding> {
     group.answers().filter_map(finding).collect()
 }
 
+/// Reports a group that cannot commit, because its quorum needs a member that lacks the disk space to catch up.
+fn quorum_without_space(group: &RaftGroup<'_>, leader: &Status) -> Option<Finding> {
+    let voters = group.voters();
+    let is_stalled = |(node, status): &(&Node, &Status)| {
+        node.lag() > 0 && status.notices.iter().any(|notice| notice.cause() == Cause::DiskSpace)
+    };
+    let answering = group.answers().filter(|(node, _)| voters.contains(&node.id));
+    let (stalled, current): (Vec<_>, Vec<_>) = answering.partition(is_stalled);
+    if stalled.is_empty() || current.len() + group.refusing().len() > voters.len() / 2 {
+        return None;
+    }
+    let ids: Vec<u64> = stalled.iter().map(|(node, _)| node.id).collect();
+    let what = format!(
+        "{} cannot commit, because {} cannot catch up without more disk space",
+        group.name(),
+        group.of(&ids)
+    );
+    let remedy =
+        "start the members that are offline, enlarge the disk, or free up space outside the data directories";
+    let progress: Vec<u64> = stalled.iter().map(|(_, status)| status.applied).collect();
+    let finding = Finding::new(Critical, "majority", what, "all writes fail, including deletes", remedy);
+    Some(finding.if_lasting(format!("{} {} {progress:?}", group.name(), leader.applied)))
+}
+
 /// Reports incomplete membership changes.
 fn unfinished(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
     let finding = |member: &MemberStatus| {
         let (id, name) = (member.id.to_string(), group.of(&[member.id]));
+        let needs_snapshot = member.matched + 1 < leader.log_first;
         match member.role.as_str() {
             "awaited" => {
                 let what = format!("{name} is a member but has not joined yet");
@@ -249,7 +275,7 @@ fn unfinished(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
                 let finding = Finding::new(Warning, "changing", what, why, remedy).if_lasting(name);
                 Some(finding.command(group.member(&["list"])))
             }
-            "learner" if member.answers && behind(member, leader) <= BEHIND_MAX => {
+            "learner" if member.answers && !needs_snapshot && behind(member, leader) <= BEHIND_MAX => {
                 let what = format!("{name} has caught up but is still a learner");
                 let why = "learners do not vote, so they add no fault tolerance";
                 let remedy = "promote it, unless it is meant to stay a learner";

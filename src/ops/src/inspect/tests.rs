@@ -231,6 +231,32 @@ fn members_that_are_behind_cut_off_or_unfinished_are_found() {
 }
 
 #[test]
+fn learner_that_needs_a_snapshot_has_not_caught_up() {
+    let found = kv(|_, status| {
+        status.log_first = 50;
+        (status.members[2].role, status.members[2].matched) = ("learner".to_owned(), 0);
+    });
+    assert!(!names(&found).contains(&"learner"), "{:?}", names(&found));
+}
+
+#[test]
+fn quorum_that_needs_a_member_without_disk_space_is_critical() {
+    use eraft_proto::admin::{Notice, notice::Cause};
+    let is_critical = |offline: u64, applied: u64| {
+        let found = gathered(nodes(Service::Kv, 3, |id, status| match status {
+            _ if id == offline => *status = None,
+            Some(status) if id == 3 => {
+                status.applied = applied;
+                status.notices = vec![Notice { cause: Cause::DiskSpace.into(), text: "no space".to_owned() }];
+            }
+            _ => {}
+        }));
+        names(&found).contains(&"majority")
+    };
+    assert_eq!([is_critical(2, 90), is_critical(2, 100), is_critical(0, 90)], [true, false, false]);
+}
+
+#[test]
 fn replicas_that_differ_are_critical() {
     let finding = only(&kv(|id, status| status.replica_hash = u64::from(id == 2)));
     assert_eq!((finding.check, finding.severity), ("diverged", Severity::Critical));

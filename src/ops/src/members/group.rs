@@ -16,11 +16,13 @@ use crate::status::behind;
 use crate::{Cluster, Connection, Event, Reporter};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::types::NodeId;
+use eraft_base::untrusted::escaped;
 use eraft_env::Surroundings;
 use eraft_env::names::one_dialable;
 use eraft_env::timers::Moment;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::change_reply::Outcome;
+use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{ChangeRequest, MemberStatus, Status};
 use eraft_proto::raft::GroupIdentity;
 use eraft_proto::status::{MemberRole, NodeRole};
@@ -241,11 +243,15 @@ impl Group {
         }
     }
 
-    /// Describes a member's replication progress.
+    /// Describes a member's replication progress, or the lack of disk space that may hold it up.
     fn part_of(&self, member: &MemberStatus, leader: &Status) -> String {
         let own = self.statuses.iter().find(|own| own.node_id == member.id);
         // A member whose log ends before the leader's begins needs a snapshot.
         let needs_state = member.matched + 1 < leader.log_first;
+        let mut notices = own.into_iter().flat_map(|own| &own.notices);
+        if let Some(shortage) = notices.rfind(|notice| notice.cause() == Cause::DiskSpace) {
+            return escaped(&shortage.text).into_owned();
+        }
         match own.map(|own| own.snapshot_received_bytes) {
             Some(received) if needs_state => format!("{} of {}", ByteSize(received), ByteSize(leader.bytes)),
             _ => format!("{} entries behind", behind(member, leader)),
