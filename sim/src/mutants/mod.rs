@@ -46,7 +46,7 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("failover.reset_is_evidence", "bad_link"),
     ("client.attempt_timeout_fixed", "../dense/slow_group"),
     ("election.timeout_fixed", "../dense/slow_group"),
-    ("failover.slow_leader_stays", "../dense/slow_group"),
+    ("failover.slow_leader_stays", "../dense/slow_leader"),
     ("failover.slow_majority_ignored", "../dense/slow_group"),
     ("kv.reply_of_another", "deposed"),
     ("disk.rename_before_sync", "snapshot"),
