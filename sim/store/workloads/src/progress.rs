@@ -80,7 +80,10 @@ impl Clients {
         };
         let result = checked.await;
         self.world.judged(AVAILABILITY_PROGRESS, 1);
-        if let Err((kind, what)) = result {
+        // A remote node also blocks its group if the others are down, or if they still need it in order to bootstrap.
+        if let Err((kind, what)) = result
+            && probe.among_running().allows_progress()
+        {
             let views = self.world.watcher.views();
             let states = views.iter().map(|(node, view)| wording::node_state(*node, view));
             let message = statement!("{what}, while {slow}", what, slow = probe.degradation.to_string());
@@ -204,6 +207,13 @@ impl Probe {
         self.world.places().into_iter().filter_map(leader_of).collect()
     }
 
+    /// The degradation of the nodes that run now. Another oracle checks whether a node had a reason to exit.
+    fn among_running(&self) -> Degradation {
+        let views = self.world.watcher.views();
+        let is_down = |node: &NodeId| views.get(node).is_none_or(|view| !view.is_up);
+        self.degradation.without(self.world.node_ids().into_iter().filter(is_down).collect())
+    }
+
     async fn await_fast_writes(&self) -> Result<(), Failure> {
         let Some(allowed) = self.degradation.healthy_write_bound() else { return Ok(()) };
         let bound = self.degradation.handover_bound();
@@ -213,6 +223,9 @@ impl Probe {
             let took = self.write(&self.store, OLD_NUMBER, "an old client").await?;
             fast = if took <= allowed { fast + 1 } else { 0 };
             if fast == 0 && self.world.time.elapsed() > deadline {
+                if self.among_running().healthy_write_bound().is_none() {
+                    break;
+                }
                 let what = statement!(
                     "a write still takes {actual} after {time}, although a healthy majority could serve it in {expected}",
                     actual = wording::ms(took),
@@ -230,7 +243,7 @@ impl Probe {
 
     /// Keeps a new lease for its whole time to live, which needs at least two renewals in time.
     async fn hold_lease(&self) -> Result<(), Failure> {
-        let ttl = self.degradation.lease_ttl();
+        let ttl = self.among_running().lease_ttl();
         self.world.watcher.note(&places::client_name(OLD_NUMBER), "client.call", "hold a lease");
         let why = match madsim::time::timeout(self.degradation.request_bound(), self.store.grant(ttl)).await {
             Ok(Ok(lease)) => match madsim::time::timeout(ttl, self.store.keep_alive(lease)).await {

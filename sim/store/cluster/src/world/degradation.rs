@@ -1,6 +1,6 @@
 //! The disks and links that stay slow after the other faults, and the time bounds that follow from their latencies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub struct Degradation {
     configuration: Configuration,
     /// The delays of the degraded nodes.
     nodes: BTreeMap<NodeId, Delays>,
+    /// The nodes that count towards no majority.
+    down: BTreeSet<NodeId>,
 }
 
 fn ms(milliseconds: u64) -> Duration {
@@ -50,7 +52,12 @@ fn ms(milliseconds: u64) -> Duration {
 impl Degradation {
     pub fn new(configuration: &Configuration, mut nodes: BTreeMap<NodeId, Delays>) -> Self {
         nodes.retain(|_, delays| *delays != Delays::default());
-        Self { configuration: configuration.clone(), nodes }
+        Self { configuration: configuration.clone(), nodes, down: BTreeSet::new() }
+    }
+
+    /// The same faults in a cluster in which the nodes `down` do not run, for example because their disks are corrupt.
+    pub fn without(&self, down: BTreeSet<NodeId>) -> Self {
+        Self { down, ..self.clone() }
     }
 
     fn delays(&self, node: NodeId) -> Delays {
@@ -59,7 +66,8 @@ impl Degradation {
 
     fn has_majorities(&self, counts: impl Fn(Delays) -> bool) -> bool {
         let has_majority = |(_, nodes): &(Place, Vec<NodeId>)| {
-            2 * nodes.iter().filter(|node| counts(self.delays(**node))).count() > nodes.len()
+            let running = nodes.iter().filter(|node| !self.down.contains(node));
+            2 * running.filter(|node| counts(self.delays(**node))).count() > nodes.len()
         };
         places::of(&self.configuration.cluster).iter().all(has_majority)
     }
@@ -67,7 +75,9 @@ impl Degradation {
     /// Whether every group has a majority whose round trips stay clearly below `peer_silence_ms`. Nodes treat a slower link as a partition.
     pub fn allows_progress(&self) -> bool {
         let round_trip_max = ms(self.configuration.cluster.peer_silence_ms) * 3 / 4;
-        !Exemption::SilentLinks.applies(!self.has_majorities(|delays| 2 * delays.link <= round_trip_max))
+        let is_near = |delays: Delays| 2 * delays.link <= round_trip_max;
+        let has_remote_node = !self.nodes.values().copied().all(is_near);
+        !Exemption::SilentLinks.applies(has_remote_node && !self.has_majorities(is_near))
     }
 
     /// Whether no member has a faster disk or link than `node`.
@@ -165,6 +175,8 @@ mod tests {
         assert!(Exemption::SilentLinks.is_used_by(|| assert!(!with_links(&[376, 376]).allows_progress())));
         assert!(with_links(&[375, 375, 375]).allows_progress());
         assert!(with_links(&[60_000]).allows_progress());
+        let alone = |link_ms| with_links(&[link_ms]).without([NodeId(2), NodeId(3)].into()).allows_progress();
+        assert_eq!([375, 376].map(alone), [true, false]);
     }
 
     #[test]
@@ -172,5 +184,8 @@ mod tests {
         assert_eq!(with_links(&[100]).healthy_write_bound(), with_links(&[60_000]).healthy_write_bound());
         assert!(with_links(&[100]).healthy_write_bound().is_some());
         assert_eq!(with_links(&[100, 1]).healthy_write_bound(), None);
+        let has_bound =
+            |down| with_links(&[100]).without([NodeId(down)].into()).healthy_write_bound().is_some();
+        assert_eq!([1, 2].map(has_bound), [true, false], "n1 is the slow node");
     }
 }
