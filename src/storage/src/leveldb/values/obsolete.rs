@@ -12,10 +12,13 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::Values;
-use super::space::{Usage, WORTHWHILE_BYTES};
+use super::space::Usage;
 use crate::StorageError;
 use crate::leveldb::files::{delete_directory, names_in};
 use crate::leveldb::handle::Snapshot;
+
+/// LevelDB deletes fewer tables than this within milliseconds, so they are not worth an extra flush. The unit tests have small stores.
+const STALLING_BYTES: u64 = if cfg!(test) { 512 << 10 } else { 32 << 20 };
 
 /// Drops the `ended` snapshots, and deletes the tables that only they needed. Must not overlap a manual compaction.
 pub(super) fn release(values: &Values, ended: Vec<Snapshot>) -> Result<(), StorageError> {
@@ -26,7 +29,7 @@ pub(super) fn release(values: &Values, ended: Vec<Snapshot>) -> Result<(), Stora
     };
     let obsolete: Vec<String> = names_in(&values.directory)?.into_iter().filter(is_obsolete).collect();
     let size = |name| fs::symlink_metadata(values.directory.join(name)).map_or(0, |metadata| metadata.len());
-    if obsolete.iter().map(size).sum::<u64>() < WORTHWHILE_BYTES {
+    if obsolete.iter().map(size).sum::<u64>() < STALLING_BYTES {
         return Ok(());
     }
     let links = links_directory(&values.directory);
