@@ -44,8 +44,6 @@ pub async fn transfer_leadership(connection: &Connection, to: NodeId) -> Result<
     let mut known: Vec<SocketAddr> = nodes.into_values().collect();
     let deadline = around.clock.now().after(connection.timeout);
     let (mut last, mut pin) = ("no leader".to_owned(), Pin::default());
-    // On a slow group, the transfer of one round may end only during a later one.
-    let mut has_asked = false;
     loop {
         let left = deadline.since(around.clock.now());
         if left.is_zero() {
@@ -75,13 +73,10 @@ pub async fn transfer_leadership(connection: &Connection, to: NodeId) -> Result<
         };
         let reply = match leader {
             Some(leader) if leader == to => Reply::Leads(to),
-            _ => {
-                has_asked = true;
-                ask(connection, known[asked], to, &pin, left).await
-            }
+            _ => ask(connection, known[asked], to, &pin, left).await,
         };
         match reply {
-            Reply::Leads(now) if now == to => return Ok(has_asked),
+            Reply::Leads(now) if now == to => return Ok(leader != Some(to)),
             Reply::Leads(other) => {
                 let message = format!("member transfer: {other} was elected instead of {to}; try again");
                 return Err(Error::new(ErrorKind::Refused, message));

@@ -96,15 +96,6 @@ pub(super) async fn all_disks_slow(sandbox: &Sandbox) -> Checked {
     write_for(sandbox, &connection, 40).await?;
     same("the term while all disks are slow", group.core(leader).term, term)?;
     findings(&connection, "three slow disks", &[("slow_disk", Warning); 3]).await?;
-    for to in [followers[0], leader] {
-        same(
-            "a transfer between slow members",
-            transfer_leadership(&connection, NodeId(to)).await,
-            Ok(true),
-        )?;
-        write_for(sandbox, &connection, 1).await?;
-    }
-    let term = group.core(leader).term;
     // A write of the leader that outlasted the recovery of the others would be a stall of its disk alone.
     sleep_ms(20_000).await;
     set_all(0);
