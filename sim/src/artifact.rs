@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use eraft::untrusted::excerpt;
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::diagnosis::Diagnosis;
+#[doc(inline)]
+pub use eraft_sim_schedulers::versions::{ARTIFACT_FORMAT, Versions};
 pub(crate) use eraft_testbed_core::files::file_word;
 pub use eraft_testbed_core::files::{ArtifactError, shell_word};
 use eraft_testbed_core::files::{create_directory, json_text, malformed_at, read_text, write_text};
@@ -24,54 +26,10 @@ use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
 use crate::scenario;
 use crate::schedule::Plan;
-use crate::trace::{Record, TRACE_VERSION};
+use crate::trace::Record;
 
-/// The version of the artifact format.
-pub const ARTIFACT_FORMAT: u32 = 1;
 /// The maximum number of history lines in an artifact.
 const HISTORY_LINES_MAX: usize = 400;
-
-/// Build information of the simulator that produced a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Versions {
-    /// eraft's version.
-    pub eraft: String,
-    /// The commit, and whether the sources had uncommitted changes. Empty if unknown.
-    pub commit: String,
-    /// The git hash of Cargo.lock, if known.
-    #[serde(default)]
-    pub lockfile: String,
-    /// The compiler version, if known.
-    pub rustc: String,
-    /// The version of the trace records and their digest: [`TRACE_VERSION`].
-    pub trace: u32,
-}
-
-impl Versions {
-    /// Returns the versions of this build.
-    pub fn current() -> Self {
-        Self {
-            eraft: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: env!("ERAFT_BUILD_COMMIT").to_owned(),
-            lockfile: env!("ERAFT_BUILD_LOCKFILE").to_owned(),
-            rustc: env!("ERAFT_BUILD_RUSTC").to_owned(),
-            trace: TRACE_VERSION,
-        }
-    }
-
-    /// Describes each field that differs, with both values.
-    pub fn differences(&self, other: &Self) -> Vec<String> {
-        let fields = [
-            ("eraft", &self.eraft, &other.eraft),
-            ("commit", &self.commit, &other.commit),
-            ("Cargo.lock", &self.lockfile, &other.lockfile),
-            ("compiler", &self.rustc, &other.rustc),
-            ("trace format", &self.trace.to_string(), &other.trace.to_string()),
-        ];
-        let differing = fields.into_iter().filter(|(_, ours, theirs)| ours != theirs);
-        differing.map(|(what, ours, theirs)| format!("{what}: {ours}, now {theirs}")).collect()
-    }
-}
 
 /// A run that did not pass, with everything that is needed to replay it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

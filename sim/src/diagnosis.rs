@@ -6,11 +6,13 @@
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use eraft_sim_pure::diagnosis::Diagnosis;
+use eraft_sim_pure::diagnosis::report::with_rule;
+#[cfg(madsim)]
+pub(crate) use eraft_sim_pure::diagnosis::report::{lines, of_replay};
 
 use crate::artifact::RunRequest;
-use crate::artifact::diagnosed::with_rule;
 #[cfg(madsim)]
-pub(crate) use crate::artifact::diagnosed::{Diagnosed, in_artifact, of_replay};
+pub(crate) use crate::artifact::diagnosed::{Diagnosed, in_artifact};
 use crate::outcome::Outcome;
 use crate::runner::{self, RunError, RunOptions, Simulate};
 
@@ -102,40 +104,5 @@ pub(crate) fn deliver_measurements(options: &RunOptions, measurements: Option<Me
     if let Some((wanted, found)) = slot.as_ref().and_then(|slot| slot.measurements.as_ref()).zip(measurements)
     {
         wanted.get_or_init(|| found);
-    }
-}
-
-/// The parts of `diagnosis` that are shown below the message, each with its label.
-pub(crate) fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
-    let Diagnosis { rule, expected, actual, generated_inputs, evidence, .. } = diagnosis;
-    let rule = Some(rule).filter(|rule| !rule.is_empty());
-    let single = [("rule", rule), ("expected", expected.as_ref()), ("actual", actual.as_ref())];
-    let single = single.into_iter().filter_map(|(label, text)| Some((label, text?.clone())));
-    let evidence = evidence.iter().map(|sentence| ("evidence", sentence.clone()));
-    let inputs =
-        (1..).zip(generated_inputs).map(|(number, input)| ("generated", format!("{number}. {input}")));
-    single.chain(evidence).chain(inputs).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use eraft::types::{NodeId, Term};
-    use eraft_sim_pure::statement;
-
-    use super::*;
-    use crate::outcome::Violation;
-
-    #[test]
-    fn lines_start_with_the_rule_of_the_oracle_and_number_the_generated_inputs() {
-        let stated = statement!("{actual} leads term {term}", actual = NodeId(2), term = Term(3));
-        let stated = stated.generated_inputs(["a timeout".to_owned(), "a vote".to_owned()]);
-        let violation = Violation::new("raft.election_safety", stated.text());
-        let found = lines(&with_rule(stated.diagnosis().clone(), &violation));
-        let labels: Vec<&str> = found.iter().map(|(label, _)| *label).collect();
-        assert_eq!(labels, ["rule", "actual", "generated", "generated"]);
-        assert!(found[0].1.contains("leader"), "{found:?}");
-        assert_eq!(found[3].1, "2. a vote");
-        let specific = stated.rule("a candidate needs a majority").diagnosis().clone();
-        assert_eq!(with_rule(specific, &violation).rule, "a candidate needs a majority");
     }
 }

@@ -17,13 +17,14 @@ pub use eraft_testbed_core::RunError;
 /// The stack of a run's thread; deep futures of several nodes live on it.
 const STACK_BYTES: usize = 8 << 20;
 /// Panics in files below these directories are the simulator's own.
-const OWN_SOURCES: [&str; 8] = [
+const OWN_SOURCES: [&str; 9] = [
     "sim/src/",
     "sim/store/cluster/src/",
     "sim/store/operators/src/",
     "sim/store/oracles/src/",
     "sim/store/plan/src/",
     "sim/store/pure/src/",
+    "sim/store/schedulers/src/",
     "sim/store/workloads/src/",
     "sim/testbed/core/src/",
 ];

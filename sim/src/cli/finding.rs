@@ -1,74 +1,23 @@
 //! The parts of the commands that handle the artifacts of the pure schedulers and the model checker.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use eraft::mutants::Mutants;
-use eraft_sim_pure::counterexample::{Counterexample, Replay};
+use eraft_sim_pure::counterexample::Replay;
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
-use super::shrink::draw_command;
 use crate::artifact::Versions;
 use crate::artifact::finding::Finding;
 use crate::diagnosis::{self, Diagnosis};
 use crate::digest::hex;
-use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::{Verdict, Violation};
 use crate::plural::count;
 
 /// The maximum number of skipped steps that a replay lists.
 const SKIPPED_SHOWN: usize = 8;
-
-/// The artifact of a failed `core` or `model` command, or the reason why there is none.
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Saved {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    artifact: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    artifact_error: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diagnosis: Option<Diagnosis>,
-}
-
-/// A report with the keys of [`Saved`] added.
-#[derive(Serialize)]
-pub(super) struct WithArtifact<'a, R> {
-    #[serde(flatten)]
-    pub report: &'a R,
-    #[serde(flatten)]
-    pub saved: &'a Saved,
-}
-
-impl Saved {
-    /// Writes the artifact of `counterexample` into `directory`.
-    pub(super) fn new(
-        counterexample: Counterexample,
-        seed: Option<u64>,
-        mutant: Option<String>,
-        mutants: Mutants,
-        directory: &Path,
-    ) -> Self {
-        let written = Finding::save(counterexample, seed, mutant, mutants, directory);
-        let diagnosis = written.as_deref().ok().and_then(diagnosis::in_artifact);
-        Self { artifact: written.clone().ok(), artifact_error: written.err(), diagnosis }
-    }
-
-    /// The output rows with the diagnosis, the artifact and the commands that take it.
-    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
-        let commands = self.artifact.iter().flat_map(|path| {
-            [
-                ("artifact", path.display().to_string()),
-                ("reproduce", replay_command(path)),
-                ("shrink", shrink_command(path)),
-                ("timeline", draw_command(path)),
-            ]
-        });
-        let error = self.artifact_error.iter().map(|error| ("no artifact", error.clone()));
-        self.diagnosis.iter().flat_map(diagnosis::lines).chain(commands).chain(error).collect()
-    }
-}
 
 /// Returns the mutants with which the artifact at `path` was recorded.
 pub(super) fn mutants_of(path: &Path, finding: &Finding) -> Result<Mutants, Failure> {

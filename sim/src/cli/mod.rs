@@ -2,7 +2,6 @@
 //! 5 for an undecided verdict and 70 for an internal error.
 
 mod ci;
-mod core;
 mod corpus;
 mod diff;
 mod drills;
@@ -21,7 +20,6 @@ mod new;
 mod output;
 mod overrides;
 mod plot;
-mod premises;
 mod records;
 mod recurrence;
 mod renew;
@@ -39,24 +37,25 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use eraft::mutants::{CATALOGUE, Layer, Mutant};
 use eraft::untrusted;
-use eraft_sim_plan::invocation::{self, program};
+use eraft_sim_plan::invocation;
+use eraft_sim_schedulers::mutants::{check_layer, mutant};
+use eraft_sim_schedulers::versions::COMMIT;
+use eraft_sim_schedulers::{checks as premises, core};
 
 use crate::artifact::{Artifact, RunRequest};
 use crate::failure::Failure;
 use crate::fuzz::{Source, layers};
 use crate::runner::Simulate;
-use crate::scenario::suggestion;
 use interrupt::end_on_interrupt;
 
 /// The deterministic simulator of eraft.
 #[derive(Debug, Parser)]
 #[command(
     name = "eraft-sim",
-    version = match env!("ERAFT_BUILD_COMMIT") {
-        "unknown" => env!("CARGO_PKG_VERSION"),
-        _ => concat!(env!("CARGO_PKG_VERSION"), " (", env!("ERAFT_BUILD_COMMIT"), ")"),
+    version = match COMMIT {
+        "unknown" => env!("CARGO_PKG_VERSION").to_owned(),
+        _ => format!("{} ({COMMIT})", env!("CARGO_PKG_VERSION")),
     },
     about = "Simulates an eraft cluster in one thread, injects faults from a seed, and checks its invariants",
     after_help = "The examples say `cargo sim`, which builds and runs this program in a checkout.\n\n\
@@ -202,19 +201,6 @@ fn read_scenario(path: &Path) -> Result<Source, Failure> {
     Source::read(path).map_err(Failure::usage)
 }
 
-/// Looks up a mutant by its id. An unknown id is an error.
-fn mutant(asked: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {
-    let Some(asked) = asked else { return Ok(None) };
-    let found = CATALOGUE.iter().find(|mutant| mutant.id == asked);
-    found.map(Some).ok_or_else(|| {
-        let mut hint = suggestion(asked, CATALOGUE.iter().map(|mutant| mutant.id));
-        if hint.is_empty() {
-            hint = format!("; `{} list` shows all mutants", program());
-        }
-        Failure::usage(format!("unknown mutant `{asked}`{hint}"))
-    })
-}
-
 /// Rejects an unknown mutant id.
 fn check_mutant(asked: Option<&str>) -> Result<(), Failure> {
     mutant(asked).map(|_| ())
@@ -235,24 +221,6 @@ fn request_of(path: &Path, artifact: &Artifact) -> Result<RunRequest, Failure> {
     let request = artifact.request()?;
     check_mutant_of(path, request.mutant.as_deref())?;
     Ok(request)
-}
-
-/// Rejects a mutant that has no effect at `layer`, and names the commands that can find it.
-fn check_layer(mutant: &Mutant, layer: Layer) -> Result<(), Failure> {
-    if mutant.layers.contains(&layer) {
-        return Ok(());
-    }
-    let id = mutant.id;
-    let others = mutant.layers.iter().map(|layer| match layer {
-        Layer::Unit => "unit tests (make test)".to_owned(),
-        Layer::Core => format!("{} core --mutant {id}", program()),
-        Layer::Model => format!("{} model --mutant {id}", program()),
-        Layer::Simulation => format!("{} mutants --layer simulation --only {id}", program()),
-    });
-    let others = others.collect::<Vec<_>>().join(" or ");
-    Err(Failure::usage(format!(
-        "--mutant: this command cannot detect `{id}`, so a pass would be meaningless; try {others}"
-    )))
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use eraft::mutants::{Layer, Mutants};
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_schedulers::saved::{Saved, WithArtifact};
 
 use super::Failure;
-use super::finding::{Saved, WithArtifact};
 use super::output::{self, Output};
 use crate::model::bounds::Bounds;
 use crate::model::{ModelReport, Options, run, specs};

@@ -1,31 +1,13 @@
 //! Prints results as tables, plain text or JSON. Tables and plain text have their control characters escaped.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 
-use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use eraft::untrusted::escaped;
+pub(super) use eraft_sim_schedulers::output::Output;
 pub(super) use eraft_testbed_core::output::{Stream, counts, facts, json, line, shortened, top_counts};
 
 use super::Failure;
-
-/// The output format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Output {
-    /// An aligned table, for terminals.
-    Table,
-    /// Plain lines, for pipes.
-    Plain,
-    /// JSON with stable fields.
-    Json,
-}
-
-impl Output {
-    /// Returns the requested format. The default is a table on a terminal, and plain lines elsewhere.
-    pub(super) fn or_default(asked: Option<Output>) -> Output {
-        asked.unwrap_or_else(|| if std::io::stdout().is_terminal() { Output::Table } else { Output::Plain })
-    }
-}
 
 /// Prints rows as a table, or as tab-separated columns.
 pub(super) fn rows(

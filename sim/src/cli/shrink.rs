@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use eraft_sim_plan::invocation::program;
+pub(super) use eraft_sim_pure::invocation::draw_command;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
-use crate::artifact::{Artifact, Versions, shell_word};
+use crate::artifact::{Artifact, Versions};
 use crate::diagnosis::{self, Diagnosis};
 use crate::explain;
 use crate::fuzz::replay_command;
@@ -121,12 +121,6 @@ struct Steps {
 /// `x.json` becomes `x.min.json`.
 fn beside(path: &Path) -> PathBuf {
     path.with_extension("min.json")
-}
-
-/// Returns the shell command that renders an artifact's timeline.
-pub(super) fn draw_command(artifact: &Path) -> String {
-    let word = |path: &Path| shell_word(&path.to_string_lossy()).into_owned();
-    format!("{} explain {} --html {}", program(), word(artifact), word(&artifact.with_extension("html")))
 }
 
 pub(super) fn execute(

@@ -496,7 +496,7 @@ fn a_campaign_without_time_is_refused() {
 /// Makes a file look as if other sources of the same commit had written it.
 fn attribute_to_another_build(path: &Path) {
     let text = std::fs::read_to_string(path).unwrap();
-    std::fs::write(path, text.replace(env!("ERAFT_BUILD_SOURCES"), "edited")).unwrap();
+    std::fs::write(path, text.replace(eraft_sim_schedulers::versions::SOURCES, "edited")).unwrap();
 }
 
 #[test]

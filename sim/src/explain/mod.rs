@@ -5,9 +5,6 @@
 
 pub(crate) mod account;
 mod calls;
-mod evidence;
-#[cfg(madsim)]
-pub(crate) mod finding;
 pub mod operations;
 mod page;
 mod stall;
@@ -18,6 +15,9 @@ pub use crate::scene::{self, Scene, Stage, command, label, lexicon};
 pub use page::page;
 
 use eraft_checker::Role;
+use eraft_sim_pure::timeline::evidence;
+#[cfg(madsim)]
+pub(crate) use eraft_sim_schedulers::drawing as finding;
 use eraft_testbed_core::timeline::Trials;
 
 use crate::artifact::{Artifact, RunRequest};

@@ -13,7 +13,7 @@ use crate::scenario::{Phases, places};
 use crate::scene::{Sample, Scene};
 
 /// The kind of the event that marks the stall.
-pub(super) const KIND: &str = "stall";
+pub(super) const KIND: &str = eraft_sim_pure::timeline::STALL;
 /// The position of the role in a node's state, and its value for a leader.
 pub(super) const ROLE: usize = 2;
 pub(super) const LEADER: u64 = 3;

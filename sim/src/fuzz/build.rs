@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use eraft_sim_schedulers::versions::{COMMIT, SOURCES};
 use serde::{Deserialize, Serialize};
 
 /// The version, commit and sources of a simulator. The compiler and the profile change no run, so each machine of a campaign may
@@ -12,8 +13,8 @@ pub(crate) struct Build(Option<String>);
 impl Build {
     pub(crate) fn current() -> Self {
         // The hash of the sources covers those uncommitted changes that matter.
-        let commit = env!("ERAFT_BUILD_COMMIT").split(' ').next().unwrap_or_default();
-        let (version, sources) = (env!("CARGO_PKG_VERSION"), env!("ERAFT_BUILD_SOURCES"));
+        let commit = COMMIT.split(' ').next().unwrap_or_default();
+        let (version, sources) = (env!("CARGO_PKG_VERSION"), SOURCES);
         Self(Some(format!("eraft-sim {version} (commit {commit}, sources {sources})")))
     }
 }

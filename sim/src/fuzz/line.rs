@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use eraft_sim_plan::invocation::program;
+pub use eraft_sim_pure::invocation::{replay_command, shrink_command};
 use serde::{Deserialize, Serialize};
 
-use crate::artifact::{Artifact, RunRequest, shell_word};
+use crate::artifact::{Artifact, RunRequest};
 use crate::diagnosis::Diagnosis;
 use crate::digest::hex;
 use crate::outcome::{Outcome, Verdict, Violation};
@@ -57,16 +57,6 @@ pub struct Line {
     pub again: Option<String>,
     /// The time from the end of the faults until there was a leader.
     pub leader_after_ms: Option<u64>,
-}
-
-/// The shell command that replays an artifact.
-pub fn replay_command(artifact: &Path) -> String {
-    format!("{} replay {}", program(), shell_word(&artifact.to_string_lossy()))
-}
-
-/// The shell command that shrinks an artifact.
-pub fn shrink_command(artifact: &Path) -> String {
-    format!("{} shrink {}", program(), shell_word(&artifact.to_string_lossy()))
 }
 
 impl Line {

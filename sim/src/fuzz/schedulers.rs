@@ -150,7 +150,7 @@ impl Scheduler {
                     Self::Transactions => Counterexample::of_transaction_seed(found.seed),
                 };
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
-                    Ok(path) => line.artifact = Some(path),
+                    Ok((path, _)) => line.artifact = Some(path),
                     Err(why) => line.artifact_error = Some(why),
                 }
             }

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use eraft::mutants::{Layer, Mutant, Mutants};
+use eraft_sim_schedulers::mutants::SHARDED_GROUPS;
 use serde::{Deserialize, Serialize};
 
 pub use ablation::Ingredient;
@@ -33,8 +34,6 @@ use crate::shards;
 const CORE_SEEDS_MAX: u64 = 50_000;
 /// Seeds of one range in simulated clusters.
 const SIMULATION_SEEDS_MAX: u64 = 500;
-/// Mutants of these groups are seen by the scheduler over the machines of the sharded store.
-pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 /// Mutants of these groups are found sooner in the swarm that puts elections and replication under pressure.
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants of these groups are tested with the swarm of transactions.

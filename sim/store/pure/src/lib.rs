@@ -23,13 +23,21 @@ pub mod diagnosis;
 #[doc(hidden)] // shared with the other crates of the simulator
 pub mod exemptions;
 pub mod invariants;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod invocation;
 pub mod model;
+pub mod oracles;
 pub mod outcome;
+pub mod places;
 #[doc(hidden)] // shared with eraft-sim
 pub mod reference;
 #[doc(hidden)] // shared with eraft-sim
 pub mod scope;
 pub mod shards;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod spelling;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod timeline;
 #[doc(hidden)] // a layer of the default campaign
 pub mod transactions;
 

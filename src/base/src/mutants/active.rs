@@ -25,6 +25,8 @@ pub struct Mutants {
     /// One bit for each [`Extension`].
     #[cfg(feature = "mutants")]
     disabled: u8,
+    #[cfg(feature = "mutants")]
+    knob: u32,
 }
 
 impl Mutants {
@@ -54,7 +56,18 @@ impl Mutants {
         disabled & (1u8 << extension as u8) == 0
     }
 
-    /// Whether any mutant is active, or an extension disabled.
+    /// The scenario's `protocol.knob`: a number that only experimental changes to the protocol read. Always 0 without the `mutants`
+    /// feature.
+    #[doc(hidden)]
+    pub const fn knob(self) -> u32 {
+        #[cfg(feature = "mutants")]
+        let knob = self.knob;
+        #[cfg(not(feature = "mutants"))]
+        let knob = 0;
+        knob
+    }
+
+    /// Whether any mutant is active, an extension disabled or the knob set.
     #[doc(hidden)]
     pub fn is_any(self) -> bool {
         self != Self::default().in_process(self.process())
@@ -101,13 +114,19 @@ impl Mutants {
 impl Mutants {
     /// Activates only `mutant`.
     pub const fn with(mutant: MutantId) -> Self {
-        Self { active: Some(mutant), process: 0, disabled: 0 }
+        Self { active: Some(mutant), process: 0, disabled: 0, knob: 0 }
     }
 
     /// Disables `extension`.
     #[doc(hidden)]
     pub const fn without(self, extension: Extension) -> Self {
         Self { disabled: self.disabled | 1 << extension as u8, ..self }
+    }
+
+    /// Sets [`Self::knob`].
+    #[doc(hidden)]
+    pub const fn with_knob(self, knob: u32) -> Self {
+        Self { knob, ..self }
     }
 
     /// Makes [`Self::of_process`] return `self` from now on. Only the first call has an effect.

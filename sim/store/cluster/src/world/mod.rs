@@ -126,7 +126,7 @@ impl World {
         exits: mpsc::UnboundedSender<Exit>,
     ) -> Arc<Self> {
         let Setup { seed, plan, mutants, stage, leak } = setup;
-        let mutants = model.disabled.iter().copied().fold(mutants, Mutants::without);
+        let mutants = model.disabled.iter().copied().fold(mutants, Mutants::without).with_knob(model.knob);
         let configuration = &plan.configuration;
         let disk = DiskSim::current();
         let ignores_checksums = mutants.is(MutantId::DiskChecksumIgnored);

@@ -7,7 +7,7 @@ use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
 
 use eraft_env::observe::Event;
-use eraft_raft::{Body, Input, Position, Raft, Role, Timer};
+use eraft_raft::{Body, Input, Position, Raft, Timer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::spelled;
@@ -95,20 +95,7 @@ pub(super) fn payload(event: &Event<'_>, out: &mut Vec<u8>) {
 
 /// Writes the numbers of a core that explain its state.
 pub(super) fn core(raft: &Raft, number: &mut impl FnMut(u64)) {
-    let hard = raft.hard();
-    number(hard.term.0);
-    number(hard.vote.map_or(0, |node| node.0));
-    number(match raft.role() {
-        Role::Follower => 0,
-        Role::PreCandidate { .. } => 1,
-        Role::Candidate { .. } => 2,
-        Role::Leader(_) => 3,
-    });
-    number(raft.leader().map_or(0, |node| node.0));
-    position(raft.log().last(), number);
-    number(raft.log().base().index.0);
-    number(raft.commit().0);
-    number(raft.applying().0);
+    eraft_sim_pure::timeline::events::numbers(raft).into_iter().for_each(number);
 }
 
 /// The words for the numbers of [`core`], in order.

@@ -24,8 +24,6 @@ pub mod records;
 #[doc(hidden)]
 pub mod reference;
 #[doc(hidden)]
-pub mod replicas;
-#[doc(hidden)]
 pub mod scene;
 mod seen;
 mod spelled;
@@ -48,6 +46,8 @@ use eraft_raft::{Membership, Raft};
 use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::shards::Mirror;
+#[doc(hidden)]
+pub use eraft_sim_pure::timeline::replicas;
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, oneshot};
 

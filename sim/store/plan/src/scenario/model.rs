@@ -18,7 +18,7 @@ use crate::schedule::DEATH_NOTICE_MS_MAX;
 
 /// The keys of `[protocol]`.
 pub(super) const PROTOCOL_KEYS: &[&str] =
-    &["pre_vote", "check_quorum", "leader_stickiness", "live_migration"];
+    &["pre_vote", "check_quorum", "leader_stickiness", "live_migration", "knob"];
 /// The keys that this module reads in `[cluster]`, `[network]` and `[phases]`.
 pub(super) const CLUSTER_KEYS: &[&str] = &["election_timeout_max_ms"];
 pub(super) const NETWORK_KEYS: &[&str] = &["regions", "links", "reset_ms"];
@@ -44,6 +44,8 @@ pub struct Model {
     pub disabled: Vec<Extension>,
     /// Whether a shard is frozen for its whole migration.
     pub has_blocking_migration: bool,
+    /// The number that an experimental change to the protocol may read.
+    pub knob: u32,
     /// The longest election timeout, if it is not twice the shortest.
     pub election_timeout_max_ms: Option<u64>,
     /// The minimum one-way latency from one party to another, where it is not that of `[network]`.
@@ -91,6 +93,7 @@ impl Model {
         Ok(Self {
             disabled,
             has_blocking_migration: is_off("live_migration")?,
+            knob: protocol.single("knob", 0..=u64::from(u32::MAX))?.map_or(0, |knob| knob as u32),
             election_timeout_max_ms: root.open("cluster")?.single("election_timeout_max_ms", 10..=120_000)?,
             links: read_links(&network, largest)?,
             reset: network.single("reset_ms", LATENCY_MS)?.map(from_ms),

@@ -18,9 +18,8 @@ pub const GATEWAY_REQUEST: &str = "gateway request: ";
 #[doc(hidden)]
 pub const GATEWAY_REPLY: &str = "gateway reply: ";
 
-/// The kind of the events that record an operator's actions and the loss of disks. A timeline lists all of them.
 #[doc(hidden)]
-pub const OPERATOR_ACTION: &str = "operator";
+pub use eraft_sim_pure::timeline::OPERATOR_ACTION;
 
 /// Kind and words of what one frame on `channel` to or from a group at `place` says; `is_reply`: it comes from a node.
 pub fn frame(place: Place, channel: Channel, is_reply: bool, frame: &Bytes) -> (&'static str, String) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, Source};
-use eraft_proto::ctrler::{self as pb, StopPhase, change::Change as Of};
+use eraft_messages::ctrler::{self as pb, StopPhase, change::Change as Of};
 
 use super::Statement;
 use super::words::{self, count, list};

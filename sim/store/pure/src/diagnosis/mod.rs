@@ -7,6 +7,7 @@
 
 pub(crate) mod configs;
 mod mention;
+pub mod report;
 #[cfg(test)]
 mod tests;
 pub(crate) mod words;

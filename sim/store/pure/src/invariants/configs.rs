@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, config_of_pair};
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::{Advertise, Change, Group, change};
-use eraft_proto::kv::{Command, command, mutation};
+use eraft_messages::ctrler::{Advertise, Change, Group, change};
+use eraft_messages::kv::{Command, command, mutation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 

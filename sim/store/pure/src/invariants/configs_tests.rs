@@ -3,9 +3,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{Index, Term};
 use eraft_machine::ctrler::Change as Do;
-use eraft_proto::ctrler as pb;
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::kv::{Execute, Mutation};
+use eraft_messages::ctrler as pb;
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::kv::{Execute, Mutation};
 
 use super::*;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::GroupId;
 use eraft_machine::ctrler::Placement;
-use eraft_proto::ctrler::change::Change as Of;
+use eraft_messages::ctrler::change::Change as Of;
 
 use super::configs::{Made, level_shares, pins};
 use crate::diagnosis::Statement;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, SHARDS_MAX};
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::ctrler::{Change, Group};
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::ctrler::{Change, Group};
 
 use super::configs::{Kept, Made, pins};
 use crate::diagnosis::Statement;
@@ -164,7 +164,7 @@ fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) ->
             (!placement(*shard).is_some_and(|at| at.pinned)).then(|| "that shard is not pinned".into())
         }
         Of::Reassign(plan) => {
-            let is_valid = |to: &eraft_proto::ctrler::Move| {
+            let is_valid = |to: &eraft_messages::ctrler::Move| {
                 is_joined(to.group) && placement(to.shard).is_some_and(|at| !at.pinned)
             };
             (plan.config != config.num.0 || !plan.moves.iter().all(is_valid)).then(|| {

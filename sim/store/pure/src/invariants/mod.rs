@@ -2,7 +2,7 @@
 //! of groups that serve shards in [`shards`]. `eraft_sim::oracles::ORACLES` describes each invariant and its source.
 //!
 //! The same suite checks the core alone (the random scheduler) and whole nodes (the simulation). Both supply the
-//! events of [`eraft_env::observe`]. Facts that several invariants need are kept once, in [`facts::Facts`]; logs are
+//! events of [`eraft_events`]. Facts that several invariants need are kept once, in [`facts::Facts`]; logs are
 //! hash chains, so one step costs a bounded number of comparisons however long the logs are.
 
 mod ack_durable;
@@ -35,7 +35,7 @@ mod transfer;
 mod vote_once;
 
 use eraft_base::types::{NodeId, Term};
-use eraft_env::observe::Event;
+use eraft_events::Event;
 use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
 use crate::diagnosis::{Breach, Statement};

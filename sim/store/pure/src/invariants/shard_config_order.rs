@@ -7,8 +7,8 @@
 
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_machine::ctrler::Config;
-use eraft_proto::ctrler;
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::ctrler;
+use eraft_messages::shardkv::command::Operation;
 use prost::Message as _;
 
 use super::shards::{Known, Step, is_deleting};

@@ -7,8 +7,8 @@
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::Source;
-use eraft_proto::shardkv as pb;
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::shardkv as pb;
+use eraft_messages::shardkv::command::Operation;
 
 use super::shards::{DataKey, LostEpochs, Step, is_deleting, is_here, is_leaving};
 use crate::diagnosis::Statement;

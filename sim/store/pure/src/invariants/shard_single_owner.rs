@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_proto::shardkv as pb;
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::shardkv as pb;
+use eraft_messages::shardkv::command::Operation;
 
 use super::shards::{DataKey, Known, LostEpochs, Step, is_here, is_leaving, serving};
 use crate::diagnosis::{Key, Statement};

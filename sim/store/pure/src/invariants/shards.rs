@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::view::Batch;
-use eraft_proto::kv::{self, Mutation, command as kv_command};
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::kv::{self, Mutation, command as kv_command};
+use eraft_messages::shardkv::{self as pb, command::Operation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 

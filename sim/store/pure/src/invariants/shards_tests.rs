@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use eraft_base::addresses::Addresses;
 use eraft_base::types::Term;
 use eraft_machine::ctrler::{Change, Config};
-use eraft_proto::ctrler;
-use eraft_proto::kv::{ClientId, Execute};
+use eraft_messages::ctrler;
+use eraft_messages::kv::{ClientId, Execute};
 
 use super::*;
 

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use eraft_machine::application::Application;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft_proto::kv::{self, ScanResult};
+use eraft_messages::kv::{self, ScanResult};
 use prost::Message;
 
 use super::Pairs;

@@ -10,8 +10,8 @@ pub mod words;
 use eraft_base::errors::ErrorCode;
 use eraft_machine::kv::{KvAnswer, KvQuery, KvReply, KvStatus};
 use eraft_machine::view::{PageLimit, Pair};
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{ClientId, Command, Limits, RefusedReason};
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{ClientId, Command, Limits, RefusedReason};
 
 use crate::diagnosis::Statement;
 use crate::statement;

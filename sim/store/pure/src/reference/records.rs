@@ -1,7 +1,7 @@
 //! Describes the records of a key-value store, and the differences between them.
 
-use eraft_proto::kv::{self as pb, ClientId};
-use eraft_proto::txn;
+use eraft_messages::kv::{self as pb, ClientId};
+use eraft_messages::txn;
 use prost::Message as _;
 
 use super::step::{APPLICATION, QUEUE, RECORDS, SESSIONS, TABLE, USERS};

@@ -9,9 +9,9 @@ use std::ops::Bound::{Included, Unbounded};
 use bytes::Bytes;
 use eraft_base::limits::Limit;
 use eraft_machine::kv::{ETag, change_hash, key_of};
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{
     ClientId, Command, Execute, IdempotencyExpiry, IdempotencyRecord, Limits, MutationResult, RefusedReason,
     Session, SessionReply, SessionTable, Tags, Write, WriteKind, command,
 };
@@ -199,7 +199,7 @@ impl<'a> Step<'a> {
     }
 
     fn is_locked(&self, key: &[u8]) -> bool {
-        let claims = self.load::<eraft_proto::txn::Pending>(PENDING).unwrap_or_default().claims;
+        let claims = self.load::<eraft_messages::txn::Pending>(PENDING).unwrap_or_default().claims;
         claims
             .iter()
             .flat_map(|claim| claim.written.iter().chain(&claim.read))
@@ -302,7 +302,7 @@ impl<'a> Step<'a> {
         refused.or(Some(Did::Done(true)))
     }
 
-    fn put_all(&mut self, batch: &eraft_proto::kv::PutBatch) -> Did {
+    fn put_all(&mut self, batch: &eraft_messages::kv::PutBatch) -> Did {
         let refused = batch.puts.iter().find_map(|put| {
             too_large("key", put.key.len(), self.limits.key_bytes_max)
                 .or_else(|| too_large("value", put.value.len(), self.limits.value_bytes_max))

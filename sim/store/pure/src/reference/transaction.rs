@@ -1,7 +1,7 @@
 //! The meaning of a transaction's comparisons and operations for one key, written from `proto/txn.proto`.
 
 use bytes::Bytes;
-use eraft_proto::txn::{Action, Compare, Operation, compare::Expected};
+use eraft_messages::txn::{Action, Compare, Operation, compare::Expected};
 
 use super::hash;
 

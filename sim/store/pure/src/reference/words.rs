@@ -3,9 +3,9 @@
 use eraft_base::types::ConfigNum;
 use eraft_machine::kv::{KvAnswer, KvQuery, KvReply};
 use eraft_machine::view::PageLimit;
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self as pb, ClientId, MutationResult, RefusedReason, WriteKind, command};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{self as pb, ClientId, MutationResult, RefusedReason, WriteKind, command};
 
 use super::Reply;
 use crate::diagnosis::words::count;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::ShardId;
 use eraft_machine::ctrler::shard_of;
-use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::{self as pb, MutationResult, command};
+use eraft_messages::kv::mutation::Operation;
+use eraft_messages::kv::{self as pb, MutationResult, command};
 use prost::Message as _;
 
 use super::group::SESSION_WINDOW;

@@ -10,9 +10,9 @@ use eraft_machine::shardkv::{
     Answered, Follow, LIVE_START, Pulled, Question, ShardAnswer, ShardQuery, ShardReply,
 };
 use eraft_machine::view::PageLimit;
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
-use eraft_proto::kv::RefusedReason;
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::kv::RefusedReason;
+use eraft_messages::shardkv::command::Operation;
 
 use super::Broken;
 use super::clients::{Clients, Request};

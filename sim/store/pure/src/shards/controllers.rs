@@ -12,10 +12,10 @@ use eraft_machine::ctrler::{
 };
 use eraft_machine::session::Reply;
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler as pb;
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{self, command, mutation};
+use eraft_messages::ctrler as pb;
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::kv::mutation_result::Result as Did;
+use eraft_messages::kv::{self, command, mutation};
 use eraft_raft::Position;
 use prost::Message as _;
 

@@ -12,8 +12,8 @@ use eraft_machine::shardkv::{
 };
 use eraft_machine::view::Batch;
 use eraft_machine::{Content, StateMachine as _};
-use eraft_proto::kv as kvpb;
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::kv as kvpb;
+use eraft_messages::shardkv::{self as pb, command::Operation};
 use eraft_raft::Position;
 use prost::Message as _;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::ctrler::Config;
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
 
 use super::Broken;
 pub use super::released::{Wrong, judge};

@@ -6,8 +6,8 @@ use std::fmt;
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId};
-use eraft_proto::ctrler::{self as pb, Claim, StopPhase, change::Change as Of, resize};
-use eraft_proto::raft::{GroupIdentity, Identities};
+use eraft_messages::ctrler::{self as pb, Claim, StopPhase, change::Change as Of, resize};
+use eraft_messages::raft::{GroupIdentity, Identities};
 
 use super::Broken;
 use super::controllers::Controllers;

@@ -4,9 +4,9 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery};
 use eraft_machine::shardkv::{Answered, Held, Question};
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::change::Change;
-use eraft_proto::kv::MutationResult;
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::ctrler::change::Change;
+use eraft_messages::kv::MutationResult;
+use eraft_messages::shardkv::command::Operation;
 use eraft_raft::Entry;
 
 use super::clients::{Clients, Request};

@@ -6,7 +6,7 @@
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_machine::ctrler::CtrlerQuery;
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
 use serde::{Deserialize, Serialize};
 
 use super::Broken;

@@ -3,7 +3,7 @@
 use eraft_base::types::ShardId;
 use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::{Held, Question, Task};
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::shardkv::command::Operation;
 
 use super::clients::{Request, Wants};
 use super::cluster::{Cluster, Served, place_of};

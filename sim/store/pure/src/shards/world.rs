@@ -7,8 +7,8 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, CtrlerQuery};
 use eraft_machine::shardkv::{Answered, Question, ShardReply, Task, TaskId, adopt, due};
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
-use eraft_proto::shardkv::command::Operation;
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::shardkv::command::Operation;
 
 use super::Broken;
 use super::clients::{Request, Wants};

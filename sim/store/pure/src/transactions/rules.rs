@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use eraft_machine::txn::{keys_of, operations_of};
-use eraft_proto::txn::{self as pb, Action, Failure, step::Kind};
+use eraft_messages::txn::{self as pb, Action, Failure, step::Kind};
 
 use super::stored::{self, Stored};
 use super::words;

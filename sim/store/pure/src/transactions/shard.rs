@@ -8,8 +8,8 @@ use eraft_base::types::{Index, Position, Term};
 use eraft_machine::StateMachine as _;
 use eraft_machine::kv::{KvLimits, KvMachine, KvReply};
 use eraft_machine::txn::{events_after, history_for, keys_of, operations_of};
-use eraft_proto::kv::{self, RefusedReason, mutation_result::Result as Did};
-use eraft_proto::txn::{self as pb, Decision, Failure, step::Kind};
+use eraft_messages::kv::{self, RefusedReason, mutation_result::Result as Did};
+use eraft_messages::txn::{self as pb, Decision, Failure, step::Kind};
 use prost::Message as _;
 
 use super::Counts;

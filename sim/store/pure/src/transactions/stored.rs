@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use eraft_machine::txn::histories;
-use eraft_proto::txn::{self as pb, Decision};
+use eraft_messages::txn::{self as pb, Decision};
 use prost::Message;
 
 use super::words::{self, list};

@@ -1,6 +1,6 @@
 //! Describes the transactions, keys, leases and log entries of one shard.
 
-use eraft_proto::txn::{self as pb, Action, Decision, Failure, compare::Expected, step::Kind};
+use eraft_messages::txn::{self as pb, Action, Decision, Failure, compare::Expected, step::Kind};
 
 use super::stored;
 pub(super) use crate::diagnosis::words::list;

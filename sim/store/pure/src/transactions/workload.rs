@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
-use eraft_proto::txn::{Action, Compare, Decision, Operation, Transaction, compare::Expected};
+use eraft_messages::txn::{Action, Compare, Decision, Operation, Transaction, compare::Expected};
 
 use super::words;
 use crate::core::dice::Dice;

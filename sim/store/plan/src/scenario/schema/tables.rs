@@ -136,6 +136,9 @@ struct Protocol {
     leader_stickiness: bool,
     /// A shard is served while it is copied. Otherwise it is frozen for its whole migration.
     live_migration: bool,
+    /// A number that your own change to the protocol can read, so that a sweep compares its values. eraft itself ignores it.
+    #[schemars(schema_with = "whole_number")]
+    knob: u64,
 }
 
 #[derive(JsonSchema)]

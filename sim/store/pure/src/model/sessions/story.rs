@@ -1,6 +1,6 @@
 //! Describes the executions of the session models.
 
-use eraft_proto::kv::RefusedReason;
+use eraft_messages::kv::RefusedReason;
 
 use super::{Action, Reply, Request, Says, Sessions, State};
 use crate::core::story::{Label, Story};

@@ -1,7 +1,7 @@
 //! The list of shard migration models, with the configurations and reachability conditions of each.
 
 use eraft_base::mutants::Mutants;
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
 
 use super::super::{Brake, Spec};
 use super::{MOVING, Shards, State};

@@ -25,8 +25,8 @@ use std::collections::BTreeSet;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_machine::shardkv::{ShardState, Task, adopt, decode_cursor};
-use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::shardkv::{Command, CopyPhase, Insert, command::Operation};
+use eraft_messages::ctrler::change::Change as Of;
+use eraft_messages::shardkv::{Command, CopyPhase, Insert, command::Operation};
 use prost::Message as _;
 use stateright::{Model, Property};
 

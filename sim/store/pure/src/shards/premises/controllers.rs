@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery, Past, Source};
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
 
 use super::breaks;
 use crate::diagnosis::Statement;

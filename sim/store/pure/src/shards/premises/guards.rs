@@ -7,7 +7,7 @@ use eraft_machine::shardkv::{
     Held, Pulled, ShardAnswer, ShardQuery, ShardReply, ShardState, TenureId, adopt, data_of_key,
 };
 use eraft_machine::view::PageLimit;
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::shardkv::{self as pb, command::Operation};
 
 use super::migration::{ClusterView, pairs, successor};
 use super::{READABLE, breaks};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::shardkv::{Held, ShardReply, ShardState, Task, decode_cursor};
-use eraft_proto::shardkv::{self as pb, CopyPhase};
+use eraft_messages::shardkv::{self as pb, CopyPhase};
 
 use super::breaks;
 use super::migration::pairs;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, Source};
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, ShardState, TenureId, data_of_key};
-use eraft_proto::ctrler;
-use eraft_proto::shardkv::{Chunk, command::Operation};
+use eraft_messages::ctrler;
+use eraft_messages::shardkv::{Chunk, command::Operation};
 use prost::Message as _;
 
 use super::{breaks, guards, live};

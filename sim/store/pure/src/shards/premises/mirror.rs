@@ -8,8 +8,8 @@ use eraft_base::types::GroupId;
 use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::ShardReply;
 use eraft_machine::view::Batch;
-use eraft_proto::ctrler::change::Change;
-use eraft_proto::shardkv::{Command, Journal, command::Operation};
+use eraft_messages::ctrler::change::Change;
+use eraft_messages::shardkv::{Command, Journal, command::Operation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 

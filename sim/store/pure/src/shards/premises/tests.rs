@@ -1,8 +1,8 @@
 //! Tests of the rules, on steps that a correct cluster would not take.
 
 use eraft_base::mutants::Mutants;
-use eraft_proto::ctrler::{self as pb, change::Change as Of};
-use eraft_proto::shardkv::{self as shardkv, command::Operation};
+use eraft_messages::ctrler::{self as pb, change::Change as Of};
+use eraft_messages::shardkv::{self as shardkv, command::Operation};
 
 use super::controllers::Retention;
 use crate::shards::cluster::Cluster;

@@ -12,8 +12,8 @@ use eraft_machine::shardkv::{
     data_of_key,
 };
 use eraft_machine::view::PageLimit;
-use eraft_proto::kv::{self as kvpb, RefusedReason};
-use eraft_proto::shardkv::{self as pb, command::Operation};
+use eraft_messages::kv::{self as kvpb, RefusedReason};
+use eraft_messages::shardkv::{self as pb, command::Operation};
 use prost::Message as _;
 
 use super::workload::{Setup, client_name};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use eraft_machine::kv::{ETag, KvLimits, KvQuery};
 use eraft_machine::session::SessionLimits;
 use eraft_machine::view::PageLimit;
-use eraft_proto::kv::{self as pb, command, mutation};
+use eraft_messages::kv::{self as pb, command, mutation};
 
 use crate::core::dice::Dice;
 use crate::reference::words;

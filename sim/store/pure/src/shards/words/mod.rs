@@ -3,9 +3,9 @@
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::Content;
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, TenureId};
-use eraft_proto::ctrler;
-use eraft_proto::kv::ClientId;
-use eraft_proto::shardkv::{self as pb, CopyPhase, command::Operation};
+use eraft_messages::ctrler;
+use eraft_messages::kv::ClientId;
+use eraft_messages::shardkv::{self as pb, CopyPhase, command::Operation};
 use prost::Message as _;
 
 use super::Broken;

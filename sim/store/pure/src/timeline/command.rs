@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
-use eraft_proto::{ctrler, kv, shardkv, txn};
+use eraft_messages::{ctrler, kv, shardkv, txn};
 pub use eraft_testbed_core::timeline::About;
 use prost::Message as _;
 
-use crate::scenario::places::{self, Place};
+use crate::places::{self, Place};
 
 /// Groups or shards that are named; if there are more, only their number is given.
 const NAMED_MAX: usize = 4;
@@ -82,7 +82,8 @@ fn of_kv(command: &Bytes) -> Option<String> {
     Some(words)
 }
 
-pub(super) fn of_report(report: &ctrler::Report) -> String {
+#[doc(hidden)]
+pub fn of_report(report: &ctrler::Report) -> String {
     let what = match report.claim() {
         ctrler::Claim::DataLost => "registers after a loss of data".to_owned(),
         ctrler::Claim::Register => {
@@ -145,7 +146,8 @@ fn of_shards(command: &Bytes) -> Option<String> {
 }
 
 /// What a mutation does.
-pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
+#[doc(hidden)]
+pub fn mutation(mutation: Option<&kv::Mutation>) -> String {
     use kv::mutation::Operation;
     let key = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     match mutation.and_then(|mutation| mutation.operation.as_ref()) {
@@ -287,7 +289,8 @@ pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
     text
 }
 
-pub(super) fn of_advertise(advertise: &ctrler::Advertise) -> String {
+#[doc(hidden)]
+pub fn of_advertise(advertise: &ctrler::Advertise) -> String {
     let group = advertise.group.clone().unwrap_or_default();
     format!("g{} is at {}", group.group, group.addresses.join(","))
 }

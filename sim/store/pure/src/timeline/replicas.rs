@@ -1,23 +1,34 @@
 //! Records each node's log, shards and keys for the timeline's cursor and for `--until`.
 
+use crate::diagnosis::{Diagnosis, Mention, Value};
 use bytes::Bytes;
 use eraft_base::types::{Index, NodeId};
-use eraft_env::observe::Event;
+use eraft_events::Event;
 use eraft_machine::shardkv::{ShardState, data_of_key, shard_of_tenures_key};
 use eraft_machine::view::Batch;
-use eraft_proto::shardkv::tenure::{Next, Stage};
-use eraft_proto::{ctrler, shardkv};
+use eraft_messages::shardkv::tenure::{Next, Stage};
+use eraft_messages::{ctrler, shardkv};
 use eraft_raft::{Effect, Payload, Raft, Role};
-use eraft_sim_pure::diagnosis::{Diagnosis, Mention, Value};
 use prost::Message as _;
 
+use super::command;
+use crate::places::{self, Place};
 use crate::reference::client_key;
-use crate::scenario::places::{self, Place};
-use crate::scene::{Cell, Replicas, command};
+use eraft_testbed_core::timeline::{Cell, Replicas};
 
 /// The key of the config number that a group has adopted, and the prefix of the controllers' configs.
 const ADOPTED_KEY: &[u8] = b"n";
 const CONFIG_PREFIX: &[u8] = b"c/";
+
+/// An empty history of these nodes. A name that is not a node's stands for a whole group, as in the sharding scheduler.
+pub fn replicas_of(names: &[String]) -> Replicas {
+    let group_of = |name: &String| match places::node_of(name).map(Place::of) {
+        Some(Place::Alone) => String::new(),
+        Some(place) => place.to_string(),
+        None => name.clone(),
+    };
+    Replicas::new(names.iter().map(|name| (name.clone(), group_of(name))))
+}
 
 /// Records what happens to one replica at one moment.
 pub struct Recorder<'a> {

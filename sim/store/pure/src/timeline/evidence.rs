@@ -7,24 +7,23 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use eraft::types::GroupId;
+use eraft_base::types::GroupId;
 use eraft_checker::Role;
+use eraft_testbed_core::timeline::{Asked, Happening, Scene};
 
-use super::operations::Asked;
-use super::stall;
+use super::{OPERATOR_ACTION, STALL};
 use crate::diagnosis::Diagnosis;
 use crate::outcome::Violation;
-use crate::scenario::places::{self, Place};
-use crate::scene::label::OPERATOR_ACTION;
-use crate::scene::{Happening, Scene};
+use crate::places::{self, Place};
 
 /// Events in the evidence at most: a longer list does not help a reader.
 const EVIDENCE_MAX: usize = 40;
 
 /// What a violation is about.
 #[derive(Debug)]
-pub(super) struct Subjects<'a> {
-    pub(super) diagnosis: &'a Diagnosis,
+pub struct Subjects<'a> {
+    /// The data of the violation.
+    pub diagnosis: &'a Diagnosis,
     /// The groups that it names, and those of its nodes.
     places: BTreeSet<Place>,
     /// Whether only events on the named nodes are evidence, because the violation is about one disk.
@@ -37,12 +36,8 @@ pub(super) struct Subjects<'a> {
 }
 
 impl<'a> Subjects<'a> {
-    pub(super) fn of(
-        scene: &Scene,
-        violation: &Violation,
-        diagnosis: &'a Diagnosis,
-        operations: &[Asked],
-    ) -> Self {
+    /// Finds the subjects of `violation` in `scene`.
+    pub fn of(scene: &Scene, violation: &Violation, diagnosis: &'a Diagnosis, operations: &[Asked]) -> Self {
         let of_nodes = diagnosis.nodes.iter().filter_map(|name| places::node_of(name)).map(Place::of);
         let groups = diagnosis.groups.iter().map(|group| Place::Group(GroupId(*group)));
         let disputed = disputed(operations).filter(|_| violation.oracle == "kv.linearizable");
@@ -64,7 +59,7 @@ impl<'a> Subjects<'a> {
     }
 
     /// The moment after which events cannot have caused the violation.
-    pub(super) fn until(&self) -> u64 {
+    pub fn until(&self) -> u64 {
         *self.period.end()
     }
 
@@ -76,7 +71,7 @@ impl<'a> Subjects<'a> {
             self.diagnosis.parties().next().is_none() || self.diagnosis.parties().any(|named| named == lane);
         let (low, high) = happening.indexes;
         match kind {
-            "violation" | stall::KIND => true,
+            "violation" | STALL => true,
             "down" | "up" | "opened" | "disk error" => is_named && self.includes_group_of(lane),
             "applied" if self.is_of_shards(happening) || self.is_of_key(scene, happening) => true,
             _ if !self.includes_group_of(lane) || (self.is_own && !is_named) => false,
@@ -90,7 +85,7 @@ impl<'a> Subjects<'a> {
     }
 
     /// Whether `lane` is in a group that is named, or no group is named.
-    pub(super) fn includes_group_of(&self, lane: &str) -> bool {
+    pub fn includes_group_of(&self, lane: &str) -> bool {
         let place = places::node_of(lane).map(Place::of);
         self.places.is_empty() || place.is_none_or(|place| self.places.contains(&place))
     }
@@ -134,7 +129,7 @@ fn disputed(operations: &[Asked]) -> Option<RangeInclusive<u64>> {
 }
 
 /// The numbers of the happenings that concern the `named` subjects, in the order of time.
-pub(super) fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
+pub fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
     // All replicas of a group apply the same changes of shards and keys, and again after a restart. Each is shown once.
     let mut told: BTreeSet<(Option<Place>, u64)> = BTreeSet::new();
     let mut is_first = |happening: &Happening| {
@@ -162,11 +157,10 @@ pub(super) fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
     let is_about_processes = |place: &usize| {
         matches!(
             scene.kinds.word(scene.happenings[*place].kind),
-            "down" | "up" | "opened" | "violation" | stall::KIND
+            "down" | "up" | "opened" | "violation" | STALL
         )
     };
-    let stall =
-        found.iter().copied().find(|place| scene.kinds.word(scene.happenings[*place].kind) == stall::KIND);
+    let stall = found.iter().copied().find(|place| scene.kinds.word(scene.happenings[*place].kind) == STALL);
     if let Some(first) = found.iter().position(|place| !is_about_processes(place)) {
         found.drain(..first);
     }
@@ -186,16 +180,16 @@ pub(super) fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scene::command::About;
-    use eraft::types::{ConfigNum, Index, NodeId, ShardId, Term};
-    use eraft_sim_pure::diagnosis::{At, Client, Key, Statement};
+    use crate::diagnosis::{At, Client, Key, Statement};
+    use eraft_base::types::{ConfigNum, Index, NodeId, ShardId, Term};
+    use eraft_testbed_core::timeline::About;
 
     /// The evidence of a violation of `oracle`, whose message says nothing.
     fn evidence(scene: &Scene, oracle: &str, stated: &Statement, operations: &[Asked]) -> Vec<usize> {
         of(scene, &Subjects::of(scene, &Violation::new(oracle, "it"), stated.diagnosis(), operations))
     }
 
-    fn about(subject: impl eraft_sim_pure::diagnosis::Mention) -> Statement {
+    fn about(subject: impl crate::diagnosis::Mention) -> Statement {
         Statement::default().about(subject)
     }
 

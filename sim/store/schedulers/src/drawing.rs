@@ -2,18 +2,17 @@
 
 use std::path::Path;
 
-use eraft::env::observe;
-use eraft::raft::Effect;
-use eraft::types::Index;
+use eraft_base::types::Index;
+use eraft_raft::Effect;
 use eraft_sim_pure::counterexample::{Event, Line, Replay, Story};
+use eraft_sim_pure::diagnosis::report;
+use eraft_sim_pure::invocation::{replay_command, shrink_command};
+use eraft_sim_pure::timeline::events;
+use eraft_sim_pure::timeline::page::Content;
+use eraft_sim_pure::timeline::replicas::{Recorder, replicas_of};
+use eraft_testbed_core::timeline::{About, IN_FLIGHT, Replicas, Scene};
 
-use super::page::Content;
-use crate::artifact::finding::Finding;
-use crate::fuzz::{replay_command, shrink_command};
-use crate::observer;
-use crate::observer::replicas::Recorder;
-use crate::scene::command::About;
-use crate::scene::{IN_FLIGHT, Replicas, Scene, replicas_of};
+use crate::finding::Finding;
 
 /// The number of steps that are listed from each end of the fault-free final phase, which may have thousands.
 const SETTLING_SHOWN: usize = 12;
@@ -21,7 +20,7 @@ const SETTLING_SHOWN: usize = 12;
 const LOST_AFTER: u64 = 500;
 
 /// The setup, the steps and the violation, one per line.
-pub(crate) fn listing(replay: &Replay) -> Vec<String> {
+pub fn listing(replay: &Replay) -> Vec<String> {
     sentences(replay, |number| {
         format!("{:>4}  ", number.map(|number| number.to_string()).unwrap_or_default())
     })
@@ -52,13 +51,13 @@ fn sentences(replay: &Replay, prefix: fn(Option<u64>) -> String) -> Vec<String> 
 }
 
 /// Returns the HTML page and the number of messages on it. `file` is the artifact's path.
-pub(crate) fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (String, usize) {
+pub fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (String, usize) {
     let scene = scene(replay);
     let mut story =
         sentences(replay, |number| number.map(|number| format!("Step {number}: ")).unwrap_or_default());
     story.insert(1, "This run has no clock, so step N is drawn at N milliseconds.".to_owned());
     let shrink = finding.shrunk_from.is_none().then(|| shrink_command(file));
-    let diagnosis = crate::diagnosis::of_replay(replay).unwrap_or_default();
+    let diagnosis = report::of_replay(replay).unwrap_or_default();
     let content = Content {
         title: finding.title(),
         violation: replay.violation.as_ref(),
@@ -130,8 +129,8 @@ fn replicas(story: &Story) -> Replicas {
 fn add_event(scene: &mut Scene, at: u64, lane: &str, event: &Event) {
     match event {
         Event::Raft { input, effects, raft } => {
-            let stepped = observe::Event::Stepped { input: input.as_ref(), effects, raft };
-            observer::scene::event(scene, at, lane, &stepped);
+            let stepped = eraft_events::Event::Stepped { input: input.as_ref(), effects, raft };
+            events::event(scene, at, lane, &stepped);
             let applied = effects.iter().filter_map(|effect| match effect {
                 Effect::Apply(entries) => Some(entries),
                 _ => None,
@@ -142,8 +141,8 @@ fn add_event(scene: &mut Scene, at: u64, lane: &str, event: &Event) {
             }
         }
         Event::Stored(_) => {}
-        Event::Crash => observer::scene::note(scene, at, lane, "node.end", "power"),
-        Event::Start => observer::scene::note(scene, at, lane, "node.start", ""),
+        Event::Crash => events::process_ended(scene, at, lane, true),
+        Event::Start => events::process_started(scene, at, lane),
         Event::Condition { name, text } => {
             let name = format!("{lane} {name}");
             scene.finish(at, &name, "");

@@ -11,10 +11,11 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 fn main() {
-    let mut sources =
-        ["src", "testbed/core/src", "../checker/src", "../Cargo.lock"].map(PathBuf::from).to_vec();
+    let mut sources = ["../../src", "../../testbed/core/src", "../../../checker/src", "../../../Cargo.lock"]
+        .map(PathBuf::from)
+        .to_vec();
     let not_built = ["etcd", "production", "blind_spots"];
-    let crates = ["../src", "store"].into_iter().flat_map(entries);
+    let crates = ["../../../src", ".."].into_iter().flat_map(entries);
     sources.extend(crates.filter(|path| !not_built.iter().any(|name| path.ends_with(name))));
     for path in &sources {
         println!("cargo:rerun-if-changed={}", path.display());
@@ -26,7 +27,7 @@ fn main() {
     tell("ERAFT_BUILD_COMMIT", commit);
     let hash = sources.iter().fold(FNV_OFFSET, |hash, path| hash_sources(hash, path));
     tell("ERAFT_BUILD_SOURCES", Some(format!("{hash:016x}")));
-    tell("ERAFT_BUILD_LOCKFILE", said("git", &["hash-object", "../Cargo.lock"]));
+    tell("ERAFT_BUILD_LOCKFILE", said("git", &["hash-object", "../../../Cargo.lock"]));
     tell("ERAFT_BUILD_RUSTC", said(&rustc, &["--version"]));
 }
 

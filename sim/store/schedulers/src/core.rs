@@ -6,24 +6,26 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use eraft::mutants::{Layer, Mutant, Mutants};
+use eraft_base::mutants::{Layer, Mutant, Mutants};
+use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scope::Scope;
+use eraft_sim_pure::shards;
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::{output, parallel};
 
-use super::Failure;
-use super::finding::{Saved, WithArtifact};
-use super::output::{self, Output};
-use super::premises::Premises;
-use crate::core::{self, CoreViolation, Options, Verdict};
-use crate::mutants::SHARDED_GROUPS;
-use crate::shards;
+use crate::checks::Premises;
+use crate::mutants::{self, SHARDED_GROUPS};
+use crate::output::Output;
+use crate::saved::{Saved, WithArtifact};
 
+/// Test the Raft core or the shard state machines under a random scheduler, without I/O.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  cargo sim core --seconds 10\n  cargo sim core --mutant election.vote_twice -o json\n  \
                   cargo sim core --machine shard --mutant shardkv.skip_config"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     /// The code to test: the Raft core, or the group and controller state machines of the sharded store.
     #[arg(long, value_enum, default_value = "raft", env = "ERAFT_MACHINE")]
     machine: Machine,
@@ -67,7 +69,7 @@ impl Machine {
 
 /// Rejects a mutant in code that the chosen scheduler does not run, because a pass would be meaningless.
 fn check_seen(mutant: &Mutant, machine: Machine) -> Result<(), Failure> {
-    super::check_layer(mutant, Layer::Core)?;
+    mutants::check_layer(mutant, Layer::Core)?;
     let word = match Machine::of(mutant) {
         of if of == machine => return Ok(()),
         Machine::Raft => "raft",
@@ -79,15 +81,16 @@ fn check_seen(mutant: &Mutant, machine: Machine) -> Result<(), Failure> {
     )))
 }
 
-pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
-    let mutant = super::mutant(arguments.mutant.as_deref())?;
+/// Runs the command, and returns its exit code.
+pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
+    let mutant = mutants::mutant(arguments.mutant.as_deref())?;
     mutant.map_or(Ok(()), |mutant| check_seen(mutant, arguments.machine))?;
     let mutants = mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant));
     let options = Options {
         seed: arguments.seed,
         seeds_max: arguments.seeds_max.unwrap_or(u64::MAX),
         time_max: Some(Duration::from_secs(arguments.seconds)),
-        jobs: super::jobs(arguments.jobs),
+        jobs: arguments.jobs.map_or_else(parallel::processors, usize::from),
         mutants,
         ..Options::default()
     };

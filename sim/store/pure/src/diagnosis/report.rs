@@ -1,0 +1,54 @@
+//! Completes a diagnosis and lists it for a reader.
+
+use super::Diagnosis;
+use crate::counterexample::Replay;
+use crate::oracles::ORACLES;
+use crate::outcome::Violation;
+
+/// The diagnosis of a scheduler's or model's replay, if it has a violation.
+pub fn of_replay(replay: &Replay) -> Option<Diagnosis> {
+    replay.violation.as_ref().map(|violation| with_rule(replay.diagnosis.clone(), violation))
+}
+
+/// Gives `diagnosis` the description of its oracle as the rule, unless it has a more specific one.
+pub fn with_rule(mut diagnosis: Diagnosis, violation: &Violation) -> Diagnosis {
+    let oracle = ORACLES.iter().find(|oracle| oracle.id == violation.oracle);
+    if let Some(oracle) = oracle.filter(|_| diagnosis.rule.is_empty()) {
+        oracle.about.clone_into(&mut diagnosis.rule);
+    }
+    diagnosis
+}
+
+/// The parts of `diagnosis` that are shown below the message, each with its label.
+pub fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
+    let Diagnosis { rule, expected, actual, generated_inputs, evidence, .. } = diagnosis;
+    let rule = Some(rule).filter(|rule| !rule.is_empty());
+    let single = [("rule", rule), ("expected", expected.as_ref()), ("actual", actual.as_ref())];
+    let single = single.into_iter().filter_map(|(label, text)| Some((label, text?.clone())));
+    let evidence = evidence.iter().map(|sentence| ("evidence", sentence.clone()));
+    let inputs =
+        (1..).zip(generated_inputs).map(|(number, input)| ("generated", format!("{number}. {input}")));
+    single.chain(evidence).chain(inputs).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::statement;
+    use eraft_base::types::{NodeId, Term};
+
+    use super::*;
+
+    #[test]
+    fn lines_start_with_the_rule_of_the_oracle_and_number_the_generated_inputs() {
+        let stated = statement!("{actual} leads term {term}", actual = NodeId(2), term = Term(3));
+        let stated = stated.generated_inputs(["a timeout".to_owned(), "a vote".to_owned()]);
+        let violation = Violation::new("raft.election_safety", stated.text());
+        let found = lines(&with_rule(stated.diagnosis().clone(), &violation));
+        let labels: Vec<&str> = found.iter().map(|(label, _)| *label).collect();
+        assert_eq!(labels, ["rule", "actual", "generated", "generated"]);
+        assert!(found[0].1.contains("leader"), "{found:?}");
+        assert_eq!(found[3].1, "2. a vote");
+        let specific = stated.rule("a candidate needs a majority").diagnosis().clone();
+        assert_eq!(with_rule(specific, &violation).rule, "a candidate needs a majority");
+    }
+}

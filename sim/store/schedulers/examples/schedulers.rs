@@ -1,0 +1,25 @@
+//! The program behind `cargo schedulers`. It is an example, so that `cargo install` does not install it.
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use eraft_base::untrusted;
+use eraft_sim_schedulers::verdict::{Arguments, execute};
+use eraft_testbed_core::output::Stream;
+
+fn main() -> ExitCode {
+    let arguments = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            let _ = untrusted::print_usage(&error);
+            return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
+        }
+    };
+    match execute(&arguments, &mut Stream(std::io::stdout().lock())) {
+        Ok(code) => ExitCode::from(code),
+        Err(failure) => {
+            eprintln!("schedulers: {}", untrusted::message(&failure.message));
+            ExitCode::from(failure.code)
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! Runs the random schedulers from a command line, and saves and draws their failures.
+//!
+//! This crate depends on neither the node nor a runtime. `eraft-sim` uses it for `core`, and `cargo schedulers` builds it alone, so
+//! that an edit of Raft or a state machine is judged without compiling the rest of the simulator.
+
+pub mod checks;
+pub mod core;
+pub mod drawing;
+pub mod finding;
+pub mod mutants;
+pub mod output;
+pub mod saved;
+pub mod verdict;
+pub mod versions;

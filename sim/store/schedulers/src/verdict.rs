@@ -1,0 +1,214 @@
+//! `cargo schedulers`: runs every scheduler, and shrinks and draws the first failure.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::{Parser, ValueEnum};
+use eraft_base::mutants::{Layer, Mutants};
+use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
+use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::diagnosis::report;
+use eraft_sim_pure::invocation::replay_command;
+use eraft_sim_pure::scope::Scope;
+use eraft_sim_pure::{shards, transactions};
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::{files, output, parallel};
+
+use crate::checks::Premises;
+use crate::finding::Finding;
+use crate::{drawing, mutants};
+
+/// A failure is drawn as far as it was shrunk in this time. `cargo sim shrink` continues from there.
+const SHRINK_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Test Raft and the state machines under random schedulers, and shrink and draw the first failure.
+#[derive(Debug, Parser)]
+#[command(
+    name = "cargo schedulers",
+    bin_name = "cargo schedulers",
+    after_help = "The schedulers have no clock, network or disk. Test whole clusters with `cargo sim fuzz`.\n\n\
+                  Examples:\n  cargo schedulers\n  cargo schedulers raft --no-premises --seconds 30\n  \
+                  cargo schedulers --mutant election.vote_twice\n\n\
+                  Exit codes: 0 pass · 1 violation · 2 usage error"
+)]
+pub struct Arguments {
+    /// The schedulers to run [default: all].
+    #[arg(value_enum, value_name = "SCHEDULER")]
+    schedulers: Vec<Scheduler>,
+    /// The time for each scheduler.
+    #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    /// Maximum number of seeds for each scheduler.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    seeds_max: Option<u64>,
+    /// Number of threads [default: the number of CPUs].
+    #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    jobs: Option<u16>,
+    /// Enable a mutant (a deliberately injected bug).
+    #[arg(long, value_name = "ID")]
+    mutant: Option<String>,
+    #[command(flatten)]
+    premises: Premises,
+    /// Directory for the artifact and the timeline of a failure.
+    #[arg(long, value_name = "DIR", default_value = "artifacts")]
+    out: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Scheduler {
+    /// The Raft core.
+    Raft,
+    /// The state machines of the controllers and the shard groups.
+    Shard,
+    /// The transactions, leases and watches of one shard.
+    Transactions,
+}
+
+impl Scheduler {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Raft => "raft",
+            Self::Shard => "shard",
+            Self::Transactions => "transactions",
+        }
+    }
+
+    /// Returns the number of schedules, the verdict and the first violation.
+    fn search(self, options: &Options, scope: Scope) -> (u64, Verdict, Option<CoreViolation>) {
+        match self {
+            Self::Raft => {
+                let report = core::run_within(options, scope);
+                (report.seeds, report.verdict, report.violation)
+            }
+            Self::Shard => {
+                let report = shards::run_within(options, scope);
+                (report.seeds, report.verdict, report.violation)
+            }
+            Self::Transactions => {
+                let (counts, violation) = transactions::run(options);
+                (counts.schedules, if violation.is_some() { Verdict::Fail } else { Verdict::Pass }, violation)
+            }
+        }
+    }
+
+    fn record(self, seed: u64, mutants: Mutants, scope: Scope) -> Counterexample {
+        match self {
+            Self::Raft => Counterexample::of_raft_seed(seed, mutants, scope),
+            Self::Shard => Counterexample::of_shard_seed(seed, mutants, scope),
+            Self::Transactions => Counterexample::of_transaction_seed(seed),
+        }
+    }
+}
+
+/// Runs the command, and returns its exit code.
+pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
+    let mutant = mutants::mutant(arguments.mutant.as_deref())?;
+    mutant.map_or(Ok(()), |mutant| mutants::check_layer(mutant, Layer::Core))?;
+    let options = Options {
+        seed: arguments.seed,
+        seeds_max: arguments.seeds_max.unwrap_or(u64::MAX),
+        time_max: Some(Duration::from_secs(arguments.seconds)),
+        jobs: arguments.jobs.map_or_else(parallel::processors, usize::from),
+        mutants: mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant)),
+        ..Options::default()
+    };
+    let scope = arguments.premises.scope();
+    let schedulers =
+        if arguments.schedulers.is_empty() { Scheduler::value_variants() } else { &arguments.schedulers };
+    for scheduler in schedulers {
+        let (schedules, verdict, violation) = scheduler.search(&options, scope);
+        output::line(
+            out,
+            format!("{:<14}{} after {}", scheduler.name(), verdict.word(), count(schedules, "schedule")),
+        )?;
+        out.flush()?;
+        if let Some(found) = violation {
+            let recorded = scheduler.record(found.seed, options.mutants, scope);
+            explain(&recorded, &found, arguments, options.mutants, out)?;
+        }
+        if verdict != Verdict::Pass {
+            return Ok(1);
+        }
+    }
+    Ok(0)
+}
+
+/// Shrinks `recorded`, writes its artifact and timeline, and prints its steps.
+fn explain(
+    recorded: &Counterexample,
+    found: &CoreViolation,
+    arguments: &Arguments,
+    mutants: Mutants,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let begun = Instant::now();
+    let while_in_time = |_, _| {
+        if begun.elapsed() < SHRINK_TIME_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    };
+    let shrunk = recorded.shrink(mutants, &found.violation.fingerprint, &while_in_time);
+    let smallest = shrunk.map_or_else(|| recorded.clone(), |shrunk| shrunk.counterexample);
+    let (mut finding, replay) = Finding::new(smallest, Some(found.seed), arguments.mutant.clone(), mutants)
+        .ok_or_else(|| {
+            let (seed, violation) = (found.seed, &found.violation);
+            Failure::internal(format!(
+                "seed {seed} fails only sometimes, with {}: {}; remove clocks, hash order and global state from the tested code",
+                violation.oracle, violation.message
+            ))
+        })?;
+    finding.shrunk_from = Some(recorded.steps());
+    let artifact = finding.write_into(&arguments.out)?;
+    let page = artifact.with_extension("html");
+    files::write_text(&page, &drawing::timeline(&finding, &replay, &artifact).0)?;
+
+    writeln!(out)?;
+    drawing::listing(&replay).iter().try_for_each(|line| output::line(out, line))?;
+    writeln!(out)?;
+    output::facts(out, &facts(&finding, &artifact, &page))
+}
+
+fn facts(finding: &Finding, artifact: &Path, page: &Path) -> Vec<(&'static str, String)> {
+    let mut facts = vec![("found by", finding.title()), ("oracle", finding.violation.oracle.clone())];
+    facts.extend(report::lines(&finding.diagnosis));
+    facts.push(("artifact", artifact.display().to_string()));
+    facts.push(("timeline", page.display().to_string()));
+    facts.push(("reproduce", replay_command(artifact)));
+    facts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(directory: &Path, options: &str) -> (u8, String) {
+        let words = ["schedulers", "--seconds", "600", "--jobs", "1", "--out", directory.to_str().unwrap()];
+        let arguments = Arguments::parse_from(words.into_iter().chain(options.split(' ')));
+        let mut out = Vec::new();
+        let code = execute(&arguments, &mut out).unwrap();
+        (code, String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn schedulers_all_pass_correct_code_and_write_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let (code, text) = run(directory.path(), "--seeds-max 3");
+        assert_eq!((code, text.matches("pass after 3 schedules").count()), (0, 3), "{text}");
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn schedulers_leave_a_shrunk_artifact_and_its_timeline() {
+        let directory = tempfile::tempdir().unwrap();
+        let (code, text) = run(directory.path(), "raft --seeds-max 2000 --mutant election.vote_twice");
+        assert!(code == 1 && text.contains("raft.vote_once is violated"), "{text}");
+        let artifact = files::corpus(directory.path()).unwrap().remove(0);
+        let finding = Finding::parse(&files::read_text(&artifact).unwrap()).unwrap();
+        assert!(Some(finding.counterexample.steps()) < finding.shrunk_from, "{text}");
+        assert!(files::read_text(&artifact.with_extension("html")).unwrap().contains("<html"));
+    }
+}
