@@ -80,11 +80,10 @@ pub(super) fn execute(
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
     let head = Head::of(campaign);
-    let path = State::path(&campaign.out);
     std::fs::create_dir_all(&campaign.out)
         .map_err(|error| Failure::usage(format!("{}: {error}", campaign.out.display())))?;
     let _lock = claim(&campaign.out).map_err(Failure::usage)?;
-    if !is_resumed && path.exists() {
+    if !is_resumed && let Some(path) = State::existing_path(&campaign.out) {
         let why = "an earlier campaign is stored here; continue it with --resume, or choose another --out";
         return Err(Failure::usage(format!("{}: {why}", path.display())));
     }

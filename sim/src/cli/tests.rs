@@ -478,7 +478,7 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
     assert!(run(true).unwrap_err().message.contains("another campaign is writing here"));
     drop(claim);
     assert!(!run(true).unwrap().1.contains("it panicked"), "it is no news any more");
-    attribute_to_another_build(&place.path("out/forever.json"));
+    attribute_to_another_build(&place.path("out/forever.jsonl"));
     let head = crate::fuzz::Head::of(&campaign);
     let state = crate::forever::State::read(&campaign.out, &head).unwrap().unwrap();
     assert_eq!((state.summary().runs, state.findings.len(), state.is_rerun_due), (0, 1, true));

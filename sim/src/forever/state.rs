@@ -1,19 +1,22 @@
-//! The persistent state of an open-ended campaign. It is bounded in size and stored in one file, from which
-//! the campaign resumes.
+//! The persistent state of an open-ended campaign. It is bounded in size and stored in one results log, from which
+//! the campaign resumes. The log is replaced as a whole, because a line for each run would grow without bound.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eraft_testbed_core::results::{LogError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::Versions;
 use crate::fuzz::{Build, Head, Line, Run, Summary, Tally};
 use crate::outcome::Verdict;
 
-/// The version of the file's form.
-const FORMAT: u32 = 1;
+/// The version of the file's form. A file of version 1 has only the header, with the kept seeds and the findings in it.
+const FORMAT: u32 = 2;
 /// The file's name in the output directory.
-const FILE: &str = "forever.json";
+const FILE: &str = "forever.jsonl";
+/// The name of a file of version 1.
+const OLD_FILE: &str = "forever.json";
 /// The maximum number of findings to keep, each with an artifact and a timeline of up to a few megabytes.
 /// Further findings are only counted.
 pub(super) const FINDINGS_MAX: usize = 200;
@@ -62,6 +65,22 @@ impl Finding {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct StateError(pub String);
+
+impl From<LogError> for StateError {
+    fn from(error: LogError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// A line of the file, after a header with the rest of the state.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Entry {
+    Kept(Kept),
+    Finding(Box<Finding>),
+    /// A file without this line was truncated, and would lose findings.
+    End,
+}
 
 /// The persistent state of a campaign.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -119,29 +138,33 @@ impl State {
         out.join(FILE)
     }
 
-    /// The size limit of a state file.
-    const BYTES_MAX: usize = 1 << 30;
+    /// The state file in `out`, which may be that of an earlier release.
+    pub(crate) fn existing_path(out: &Path) -> Option<PathBuf> {
+        [FILE, OLD_FILE].into_iter().map(|name| out.join(name)).find(|path| path.exists())
+    }
 
     /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file. The totals of
     /// another build are discarded; its findings and kept seeds remain.
     pub fn read(out: &Path, head: &Head) -> Result<Option<Self>, StateError> {
-        let path = Self::path(out);
+        let Some(path) = Self::existing_path(out) else { return Ok(None) };
         let wrong = |why: String| StateError(format!("{}: {why}", path.display()));
-        let text = match std::fs::File::open(&path)
-            .and_then(|file| eraft::untrusted::read_text(file, Self::BYTES_MAX))
-        {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            text => text.map_err(|error| wrong(error.to_string()))?,
-        };
-        let mut state: Self = serde_json::from_str(&text).map_err(|error| {
-            wrong(format!("not a campaign state file that this eraft-sim can read: {error}"))
-        })?;
-        if state.forever_format != FORMAT {
+        let (mut state, mut reader) = Reader::open::<Self>(&path)?;
+        if !(1..=FORMAT).contains(&state.forever_format) {
+            let found = state.forever_format;
             return Err(wrong(format!(
-                "the file has format {}, but this eraft-sim reads format \
-                                      {FORMAT}",
-                state.forever_format
+                "the file has format {found}, but this eraft-sim reads up to {FORMAT}"
             )));
+        }
+        let mut is_complete = std::mem::replace(&mut state.forever_format, FORMAT) == 1;
+        while let Some(entry) = reader.read()? {
+            match entry {
+                Entry::Kept(kept) => state.kept.push(kept),
+                Entry::Finding(finding) => state.findings.push(*finding),
+                Entry::End => is_complete = true,
+            }
+        }
+        if !is_complete {
+            return Err(wrong("the file is truncated; restore it, or choose another --out".to_owned()));
         }
         if let Some(why) = head.difference(&state.head) {
             return Err(wrong(format!("state of another campaign: {why}; choose another --out")));
@@ -156,8 +179,11 @@ impl State {
 
     /// Writes the state to `out`, replacing the file atomically.
     pub fn write(&self, out: &Path) -> Result<(), StateError> {
-        let text = serde_json::to_string(self).map_err(|error| StateError(error.to_string()))?;
-        write_whole(&Self::path(out), &text)
+        let mut header = self.clone();
+        let kept = std::mem::take(&mut header.kept).into_iter().map(Entry::Kept);
+        let findings = std::mem::take(&mut header.findings).into_iter().map(Box::new).map(Entry::Finding);
+        Writer::create(&Self::path(out), &header, kept.chain(findings).chain([Entry::End]))?;
+        Ok(())
     }
 
     /// Takes in a run. Returns its place among the findings if it did not pass in a way that is new.

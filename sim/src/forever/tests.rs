@@ -69,6 +69,27 @@ fn a_kind_of_failure_is_new_once_and_a_campaign_goes_on_where_it_was_stopped() {
 }
 
 #[test]
+fn state_of_an_earlier_release_is_read_and_continued_as_a_results_log() {
+    let out = tempfile::tempdir().unwrap();
+    let old = include_str!("../../tests/data/old-forever.json");
+    std::fs::write(out.path().join("forever.json"), old).unwrap();
+    let head: Head =
+        serde_json::from_value(serde_json::from_str::<serde_json::Value>(old).unwrap()["head"].take())
+            .unwrap();
+    let mut state = State::read(out.path(), &head).unwrap().unwrap();
+    assert_eq!((state.next, state.kept.len(), state.findings[0].times), (97, 8, 97));
+
+    state.next += 1;
+    state.write(out.path()).unwrap();
+    let again = State::read(out.path(), &head).unwrap().unwrap();
+    assert_eq!((again.next, &again.kept, &again.findings), (98, &state.kept, &state.findings));
+
+    let log = std::fs::read_to_string(State::path(out.path())).unwrap();
+    std::fs::write(State::path(out.path()), &log[..log.len() - 20]).unwrap();
+    assert!(State::read(out.path(), &head).unwrap_err().0.contains("truncated"));
+}
+
+#[test]
 fn what_is_found_does_not_depend_on_the_number_of_threads() {
     let out = tempfile::tempdir().unwrap();
     let of = |jobs| {
