@@ -18,11 +18,12 @@ use super::premises::Premises;
 use crate::outcome::Verdict;
 use crate::plural::count;
 use crate::runner::Simulate;
-use crate::scenario::{Override, suggestion};
+use crate::scenario::Override;
 use crate::sweep::journal::{self, Head, Journal};
-use crate::sweep::row::{Columns, METRICS, Row};
+use crate::sweep::plots::{Plots, over_time};
+use crate::sweep::row::{Columns, METRICS, Row, metric_named};
 use crate::sweep::statistics::{HEADER, Sample};
-use crate::sweep::{Experiment, Variant, page};
+use crate::sweep::{Experiment, Variant, page, published};
 
 const SEEDS_DEFAULT: u64 = 30;
 /// All rows are kept in memory.
@@ -31,6 +32,8 @@ const RUNS_MAX: u64 = 2_000_000;
 const WARNINGS_SHOWN: usize = 4;
 const METRICS_DEFAULT: [&str; 5] =
     ["throughput", "latency_p50_ms", "latency_p99_ms", "longest_outage_ms", "leaderless_ms"];
+/// These are compared by default too, if any run has a value.
+const METRICS_OF_FAULTS: [&str; 2] = ["failover_ms", "recovery_ms"];
 
 /// The values of one `--vary`.
 #[derive(Clone, Debug)]
@@ -38,9 +41,9 @@ struct Varied(Vec<Override>);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Writes rows.csv, rows.jsonl, index.html and an SVG file for each metric to --out. The column `command` \
+    after_help = "Writes rows.csv, rows.jsonl, over_time.csv, index.html and its plots as SVG files to --out. The column `command` \
                         replays a row. With `explain` instead of `run`, and --html FILE, it draws the row's timeline.\n\nExamples:\n  \
-                        cargo sim sweep scenarios/papers/raft_figure16.toml\n  \
+                        cargo sim sweep scenarios/papers/thesis_wan.toml\n  \
                         cargo sim sweep scenarios/papers/slow_disk.toml --vary cluster.nodes=3,5 --vary workload.clients=1,8\n  \
                         cargo sim sweep my.toml --seeds 0..1000 --shard 1/2 --out all   # then 2/2, then --resume without --shard"
 )]
@@ -87,6 +90,8 @@ struct Sweep {
     seeds: Vec<u64>,
     /// The indexes of the compared metrics.
     metrics: Vec<usize>,
+    /// Whether the user has named them.
+    are_metrics_chosen: bool,
     directory: PathBuf,
     /// The end of the names of this shard's files.
     suffix: String,
@@ -116,30 +121,18 @@ impl Arguments {
         };
         let Shard { part, parts, .. } = self.shard.unwrap_or(Shard::WHOLE);
         let defaults = METRICS_DEFAULT.map(str::to_owned).to_vec();
-        let names = [&self.metric, &experiment.metrics]
-            .into_iter()
-            .find(|names| !names.is_empty())
-            .unwrap_or(&defaults);
+        let chosen = [&self.metric, &experiment.metrics].into_iter().find(|names| !names.is_empty());
+        let metrics = chosen.unwrap_or(&defaults).iter().map(|name| metric_named(name));
         let name = crate::artifact::file_word(&source.scenario.name);
         Ok(Sweep {
             variants,
             seeds: (seeds.first..end).filter(|seed| (seed - seeds.first) % parts == part - 1).collect(),
-            metrics: names.iter().map(|name| metric(name)).collect::<Result<_, _>>()?,
+            metrics: metrics.collect::<Result<_, _>>().map_err(Failure::usage)?,
+            are_metrics_chosen: chosen.is_some(),
             directory: self.out.clone().unwrap_or_else(|| format!("artifacts/sweep-{name}").into()),
             suffix: if parts == 1 { String::new() } else { format!("-{part}-of-{parts}") },
         })
     }
-}
-
-fn metric(name: &str) -> Result<usize, Failure> {
-    METRICS.iter().position(|metric| metric.name == name).ok_or_else(|| {
-        let names = METRICS.each_ref().map(|metric| metric.name);
-        let hint = Some(suggestion(name, names)).filter(|hint| !hint.is_empty());
-        Failure::usage(format!(
-            "unknown metric `{name}`{}",
-            hint.unwrap_or_else(|| format!("; known: {}", names.join(", ")))
-        ))
-    })
 }
 
 pub(super) fn execute(
@@ -147,9 +140,15 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let sweep = arguments.check()?;
+    let mut sweep = arguments.check()?;
     let columns = Columns::of(&sweep.variants);
-    let rows = sweep.run(arguments, &columns, simulate)?;
+    let journal = Journal::claim(&sweep.directory, &format!("runs{}", sweep.suffix))?;
+    let rows = sweep.run(arguments, &columns, &journal, simulate)?;
+    if !sweep.are_metrics_chosen {
+        let has_value =
+            |metric: &usize| rows.iter().any(|row| matches!(row.metrics.get(*metric), Some(Some(_))));
+        sweep.metrics.extend(METRICS_OF_FAULTS.into_iter().flat_map(metric_named).filter(has_value));
+    }
     let planned = sweep.seeds.len() * sweep.variants.len();
     let mut facts = sweep.endings(&rows, planned);
     facts.extend(sweep.write_files(&columns, &rows, &facts)?);
@@ -175,14 +174,24 @@ pub(super) fn execute(
 
 impl Sweep {
     /// Returns the rows by variant and seed. Some are missing after an interruption.
-    fn run(&self, arguments: &Arguments, columns: &Columns, simulate: Simulate) -> Result<Vec<Row>, Failure> {
+    fn run(
+        &self,
+        arguments: &Arguments,
+        columns: &Columns,
+        journal: &Journal,
+        simulate: Simulate,
+    ) -> Result<Vec<Row>, Failure> {
         let mutant = arguments.mutant.as_deref();
         let head = Head::of(&self.variants, mutant);
         let recorded = if arguments.resume { journal::read_all(&self.directory, &head)? } else { Vec::new() };
         let mut rows: BTreeMap<(usize, u64), Row> =
             recorded.into_iter().map(|row| ((row.variant, row.seed), row)).collect();
-        let known = Vec::from_iter(rows.values().cloned());
-        let mut journal = Journal::create(&self.directory, &format!("runs{}", self.suffix), &head, &known)?;
+        if !arguments.resume
+            && let Some(advice) = journal.keep_earlier()?
+        {
+            output::facts(&mut Stream(std::io::stderr().lock()), &[("kept", advice)])?;
+        }
+        let mut writer = journal.create(&head, rows.values())?;
         // All variants advance together, so an interrupted sweep can still be compared.
         let all = self.seeds.iter().flat_map(|seed| (0..self.variants.len()).map(|variant| (variant, *seed)));
         let wanted: BTreeSet<(usize, u64)> = all.clone().collect();
@@ -201,6 +210,7 @@ impl Sweep {
             let request = self.variants[variant].source.request(seed, mutant);
             Some(columns.run(
                 simulate,
+                &self.variants,
                 variant,
                 &request,
                 &self.directory.join(format!("variant-{}", variant + 1)),
@@ -214,13 +224,17 @@ impl Sweep {
             work,
             |row| {
                 bar.inc(1);
-                written = journal.append(&row);
+                written = writer.line(&row);
                 rows.insert((row.variant, row.seed), row);
                 if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             },
         )?;
         bar.finish_and_clear();
-        written.map(|()| rows.into_values().collect())
+        written?;
+        if rows.len() == wanted.len() {
+            writer.end()?;
+        }
+        Ok(rows.into_values().collect())
     }
 
     fn samples(&self, rows: &[Row], metric: usize) -> Vec<Sample> {
@@ -228,6 +242,13 @@ impl Sweep {
     }
 
     fn compare(&self, out: &mut impl Write, output: Output, rows: &[Row]) -> Result<(), Failure> {
+        let mut table = |header: &[&str], lines: &[Vec<String>]| -> Result<(), Failure> {
+            if output == Output::Plain {
+                writeln!(out, "{}", header.join("\t"))?;
+            }
+            output::rows(out, output, header, lines)?;
+            Ok(writeln!(out)?)
+        };
         for metric in &self.metrics {
             let header = [&[METRICS[*metric].name], &HEADER[..]].concat();
             let of_variant = |(variant, sample): (&Variant, Sample)| {
@@ -235,11 +256,11 @@ impl Sweep {
             };
             let lines: Vec<_> =
                 self.variants.iter().zip(self.samples(rows, *metric)).map(of_variant).collect();
-            if output == Output::Plain {
-                writeln!(out, "{}", header.join("\t"))?;
-            }
-            output::rows(out, output, &header, &lines)?;
-            writeln!(out)?;
+            table(&header, &lines)?;
+        }
+        let lines = published::comparison(&self.variants, rows);
+        if !lines.is_empty() {
+            table(&published::HEADER, &lines)?;
         }
         Ok(())
     }
@@ -293,14 +314,16 @@ impl Sweep {
         };
         let csv = write("rows", "csv", &columns.csv(rows, &self.variants))?;
         let json = write("rows", "jsonl", &columns.json_lines(rows, &self.variants))?;
-        for (index, metric) in METRICS.iter().enumerate() {
-            match page::plot(metric, &self.variants, &self.samples(rows, index), rows) {
-                Some(svg) => _ = write(metric.name, "svg", &svg)?,
+        write("over_time", "csv", &over_time::csv(&self.variants, rows))?;
+        let plots = Plots::of(&self.variants, rows);
+        for plot in plots.all() {
+            match &plot.svg {
+                Some(svg) => _ = write(&plot.name, "svg", svg)?,
                 // An earlier sweep's plot must not pass for one of this sweep.
-                None => _ = std::fs::remove_file(path(metric.name, "svg")),
+                None => _ = std::fs::remove_file(path(&plot.name, "svg")),
             }
         }
-        let page = write("index", "html", &page::page(&self.variants, rows, &self.metrics, summary))?;
+        let page = write("index", "html", &page::page(&self.variants, rows, &plots, &self.metrics, summary))?;
         Ok([("rows", format!("{csv}, {json}")), ("plots", page)])
     }
 }

@@ -1,10 +1,10 @@
 //! Records each row as soon as it is known, so that a sweep can be resumed, and its shards merged.
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use eraft_testbed_core::files::create_directory;
+use eraft_testbed_core::results::{self, LogError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,18 +39,15 @@ fn failure(path: &Path, why: impl std::fmt::Display) -> Failure {
 /// The rows in all journals in `directory`.
 pub(crate) fn read_all(directory: &Path, head: &Head) -> Result<Vec<Row>, Failure> {
     let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let corrupt =
+        |error: LogError| Failure::usage(format!("--resume: {error}; delete the file to repeat its runs"));
     let mut rows = Vec::new();
     for path in paths.filter(|path| path.extension().is_some_and(|it| it == EXTENSION)) {
-        let bytes = fs::read(&path).map_err(|error| failure(&path, error))?;
-        // A process that was killed may have left part of a line.
-        let mut lines = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
-        let corrupt = |error| {
-            failure(&path, format!("--resume: the file is corrupt ({error}); delete it to repeat its runs"))
-        };
-        let Some(stored) = lines.next().map(serde_json::from_slice::<Head>).transpose().map_err(corrupt)?
-        else {
+        // A power loss may leave a file without its content.
+        if fs::metadata(&path).is_ok_and(|file| file.len() == 0) {
             continue;
-        };
+        }
+        let (stored, mut reader) = Reader::open::<Head>(&path).map_err(corrupt)?;
         if stored != *head {
             let what = if stored.build == head.build {
                 "another scenario or other settings".to_owned()
@@ -62,34 +59,81 @@ pub(crate) fn read_all(directory: &Path, head: &Head) -> Result<Vec<Row>, Failur
                 format!("--resume: these rows are from {what}; delete the file, or choose another --out"),
             ));
         }
-        for line in lines {
-            rows.push(serde_json::from_slice(line).map_err(corrupt)?);
+        while let Some(row) = reader.read().map_err(corrupt)? {
+            rows.push(row);
         }
     }
     Ok(rows)
 }
 
-/// The journal of one shard.
+/// The exclusive right to write the files of one shard.
 pub(crate) struct Journal {
     path: PathBuf,
-    file: File,
+    /// A new journal replaces the file, so a lock on that would not keep two sweeps from starting together.
+    _lock: File,
 }
 
 impl Journal {
-    /// Replaces the journal `name` in `directory` with one that has the rows that are `done`.
-    pub fn create(directory: &Path, name: &str, head: &Head, done: &[Row]) -> Result<Self, Failure> {
+    /// Locks the journal `name` in `directory`.
+    pub fn claim(directory: &Path, name: &str) -> Result<Self, Failure> {
         create_directory(directory)?;
-        let path = directory.join(name).with_extension(EXTENSION);
-        let new = path.with_extension("new");
-        let mut journal = Self { file: File::create(&new).map_err(|error| failure(&new, error))?, path };
-        journal.append(head)?;
-        done.iter().try_for_each(|row| journal.append(row))?;
-        fs::rename(&new, &journal.path).map_err(|error| failure(&journal.path, error))?;
-        Ok(journal)
+        let lock_path = directory.join(format!(".{name}.lock"));
+        let lock = File::create(&lock_path).map_err(|error| failure(&lock_path, error))?;
+        if !results::claim(&lock) {
+            let why = "another sweep is writing here; wait for it to finish, or choose another --out";
+            return Err(failure(directory, why));
+        }
+        Ok(Self { path: directory.join(name).with_extension(EXTENSION), _lock: lock })
     }
 
-    pub fn append(&mut self, record: &impl Serialize) -> Result<(), Failure> {
-        let line = serde_json::to_string(record).map_err(|error| failure(&self.path, error))? + "\n";
-        self.file.write_all(line.as_bytes()).map_err(|error| failure(&self.path, error))
+    /// Moves the journal of an earlier sweep aside, and says how to continue that sweep if it was interrupted. Of finished
+    /// sweeps only the last is kept, so that a nightly job does not fill the disk.
+    pub fn keep_earlier(&self) -> Result<Option<String>, Failure> {
+        if let Some(kept) = results::keep_interrupted(&self.path)? {
+            return Ok(Some(format!(
+                "the last sweep in --out was interrupted; its journal was moved to {}; to continue it, rename that file to {} \
+                 and use --resume",
+                kept.display(),
+                self.path.display()
+            )));
+        }
+        match fs::rename(&self.path, self.path.with_extension(format!("{EXTENSION}.old"))) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failure(&self.path, error)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Replaces the journal with one that has the rows that are `done`.
+    pub fn create<'a>(
+        &self,
+        head: &Head,
+        done: impl IntoIterator<Item = &'a Row>,
+    ) -> Result<Writer, Failure> {
+        Ok(Writer::create(&self.path, head, done)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn journal_of_an_earlier_release_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let old = include_str!("../../tests/data/old-sweep.journal");
+        fs::write(directory.path().join("runs.journal"), old).unwrap();
+        let head: Head = serde_json::from_str(old.lines().next().unwrap()).unwrap();
+        let rows = read_all(directory.path(), &head).unwrap();
+        let found: Vec<_> = rows.iter().map(|row| (row.seed, row.metrics[0])).collect();
+        assert_eq!(found, [(0, Some(2_500.0)), (1, Some(2_500.0))]);
+    }
+
+    #[test]
+    fn journal_has_one_writer_for_each_shard() {
+        let directory = tempfile::tempdir().unwrap();
+        let claim = |name| Journal::claim(directory.path(), name);
+        let _first = claim("runs-1-of-2").unwrap();
+        assert!(claim("runs-1-of-2").is_err_and(|failure| failure.message.contains("another sweep")));
+        assert!(claim("runs-2-of-2").is_ok());
     }
 }

@@ -1,16 +1,21 @@
 //! Sweeps: the variants of a scenario, each run under the same seeds and measured.
 
+mod course;
 pub(crate) mod journal;
 pub(crate) mod page;
+pub(crate) mod plots;
+pub(crate) mod published;
 pub(crate) mod row;
 pub(crate) mod statistics;
+mod warnings;
 
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
 use crate::fuzz::Source;
-use crate::scenario::{Override, Scenario};
+use crate::scenario::{Model, Override, Scenario};
+use published::Published;
 
 /// More variants than this are almost certainly a mistake, and no table or plot could show them.
 const VARIANTS_MAX: usize = 1_000;
@@ -30,13 +35,20 @@ pub(crate) struct Experiment {
 struct Written {
     name: Option<String>,
     set: toml::Table,
+    published: Published,
 }
 
 /// A scenario with one combination of the swept settings.
 pub(crate) struct Variant {
     pub name: String,
+    /// The parts of its name: that of the written variant, and one for each `--vary`.
+    labels: Vec<String>,
     pub overrides: Vec<Override>,
     pub source: Source,
+    published: Published,
+    /// The length of the intervals of its plots over time.
+    interval_ms: u64,
+    is_open_loop: bool,
 }
 
 impl Source {
@@ -90,26 +102,26 @@ impl Experiment {
         }
         let unnamed = [Written::default()];
         let written = if self.variants.is_empty() { &unnamed[..] } else { &self.variants };
-        let mut combinations: Vec<(Vec<String>, Vec<Override>)> = Vec::new();
-        for Written { name, set } in written {
+        let mut combinations: Vec<(Vec<String>, Vec<Override>, &Published)> = Vec::new();
+        for Written { name, set, published } in written {
             let own = Override::all_in(set);
             let label = name.clone().unwrap_or_else(|| listed(&own));
-            combinations.push((Vec::from_iter((!label.is_empty()).then_some(label)), [&own, fixed].concat()));
+            combinations.push((
+                Vec::from_iter((!label.is_empty()).then_some(label)),
+                [&own, fixed].concat(),
+                published,
+            ));
         }
         for list in varied {
-            let with_each = |(labels, overrides): &(Vec<String>, Vec<Override>)| {
-                let with = |it: &Override| {
-                    (
-                        [labels.clone(), vec![it.to_string()]].concat(),
-                        [overrides.clone(), vec![it.clone()]].concat(),
-                    )
-                };
-                list.iter().map(with).collect::<Vec<_>>()
-            };
-            combinations = combinations.iter().flat_map(with_each).collect();
+            for (labels, overrides, published) in std::mem::take(&mut combinations) {
+                for it in list {
+                    let labels = [labels.clone(), vec![it.to_string()]].concat();
+                    combinations.push((labels, [overrides.clone(), vec![it.clone()]].concat(), published));
+                }
+            }
         }
         let mut variants: Vec<Variant> = Vec::new();
-        for (labels, overrides) in combinations {
+        for (labels, overrides, published) in combinations {
             let name = if labels.is_empty() { source.scenario.name.clone() } else { labels.join(" ") };
             if variants.iter().any(|other| other.name == name) {
                 return Err(format!(
@@ -130,7 +142,16 @@ impl Experiment {
                 true => why,
                 false => format!("the variant `{name}`: {why}"),
             })?;
-            variants.push(Variant { name, source, overrides });
+            let model = Model::of(&source.file, &source.text).map_err(|error| error.to_string())?;
+            variants.push(Variant {
+                interval_ms: course::interval_ms(&source.scenario, &model),
+                is_open_loop: model.arrivals_per_second.is_some(),
+                published: published.clone(),
+                name,
+                labels,
+                overrides,
+                source,
+            });
         }
         Ok(variants)
     }

@@ -8,28 +8,65 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Variant;
+use super::course::{Course, Fired, Recovery};
 use super::statistics::percentile;
+use super::warnings::{Missed, Warnings};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
-use crate::observer::Measurements;
-use crate::outcome::{Outcome, Verdict};
+use crate::observer::{Ending, Measurements};
+use crate::outcome::Verdict;
 use crate::runner::{RunError, Simulate};
-use crate::scenario::{FaultKind, Model, Override};
+use crate::scenario::{Model, Override, suggestion};
+
+/// What a run's metrics are computed from.
+struct Run<'a> {
+    found: &'a Measurements,
+    recovery: Option<Recovery>,
+}
 
 /// A measured column.
 pub(crate) struct Metric {
     pub name: &'static str,
     pub about: &'static str,
-    of: fn(&Measurements) -> Option<f64>,
+    of: fn(&Run<'_>) -> Option<f64>,
+    /// The metric is omitted if a run has missed this much.
+    omitted_from: Missed,
+}
+
+impl Metric {
+    const fn new(name: &'static str, about: &'static str, of: fn(&Run<'_>) -> Option<f64>) -> Self {
+        Self { name, about, of, omitted_from: Missed::Everything }
+    }
+
+    /// Marks a metric that would be near zero, and so mislead, if the leader was replaced before the measured period.
+    const fn of_failover(self) -> Self {
+        Self { omitted_from: Missed::Failover, ..self }
+    }
 }
 
 fn ms(duration: Duration) -> Option<f64> {
     Some(duration.as_micros() as f64 / 1e3)
 }
 
-fn latency(found: &Measurements, percent: usize) -> Option<f64> {
-    ms(percentile(&found.latencies, percent)?)
+impl Run<'_> {
+    fn latency(&self, percent: usize) -> Option<f64> {
+        ms(percentile(&self.found.latencies, percent)?)
+    }
+
+    fn latency_of(&self, is_read: bool, percent: usize) -> Option<f64> {
+        let of_kind = self.found.operations.iter().filter(|it| it.is_read == is_read);
+        let acknowledged = of_kind.filter(|it| it.ending == Some(Ending::Acknowledged));
+        let mut latencies: Vec<Duration> = acknowledged.map(|it| it.ended - it.started).collect();
+        latencies.sort_unstable();
+        ms(percentile(&latencies, percent)?)
+    }
+
+    /// Like an operation, a failover counts in the period in which it ends.
+    fn longest_failover(&self) -> Option<f64> {
+        let measured = self.found.failovers.iter().filter(|it| it.end > self.found.start);
+        ms(measured.map(|it| it.end.saturating_sub(it.start)).max()?)
+    }
 }
 
 /// Rounds to three decimals, which every reader of CSV or JSON gives back exactly.
@@ -37,48 +74,48 @@ fn ratio(count: usize, per: f64) -> Option<f64> {
     (per > 0.0).then(|| (count as f64 / per * 1e3).round() / 1e3)
 }
 
-pub(crate) const METRICS: [Metric; 16] = [
-    Metric { name: "measured_ms", about: "length of the measured period (ms)", of: |it| ms(it.duration) },
-    Metric { name: "operations", about: "acknowledged operations", of: |it| Some(it.latencies.len() as f64) },
-    Metric {
-        name: "failed",
-        about: "operations without an acknowledgement",
-        of: |it| Some(it.failed as f64),
-    },
-    Metric {
-        name: "throughput",
-        about: "acknowledged operations per second",
-        of: |it| ratio(it.latencies.len(), it.duration.as_secs_f64()),
-    },
-    Metric { name: "latency_p50_ms", about: "median latency (ms)", of: |it| latency(it, 50) },
-    Metric { name: "latency_p90_ms", about: "p90 latency (ms)", of: |it| latency(it, 90) },
-    Metric { name: "latency_p99_ms", about: "p99 latency (ms)", of: |it| latency(it, 99) },
-    Metric { name: "latency_max_ms", about: "longest latency (ms)", of: |it| latency(it, 100) },
-    Metric {
-        name: "longest_outage_ms",
-        about: "longest wait of clients without any acknowledgement (ms)",
-        of: |it| ms(it.longest_outage),
-    },
-    Metric { name: "leaderless_ms", about: "time without a leader (ms)", of: |it| ms(it.leaderless) },
-    Metric { name: "elections", about: "terms with a candidate", of: |it| Some(it.elections as f64) },
-    Metric {
-        name: "leader_changes",
-        about: "terms with a new leader",
-        of: |it| Some(it.leader_changes as f64),
-    },
-    Metric {
-        name: "messages",
-        about: "messages of nodes and clients",
-        of: |it| Some(it.traffic.messages as f64),
-    },
-    Metric { name: "bytes", about: "bytes in those messages", of: |it| Some(it.traffic.bytes as f64) },
-    Metric { name: "fsyncs", about: "synced writes of all nodes", of: |it| Some(it.traffic.fsyncs as f64) },
-    Metric {
-        name: "fsyncs_per_operation",
-        about: "synced writes per acknowledged operation",
-        of: |it| ratio(it.traffic.fsyncs as usize, it.latencies.len() as f64),
-    },
+/// Journals have the values in this order, so a new metric comes last.
+pub(crate) const METRICS: [Metric; 22] = [
+    Metric::new("measured_ms", "length of the measured period (ms)", |it| ms(it.found.duration)),
+    Metric::new("operations", "acknowledged operations", |it| Some(it.found.latencies.len() as f64)),
+    Metric::new("failed", "operations without an acknowledgement", |it| Some(it.found.failed as f64)),
+    Metric::new("throughput", "acknowledged operations per second", |it| {
+        ratio(it.found.latencies.len(), it.found.duration.as_secs_f64())
+    }),
+    Metric::new("latency_p50_ms", "median latency (ms)", |it| it.latency(50)),
+    Metric::new("latency_p90_ms", "p90 latency (ms)", |it| it.latency(90)),
+    Metric::new("latency_p99_ms", "p99 latency (ms)", |it| it.latency(99)),
+    Metric::new("latency_max_ms", "longest latency (ms)", |it| it.latency(100)),
+    Metric::new("longest_outage_ms", "longest wait for any acknowledgement (ms)", |it| {
+        ms(it.found.longest_outage)
+    })
+    .of_failover(),
+    Metric::new("leaderless_ms", "time without a leader (ms)", |it| ms(it.found.leaderless)).of_failover(),
+    Metric::new("elections", "terms with a candidate", |it| Some(it.found.elections as f64)).of_failover(),
+    Metric::new("leader_changes", "terms with a new leader", |it| Some(it.found.leader_changes as f64))
+        .of_failover(),
+    Metric::new("messages", "messages of nodes and clients", |it| Some(it.found.traffic.messages as f64)),
+    Metric::new("bytes", "bytes in those messages", |it| Some(it.found.traffic.bytes as f64)),
+    Metric::new("fsyncs", "synced writes of all nodes", |it| Some(it.found.traffic.fsyncs as f64)),
+    Metric::new("fsyncs_per_operation", "synced writes per acknowledged operation", |it| {
+        ratio(it.found.traffic.fsyncs as usize, it.found.latencies.len() as f64)
+    }),
+    Metric::new("failover_ms", "longest time to replace a lost leader (ms)", |it| it.longest_failover()),
+    Metric::new("recovery_ms", "time to recover after the faults (ms)", |it| ms(it.recovery?.time)),
+    Metric::new("read_latency_p50_ms", "median latency of reads (ms)", |it| it.latency_of(true, 50)),
+    Metric::new("read_latency_p99_ms", "p99 latency of reads (ms)", |it| it.latency_of(true, 99)),
+    Metric::new("write_latency_p50_ms", "median latency of writes (ms)", |it| it.latency_of(false, 50)),
+    Metric::new("write_latency_p99_ms", "p99 latency of writes (ms)", |it| it.latency_of(false, 99)),
 ];
+
+/// The index of a metric in [`METRICS`].
+pub(crate) fn metric_named(name: &str) -> Result<usize, String> {
+    METRICS.iter().position(|metric| metric.name == name).ok_or_else(|| {
+        let names = METRICS.each_ref().map(|metric| metric.name);
+        let hint = Some(suggestion(name, names)).filter(|hint| !hint.is_empty());
+        format!("unknown metric `{name}`{}", hint.unwrap_or_else(|| format!("; known: {}", names.join(", "))))
+    })
+}
 
 /// The tables whose ranges and choices are sampled once per run.
 const SAMPLED_TABLES: [&str; 6] = ["cluster", "workload", "operators", "network", "disk", "phases"];
@@ -100,66 +137,8 @@ pub(crate) struct Row {
     pub warning: Option<String>,
     digest: String,
     pub command: String,
-}
-
-/// The faults that replace the ordinary client with one that is made to test an interface.
-const TESTING_CLIENTS: [FaultKind; 4] = [
-    FaultKind::ClientApi,
-    FaultKind::ClientApplication,
-    FaultKind::ClientGateway,
-    FaultKind::ClientTransactions,
-];
-
-/// Returns the reasons to distrust the metrics of a run.
-fn warning(request: &RunRequest, outcome: &Outcome, measurements: Option<&Measurements>) -> Option<String> {
-    let Some(found) = measurements else {
-        return Some(match outcome.verdict {
-            Verdict::Fail => "not measured, because an oracle stopped the run".to_owned(),
-            _ => {
-                "not measured, because the fault phase ended before the cluster was ready; raise phases.safety_ms"
-                    .to_owned()
-            }
-        });
-    };
-    let workload = &request.plan.configuration.workload;
-    let fired = outcome
-        .hits
-        .iter()
-        .filter_map(|hit| Some((hit, request.plan.faults.iter().find(|it| it.id == hit.fault)?)));
-    let (of_clients, others): (Vec<_>, Vec<_>) =
-        fired.partition(|(_, fault)| TESTING_CLIENTS.contains(&fault.kind()));
-    let mut reasons = Vec::new();
-    if let Some((_, fault)) = of_clients.first() {
-        reasons.push(format!(
-            "the clients of {} misbehave on purpose, and not all of their requests are measured",
-            fault.kind().id()
-        ));
-    }
-    // A random fault has no time to raise.
-    let mut timed =
-        others.iter().filter(|(_, fault)| !fault.is_random() && fault.kind() != FaultKind::ClientIdle);
-    if let Some((_, fault)) = timed.find(|(hit, _)| Duration::from_millis(hit.at_ms) <= found.ready_at) {
-        reasons.push(format!(
-            "the fault {} was due before the first leader or the first acknowledgement; raise its at_ms",
-            fault.id
-        ));
-    }
-    if let Some(missed) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
-        reasons.push(missed.message.clone());
-    }
-    if (1..=found.most_started).contains(&workload.operations) {
-        reasons.push(
-            "a client ran out of operations before the measured period ended; raise workload.operations"
-                .to_owned(),
-        );
-    }
-    if found.is_censored {
-        reasons.push(
-            "an outage or an operation outlasted the measured period, so its length is a lower bound"
-                .to_owned(),
-        );
-    }
-    (!reasons.is_empty()).then(|| reasons.join(". Also, "))
+    #[serde(default)]
+    pub(super) course: Course,
 }
 
 /// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
@@ -213,12 +192,28 @@ impl Columns {
     pub fn run(
         &self,
         simulate: Simulate,
+        variants: &[Variant],
         variant: usize,
         request: &RunRequest,
         artifacts: &Path,
     ) -> Result<Row, RunError> {
         let (mut outcome, diagnosis, measurements) = crate::diagnosis::measure(simulate, request)?;
-        let warning = warning(request, &outcome, measurements.as_ref());
+        let mut metrics = vec![None; METRICS.len()];
+        let mut course = Course::default();
+        let mut warnings = Warnings::of_unmeasured(&outcome);
+        if let Some(found) = &measurements {
+            let interval_ms = variants[variant].interval_ms;
+            let fired = Fired::all(&request.plan, &outcome.hits, found.start + found.duration);
+            let run = Run { found, recovery: Recovery::of(found, &fired, interval_ms) };
+            warnings = Warnings::of(&request.plan, &outcome, found, &fired, run.recovery);
+            let value = |metric: &Metric| {
+                if warnings.missed < metric.omitted_from { (metric.of)(&run) } else { None }
+            };
+            metrics = METRICS.iter().map(value).collect();
+            if warnings.missed < Missed::Everything {
+                course = Course::of(found, &fired, interval_ms);
+            }
+        }
         // As in `run`, a fault without an effect is no failure. A sweep may well begin at a rate of zero.
         if outcome.verdict == Verdict::Vacuous {
             outcome.verdict = Verdict::Pass;
@@ -248,9 +243,10 @@ impl Columns {
             seed: request.seed,
             verdict: outcome.verdict,
             settings: self.settings.iter().map(value_of).collect(),
-            metrics: METRICS.iter().map(|metric| measurements.as_ref().and_then(metric.of)).collect(),
+            metrics,
+            course,
             violation: outcome.violation.map(|it| format!("{}: {}", it.oracle, it.message)),
-            warning,
+            warning: warnings.text(),
             digest: format!("0x{}", hex::text(outcome.digest)),
             command: request.command(),
         })
@@ -276,7 +272,9 @@ impl Columns {
         };
         let mut values =
             vec![variants[row.variant].name.as_str().into(), row.seed.into(), row.verdict.word().into()];
-        values.extend(row.settings.iter().cloned().chain(row.metrics.iter().map(number)));
+        // A row from an older journal lacks the newer metrics.
+        let metrics = (0..METRICS.len()).map(|index| number(row.metrics.get(index).unwrap_or(&None)));
+        values.extend(row.settings.iter().cloned().chain(metrics));
         values.extend([
             row.violation.clone().into(),
             row.warning.clone().into(),
@@ -297,20 +295,43 @@ impl Columns {
         rows.iter().map(line).collect()
     }
 
-    /// RFC 4180, with a header. A missing value is an empty field.
+    /// The rows under a header.
     pub fn csv(&self, rows: &[Row], variants: &[Variant]) -> String {
-        let field = |value: Value| match value {
-            Value::Null => String::new(),
-            Value::String(text) if text.contains([',', '"', '\n', '\r']) => {
-                format!("\"{}\"", text.replace('"', "\"\""))
-            }
-            Value::String(text) => text,
-            other => other.to_string(),
-        };
         let header = self.names().into_iter().map(Value::from).collect();
-        let lines = [header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants)));
-        lines
-            .map(|values: Vec<Value>| values.into_iter().map(field).collect::<Vec<_>>().join(",") + "\n")
-            .collect()
+        [header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants))).map(csv_line).collect()
+    }
+}
+
+/// A line of RFC 4180. A missing value is an empty field.
+pub(super) fn csv_line(values: impl IntoIterator<Item = Value>) -> String {
+    let field = |value: Value| match value {
+        Value::Null => String::new(),
+        Value::String(text) => csv_text(&text),
+        other => other.to_string(),
+    };
+    values.into_iter().map(field).collect::<Vec<_>>().join(",") + "\n"
+}
+
+/// A spreadsheet evaluates a field that starts like a formula, even in quotes, unless an apostrophe comes first. Some also split
+/// fields at semicolons and tabs.
+fn csv_text(text: &str) -> String {
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']);
+    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
+    if text.contains([',', ';', '\t', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn csv_has_no_formula_and_keeps_numbers() {
+        let texts = ["-prevote", "=1+1", " @x", "+a,b", "a;=1", "a-b"].map(Value::from);
+        assert_eq!(csv_line(texts), "'-prevote,'=1+1,' @x,\"'+a,b\",\"a;=1\",a-b\n");
+        assert_eq!(csv_line([Value::from(-1), Value::Null]), "-1,\n");
     }
 }

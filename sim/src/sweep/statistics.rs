@@ -1,5 +1,7 @@
 //! Summaries of one metric over the runs of a variant.
 
+use serde::Deserialize;
+
 use super::row::Row;
 
 /// The standard normal quantile of a two-sided 95% interval.
@@ -9,7 +11,48 @@ const RUNS_MIN: usize = 6;
 
 /// The nearest-rank percentile of `sorted` values.
 pub(crate) fn percentile<T: Copy>(sorted: &[T], percent: usize) -> Option<T> {
-    sorted.get((sorted.len() * percent).div_ceil(100).max(1) - 1).copied()
+    quantile(sorted, 10 * percent)
+}
+
+fn quantile<T: Copy>(sorted: &[T], permille: usize) -> Option<T> {
+    sorted.get((sorted.len() * permille).div_ceil(1_000).max(1) - 1).copied()
+}
+
+/// A summary of the runs of a variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Statistic {
+    Median,
+    Mean,
+    P90,
+    P99,
+    P999,
+    Max,
+}
+
+impl Statistic {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Median => "median",
+            Self::Mean => "mean",
+            Self::P90 => "p90",
+            Self::P99 => "p99",
+            Self::P999 => "p99.9",
+            Self::Max => "max",
+        }
+    }
+
+    /// The share of the runs with at most this value. The mean has none.
+    pub fn permille(self) -> Option<usize> {
+        match self {
+            Self::Median => Some(500),
+            Self::Mean => None,
+            Self::P90 => Some(900),
+            Self::P99 => Some(990),
+            Self::P999 => Some(999),
+            Self::Max => Some(1_000),
+        }
+    }
 }
 
 /// The values of one metric, in ascending order.
@@ -49,6 +92,15 @@ impl Sample {
         let margin = quantile * (variance / count).sqrt();
         // No metric is negative.
         Some(Estimate(mean, (self.0.len() >= RUNS_MIN).then_some(((mean - margin).max(0.0), mean + margin))))
+    }
+
+    /// Only the median and the mean have an interval.
+    pub fn estimate(&self, statistic: Statistic) -> Option<Estimate> {
+        match statistic {
+            Statistic::Median => self.median(),
+            Statistic::Mean => self.mean(),
+            _ => Some(Estimate(quantile(&self.0, statistic.permille()?)?, None)),
+        }
     }
 
     /// The cells under [`HEADER`].

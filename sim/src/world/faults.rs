@@ -163,7 +163,7 @@ impl Run {
         }
     }
 
-    fn set_links(&self) {
+    pub(super) fn set_links(&self) {
         let quiet = self.world.quiet_link();
         let active = lock(&self.active);
         let mut pairs = self.world.pairs(&self.world.everybody());

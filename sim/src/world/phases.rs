@@ -35,6 +35,9 @@ const LOOK_AFTER_EVERY: Duration = Duration::from_secs(2);
 /// The time in which the first groups must have joined: once with the buggify points, and then once more without them.
 const BOOTSTRAP_WITHIN: Duration = Duration::from_secs(120);
 
+/// The documented limit of the factor by which failed elections lengthen the election timeout.
+const ELECTION_BACKOFF_MAX: u64 = 64;
+
 /// The faults after which a group may continue with lost or corrupt data, which the premises of sharding rule out.
 const DESTRUCTIVE_FAULTS: [FaultKind; 4] =
     [FaultKind::OpsRecover, FaultKind::OpsDataLost, FaultKind::OpsCompare, FaultKind::DiskBitrot];
@@ -123,6 +126,10 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
 
     faults.abort();
     world.watcher.end_measurements();
+    if world.limit_loss() {
+        // The links of active faults still have the earlier rate.
+        run.set_links();
+    }
     if let Some(old_client) = old_client {
         run.run_degraded_phase(old_client).await;
     }
@@ -133,6 +140,9 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     run.enlarge_small_disks().await;
     let healthy: Vec<Vec<NodeId>> =
         (0..).zip(world.places()).map(|(number, (_, nodes))| heal(&run, number, nodes)).collect();
+    if world.has_heavy_loss() {
+        outwait_election_backoff(world, &healthy).await;
+    }
     world.phases.enter(Phase::Liveness);
     run.admin.finish_autoscaling().await;
     let healed_at = world.time.elapsed();
@@ -179,7 +189,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     leader_after
 }
 
-/// Keeps a run from waiting for its bootstrap for ever. A buggify point that always fires can prevent all progress, and the end of
+/// Keeps a run from waiting for its bootstrap for ever. Heavy loss, or a buggify point that always fires, can prevent all progress, and the end of
 /// the fault phase, which would disable it, comes only afterwards.
 fn bound_bootstrap(world: &World) {
     let waited = world.time.elapsed();
@@ -191,6 +201,7 @@ fn bound_bootstrap(world: &World) {
         world.watcher.report(Breach::of_kind("sim.liveness", "no bootstrap", message));
     } else if waited > BOOTSTRAP_WITHIN {
         world.points.end();
+        world.limit_loss();
     }
 }
 
@@ -255,6 +266,16 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         }
     }
     nodes
+}
+
+/// Elections keep failing under a heavy `network.loss`, and each failure doubles a node's timeout, up to 64 times. The bounds of liveness
+/// assume the configured timeouts, so they start once every group has a leader, or has had time for two of the longest timeouts.
+async fn outwait_election_backoff(world: &World, healthy: &[Vec<NodeId>]) {
+    let longest = Duration::from_millis(ELECTION_BACKOFF_MAX * world.election_timeout_ms().1);
+    let deadline = world.time.elapsed() + 2 * longest;
+    while world.time.elapsed() < deadline && !healthy.iter().all(|nodes| is_led(&world.watcher, nodes)) {
+        sleep(LOOK_EVERY).await;
+    }
 }
 
 /// Waits for a leader that the healthy majority of a group follows; a wait of too long since `begun` is a violation.

@@ -50,6 +50,45 @@ fn client_without_think_time_starts_an_operation_as_soon_as_one_ends() {
     assert_within(&measure("workload.think_ms=0"), "throughput", 99.0..=100.0);
 }
 
+#[test]
+fn latencies_of_reads_and_writes_are_measured_apart() {
+    let row = measure("workload.put=100; disk.latency_ms=3");
+    assert_within(&row, "read_latency_p99_ms", 10.0..=10.1);
+    assert_within(&row, "write_latency_p50_ms", 13.0..=13.1);
+    assert_eq!(measure("workload.put=0")["write_latency_p50_ms"], Value::Null);
+}
+
+/// A closed loop of one client would stop at 100 operations a second.
+#[test]
+fn open_loop_clients_keep_their_rate_and_start_on_time() {
+    let row = measure("workload={ arrivals_per_second = 400, clients = 2, keys = 100 }");
+    assert_within(&row, "throughput", 360.0..=440.0);
+    assert_within(&row, "latency_max_ms", 10.0..=10.1);
+}
+
+/// A fifth of the operations arrive during the outage of 500 ms, so the p90 is half of that.
+#[test]
+fn open_loop_latency_counts_from_the_intended_start() {
+    for (action, target) in [("client.pause", "c1"), ("client.crash", "c1"), ("node.pause", "n1")] {
+        let fault = format!(
+            "faults=[{{ action = '{action}', target = '{target}', at_ms = 2000, duration_ms = 500 }}]"
+        );
+        let row = measure(&format!("workload={{ arrivals_per_second = 200, keys = 100 }}; {fault}"));
+        assert_within(&row, "latency_p90_ms", 200.0..=400.0);
+        assert_within(&row, "throughput", 170.0..=230.0);
+    }
+}
+
+#[test]
+fn node_settings_apply_to_that_node_only() {
+    assert_median(&format!("{PUTS}; node.n1.disk.latency_ms=4"), 14.0);
+    assert_median("node.n1.network.latency_ms=1.5", 3.0);
+    // The node with the shortest timeout leads, and commits with the follower that is as near as usual.
+    let far = "cluster={ nodes = 3, election_timeout_ms = 2000 }; node.n3.network.latency_ms=40";
+    assert_median(&format!("{far}; node.n2.cluster.election_timeout_ms=100"), 20.0);
+    assert_median(&format!("{far}; node.n3.cluster.election_timeout_ms=200"), 160.0);
+}
+
 /// An exponential distribution has its median at 0.69 of its mean, and the sum of two has it at 1.68.
 #[test]
 fn jitter_settings_add_half_of_their_value_on_average() {
@@ -197,6 +236,32 @@ fn leader_stickiness_switch_decides_whether_a_cut_off_follower_deposes_the_leade
 fn live_migration_switch_decides_the_outage_of_a_moving_shard() {
     let outages = paper("migration", "longest_outage_ms", &[]);
     assert!(2.0 * outages[0] < outages[1], "{outages:?}");
+}
+
+/// The slowdown leaves a backlog of at most 2 s of arrivals, and the store has 18 puts a second to spare.
+#[test]
+fn store_recovers_from_a_slowdown_at_90_percent_load_and_not_under_overload() {
+    let file = "scenarios/papers/metastable.toml";
+    let near_capacity = rows(&[file, "--seeds", "0..1"]).remove(0);
+    assert_eq!(near_capacity["warning"], Value::Null);
+    assert_within(&near_capacity, "recovery_ms", 2_000.0..=25_000.0);
+
+    let faults = "faults=[{ at_ms = 2500, action = 'node.pause', target = 'n1', duration_ms = 300 }, \
+                  { at_ms = 1400, action = 'net.slow', target = 'c1', bytes_per_second = 100000, duration_ms = 2600 }]";
+    let warning_at = |rate| {
+        let load = format!("workload={{ arrivals_per_second = {rate}, value_bytes = 1000, keys = 1000 }}");
+        measure(&format!("{PUTS}; {load}; {faults}"))["warning"].to_string()
+    };
+    assert!(warning_at(200).contains("had not recovered") && !warning_at(40).contains("had not recovered"));
+}
+
+#[test]
+fn thesis_wan_elects_a_leader_in_about_the_published_time() {
+    let all = rows(&["scenarios/papers/thesis_wan.toml", "--seeds", "0..20"]);
+    let total_ms: f64 = all.iter().map(|row| row["failover_ms"].as_f64().unwrap()).sum();
+    // The standard error of 40 runs is 8% of their mean.
+    let ratio = total_ms / (20.0 * (475.0 + 650.0));
+    assert!((0.75..1.25).contains(&ratio), "{ratio}");
 }
 
 /// A put takes the client's round trip to California, the round trip from there to Virginia, and Virginia's write.

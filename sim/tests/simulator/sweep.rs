@@ -189,3 +189,151 @@ fn sweep_page_plots_each_variant_and_keeps_its_name_as_text() {
     let svg = std::fs::read_to_string(out.path().join("latency_p50_ms.svg")).unwrap();
     assert_eq!(svg.matches("stroke-dasharray").count(), 2);
 }
+
+/// The rows of three nodes with one fault, whose `keys` are TOML, and with more `settings`.
+fn rows_with_fault(keys: &str, settings: &[&str]) -> Vec<Value> {
+    let fault = format!("faults=[{{ {keys} }}]");
+    let settings = [&[fault.as_str(), "cluster.nodes=3"], settings].concat();
+    let overrides = settings.into_iter().flat_map(|setting| ["--set", setting]);
+    rows(&Vec::from_iter([MEASURED, "--seeds", "0..3"].into_iter().chain(overrides)))
+}
+
+/// The last heartbeat arrives at most 50 ms before the fault, and an election timeout takes at least 300 ms.
+#[test]
+fn sweep_measures_the_failover_of_a_leader_that_keeps_its_role() {
+    for (action, setting) in [
+        ("net.partition", "protocol.check_quorum=false"),
+        ("net.partition", "workload.clients=0"),
+        ("node.pause", "workload.put=100"),
+    ] {
+        let keys = format!("action = '{action}', target = 'leader', at_ms = 1500, duration_ms = 2500");
+        for row in rows_with_fault(&keys, &[setting]) {
+            assert!(row["failover_ms"].as_f64().is_some_and(|ms| (250.0..1_500.0).contains(&ms)), "{row}");
+        }
+    }
+}
+
+/// The new leader commits one round trip of 10 ms and one write after its election.
+#[test]
+fn sweep_failover_begins_with_the_crash_and_needs_a_lost_leader() {
+    for row in rows_with_fault("action = 'node.crash', target = 'leader', at_ms = 2000", &[]) {
+        let commit_ms = row["failover_ms"].as_f64().unwrap() - row["leaderless_ms"].as_f64().unwrap();
+        assert!((11.0..14.0).contains(&commit_ms), "{row}");
+    }
+    for row in rows_with_fault(
+        "action = 'net.partition', target = 'follower', at_ms = 2000, duration_ms = 1500",
+        &[],
+    ) {
+        assert_eq!(row["failover_ms"], Value::Null);
+    }
+}
+
+#[test]
+fn sweep_omits_the_metrics_of_a_fault_that_it_has_missed() {
+    let crash_at = |ms: u32| format!("action = 'node.crash', target = 'leader', at_ms = {ms}");
+    for row in rows_with_fault(&crash_at(100), &[]) {
+        assert!(row["leaderless_ms"].is_null() && row["throughput"].is_null(), "{row}");
+    }
+    for row in rows_with_fault(&crash_at(1_500), &["phases.measure_from_ms=3500"]) {
+        assert!(row["leaderless_ms"].is_null() && row["throughput"].is_number(), "{row}");
+        assert!(row["warning"].as_str().unwrap().contains("before phases.measure_from_ms"), "{row}");
+    }
+    let never = "action = 'node.crash', target = 'leader', at_ms = 2000, after = 'snapshot'";
+    assert!(rows_with_fault(never, &[]).iter().all(|row| row["leaderless_ms"].is_null()));
+    // A node that is down from the start is a condition of the whole run.
+    for row in rows_with_fault("action = 'node.crash', target = 'n3', at_ms = 0", &["phases.safety_ms=6000"])
+    {
+        assert!(row["measured_ms"].is_null() || row["leaderless_ms"] == 0, "{row}");
+    }
+}
+
+#[test]
+fn sweep_of_heavy_loss_passes_and_still_checks_liveness() {
+    let lossy = [MEASURED, "--seeds", "0..3", "--set", "cluster.nodes=3", "--vary", "network.loss=0.5,0.9"];
+    assert!(rows(&lossy).iter().all(|row| row["verdict"] == "pass"));
+    // Two minutes of failed elections lengthen the timeouts beyond the bound for a leader.
+    let long = ["--set", "phases.safety_ms=120000", "--set", "cluster.nodes=5", "--set", "network.loss=0.85"];
+    assert!(rows(&[&lossy[..3], &long].concat()).iter().all(|row| row["verdict"] == "pass"));
+
+    let out = tempfile::tempdir().unwrap();
+    let violation = |settings: [&str; 2]| {
+        let overrides = settings.into_iter().flat_map(|setting| ["--set", setting]);
+        let arguments =
+            [MEASURED, "--seeds", "0..1", "--set", "cluster.nodes=3"].into_iter().chain(overrides);
+        text(&sweep(out.path(), &Vec::from_iter(arguments)).stdout)
+    };
+    let impatient = violation(["network={ loss = 0.9, latency_ms = 60 }", "phases.acknowledge_ms=100"]);
+    assert!(impatient.contains("sim.liveness") && !impatient.contains("latencies last"), "{impatient}");
+    let slow = violation(["network.latency_ms=2000", "phases.leader_timeouts=2"]);
+    assert!(slow.contains("the scenario's latencies last after the faults"), "{slow}");
+}
+
+#[test]
+fn sweep_without_resume_keeps_the_earlier_journal() {
+    let out = tempfile::tempdir().unwrap();
+    let read = |name| std::fs::read_to_string(out.path().join(name)).unwrap();
+    csv(out.path(), &[MEASURED, "--seeds", "0..2"]);
+    let finished = read("runs.journal");
+    csv(out.path(), &[MEASURED, "--seeds", "0..1"]);
+    assert_eq!(read("runs.journal.old"), finished);
+
+    let interrupted: String = finished.split_inclusive('\n').take(2).collect();
+    std::fs::write(out.path().join("runs.journal"), &interrupted).unwrap();
+    let output = sweep(out.path(), &[MEASURED, "--seeds", "0..1"]);
+    assert!(text(&output.stderr).contains("runs.journal.1"), "{}", text(&output.stderr));
+    assert_eq!(read("runs.journal.1"), interrupted);
+}
+
+#[test]
+fn sweep_plots_a_metric_against_the_setting_and_goodput_over_time() {
+    let out = tempfile::tempdir().unwrap();
+    let pause = "faults=[{ action = 'node.pause', target = 'n1', at_ms = 2000, duration_ms = 500 }]";
+    let varied = ["--vary", "network.latency_ms=2,4,8", "--vary", "workload.think_ms=1,2"];
+    csv(out.path(), &[&[MEASURED, "--seeds", "0..6", "--set", pause][..], &varied].concat());
+    let read = |name| std::fs::read_to_string(out.path().join(name)).unwrap();
+
+    let against = read("throughput_by_variant.svg");
+    assert!(
+        against.contains(">network.latency_ms</text>") && against.contains(">workload.think_ms=2</text>")
+    );
+    assert_eq!(
+        [against.matches("stroke-dasharray").count(), against.matches(r#""interval""#).count()],
+        [2, 6]
+    );
+
+    let over_time = read("goodput_over_time.svg");
+    assert!(over_time.contains(">node.pause n1</text>") && over_time.matches(r#""fault""#).count() == 1);
+    let values = read("over_time.csv");
+    let goodput_at = |ms| values.lines().find(|line| line.contains(&format!(",{ms},6,")))?.split(',').nth(4);
+    assert_eq!(goodput_at(2_200), Some("0.0"));
+    assert!(goodput_at(1_800).is_some_and(|goodput| goodput.parse::<f64>().unwrap() > 100.0), "{values}");
+}
+
+#[test]
+fn sweep_shows_published_values_and_rejects_wrong_ones() {
+    let out = tempfile::tempdir().unwrap();
+    let scenario = out.path().join("published.toml");
+    let measured = std::fs::read_to_string(checkout().join(MEASURED)).unwrap();
+    let run = |published: &str| {
+        std::fs::write(
+            &scenario,
+            format!("{measured}\n[[sweep.variants]]\nname = 'a'\npublished.{published}"),
+        )
+        .unwrap();
+        sweep(out.path(), &[scenario.to_str().unwrap(), "--seeds", "0..1", "-o", "plain"])
+    };
+    let table = text(&run("latency_p50_ms = { mean = 20, max = 40 }").stdout);
+    assert!(table.contains("a\tlatency_p50_ms\tmean\t20\t10\t0.50\n"), "{table}");
+    for plot in ["latency_p50_ms.svg", "latency_p50_ms_by_variant.svg"] {
+        let svg = std::fs::read_to_string(out.path().join(plot)).unwrap();
+        assert_eq!(svg.matches(r#"class="published""#).count(), 1, "{plot}");
+    }
+    for (published, expected) in [
+        ("througput.mean = 1", "did you mean `throughput`"),
+        ("throughput.average = 1", "`median`, `mean`"),
+        ("throughput.mean = nan", "write a number from 0"),
+    ] {
+        let message = text(&run(published).stderr);
+        assert!(message.contains("published.toml:") && message.contains(expected), "{message}");
+    }
+}

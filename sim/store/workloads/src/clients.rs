@@ -7,6 +7,7 @@ use std::time::Duration;
 use eraft_client::{Client, ClientOptions};
 use eraft_env::link::Party;
 
+use super::arrivals::Arrivals;
 use super::gateway;
 use super::workload::{self, Progress, Work};
 use crate::Clients;
@@ -153,6 +154,9 @@ impl Clients {
         let plan = &self.world.plan;
         let mut progress = Progress::new(own(&plan.operations), own(&plan.liveness_operations));
         progress.thinks = plan.configuration.workload.think_ms > 0;
+        let clients = plan.configuration.workload.clients as f64;
+        let arrivals = |rate: f64| Arrivals::new(rate / clients, self.world.draws.clone(), number);
+        progress.arrivals = self.world.model.arrivals_per_second.map(arrivals);
         progress
     }
 

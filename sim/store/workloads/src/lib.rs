@@ -5,6 +5,7 @@
 #![allow(missing_docs, reason = "only eraft-sim uses this crate")]
 
 mod api;
+mod arrivals;
 mod clients;
 mod gateway;
 mod guards;

@@ -13,6 +13,7 @@ use eraft_sim_pure::statement;
 use madsim::time::TimeHandle;
 use tokio::sync::Notify;
 
+use super::arrivals::Arrivals;
 use super::gateway::Switch;
 use crate::net::SimNet;
 use crate::observer::Via;
@@ -25,6 +26,9 @@ pub use crate::world::{Phase, Phases};
 /// The number of nodes whose states a liveness violation lists.
 const SHOWN_NODES_MAX: usize = 15;
 
+/// The simulator's shortest sleep takes a millisecond. An open-loop operation gets its task at least this early, so it starts on time.
+const LEAD: Duration = Duration::from_millis(2);
+
 /// The progress of a client. It survives the client's process: the next process resumes from here, and in-flight
 /// operations are lost.
 pub struct Progress {
@@ -34,6 +38,8 @@ pub struct Progress {
     liveness: Mutex<VecDeque<Operation>>,
     /// Whether the client pauses between operations. The simulator's shortest sleep takes a millisecond.
     pub(crate) thinks: bool,
+    /// The times at which an open-loop client starts the operations of `safety`.
+    pub(crate) arrivals: Option<Arrivals>,
     pub(crate) memory: Memory,
     pub(crate) gateway: Switch,
     pub(crate) api: super::api::Switch,
@@ -48,6 +54,7 @@ impl Progress {
             safety: Mutex::new(safety.into()),
             liveness: Mutex::new(liveness.into()),
             thinks: true,
+            arrivals: None,
             memory: Memory::default(),
             gateway: Switch::default(),
             api: Default::default(),
@@ -121,6 +128,9 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
         let read = Operation { kind: OperationKind::Get, key: 0, think_ms: 0 };
         let _ = early.patient.execute(early.question(&read)).await;
     });
+    if let Some(arrivals) = &work.progress.arrivals {
+        open_loop(&work, arrivals).await;
+    }
     let workers: Vec<_> = (0..pipeline).map(|_| tokio::spawn(worker(work.clone()))).collect();
     for worker in workers {
         let _ = worker.await;
@@ -131,6 +141,45 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
         work.until_acknowledged(&read).await;
     }
     work.progress.end();
+}
+
+/// Starts each operation of the fault phase when it arrives, and waits until all have ended.
+async fn open_loop(work: &Arc<Work>, arrivals: &Arrivals) {
+    // The first operation runs alone, so that the bootstrap of the cluster leaves no backlog.
+    if !arrivals.have_begun()
+        && let Some(first) = pop(&work.progress.safety)
+    {
+        let _ = work.once(&first).await;
+    }
+    let start = work.time.elapsed() + LEAD;
+    let mut tasks = Vec::new();
+    while work.phases.now() == Phase::Safety {
+        let Some(operation) = pop(&work.progress.safety) else { break };
+        let due = arrivals.next(start);
+        let idle = due.saturating_sub(work.time.elapsed() + LEAD);
+        if idle > LEAD {
+            // At a low rate, the next arrival may be long after the fault phase.
+            let _ = madsim::time::timeout(idle, work.phases.reached(Phase::Liveness)).await;
+        }
+        if work.phases.now() != Phase::Safety {
+            break;
+        }
+        let work = work.clone();
+        tasks.push(tokio::spawn(async move {
+            if let Some(rest) = due.checked_sub(work.time.elapsed()) {
+                madsim::time::sleep(rest).await;
+            }
+            let started = due.min(work.time.elapsed());
+            let gated = async {
+                work.net.gate_of(Party::Client(work.number)).await;
+                work.execute(&operation).await
+            };
+            let _ = work.measured(&operation, started, gated).await;
+        }));
+    }
+    for task in tasks {
+        let _ = task.await;
+    }
 }
 
 async fn worker(work: Arc<Work>) {
@@ -184,7 +233,17 @@ impl Work {
     /// Runs one operation. The error says why it was not acknowledged.
     async fn once(&self, operation: &Operation) -> Result<(), Statement> {
         self.net.gate_of(Party::Client(self.number)).await;
-        self.watcher.measured(self.number, self.execute(operation), Result::is_ok).await
+        self.measured(operation, self.time.elapsed(), self.execute(operation)).await
+    }
+
+    async fn measured(
+        &self,
+        operation: &Operation,
+        started: Duration,
+        execution: impl Future<Output = Result<(), Statement>>,
+    ) -> Result<(), Statement> {
+        let is_read = operation.kind == OperationKind::Get;
+        self.watcher.measured_from(self.number, started, is_read, execution, Result::is_ok).await
     }
 
     async fn execute(&self, operation: &Operation) -> Result<(), Statement> {

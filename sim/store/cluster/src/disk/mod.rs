@@ -94,6 +94,8 @@ pub struct DiskSim {
 struct Settings {
     seed: u64,
     config: DiskConfig,
+    /// The disks that do not have `config`.
+    own_configs: BTreeMap<NodeId, DiskConfig>,
     stage: Option<Stage>,
 }
 
@@ -129,7 +131,12 @@ impl DiskSim {
     pub fn configure(&self, seed: u64, config: DiskConfig) {
         assert!(self.devices().is_empty(), "the disks are configured before they are used");
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner) =
-            Settings { seed, config, stage: None };
+            Settings { seed, config, ..Settings::default() };
+    }
+
+    /// Gives one disk its own performance. Call this after [`Self::configure`], and before the disk is used.
+    pub(crate) fn configure_node(&self, node: NodeId, config: DiskConfig) {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner).own_configs.insert(node, config);
     }
 
     /// Shows failed operations on `stage`. Call this after [`Self::configure`].
@@ -321,7 +328,7 @@ impl DiskSim {
             Arc::new(Device::new(
                 node,
                 settings.seed,
-                settings.config,
+                settings.own_configs.get(&node).copied().unwrap_or(settings.config),
                 self.time.clone(),
                 settings.stage.clone(),
             ))

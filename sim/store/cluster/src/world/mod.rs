@@ -21,7 +21,7 @@ mod upkeep;
 mod wakeups;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -109,6 +109,8 @@ pub struct World {
     recovery: Mutex<Option<recovery::Recovery>>,
     /// The last time at which an address stopped serving a history that is not the cluster's present one.
     other_history: Mutex<mistakes::OtherHistory>,
+    /// Whether [`Self::limit_loss`] has lowered `network.loss`.
+    is_loss_limited: AtomicBool,
 }
 
 impl World {
@@ -121,7 +123,7 @@ impl World {
     #[doc(hidden)]
     pub fn with_model(
         setup: Setup<'_>,
-        model: Model,
+        mut model: Model,
         recorder: Recorder,
         exits: mpsc::UnboundedSender<Exit>,
     ) -> Arc<Self> {
@@ -130,13 +132,19 @@ impl World {
         let configuration = &plan.configuration;
         let disk = DiskSim::current();
         let ignores_checksums = mutants.is(MutantId::DiskChecksumIgnored);
-        disk.configure(
-            seed,
-            DiskConfig { ignores_checksums, ..latencies::disk(&configuration.disk, &model) },
-        );
+        latencies::add_links_of_nodes(&mut model, configuration);
+        let disk_with =
+            |own| DiskConfig { ignores_checksums, ..latencies::disk(&configuration.disk, &model, own) };
+        disk.configure(seed, disk_with(Default::default()));
+        for (node, own) in &model.nodes {
+            disk.configure_node(*node, disk_with(own.disk));
+        }
         disk.log_to(stage.clone());
         let watcher = Watcher::new(recorder, &configuration.cluster, &configuration.checks, stage.clone());
-        watcher.monitor_health(latencies::with_slowest_link(plan, &model).as_ref().unwrap_or(plan));
+        let extremes = latencies::with_extremes(plan, &model);
+        let extremes = extremes.as_ref().unwrap_or(plan);
+        watcher.monitor_health(extremes);
+        watcher.set_liveness_caveat(latencies::liveness_caveat(&extremes.configuration));
         if !plan.steps.is_empty() {
             watcher.keep_ledger();
         }
@@ -177,6 +185,7 @@ impl World {
             supervisor: OnceLock::new(),
             recovery: Mutex::default(),
             other_history: Mutex::default(),
+            is_loss_limited: AtomicBool::new(false),
             plan: plan.clone(),
             model,
         })
@@ -190,6 +199,7 @@ impl World {
     /// Records, in the trace and in the outcome, that `fault` hits `parties` now.
     pub fn record_hit(&self, fault: &FaultEvent, parties: Vec<String>) {
         self.watcher.note("world", fault.kind().id(), &format!("{} hits {}", fault.id, parties.join("+")));
+        self.watcher.measure_fault();
         let at_ms = u64::try_from(self.time.elapsed().as_millis()).unwrap_or(u64::MAX);
         lock(&self.hits).push(Hit { fault: fault.id.clone(), at_ms, parties });
     }
@@ -345,23 +355,46 @@ impl World {
 
     /// How links behave without faults, unless the scenario gives them a latency of their own.
     pub fn quiet_link(&self) -> LinkConfig {
-        latencies::link(&self.plan.configuration.network, &self.model, None)
+        self.link_with(None)
     }
 
     /// How the link from `from` to `to` behaves without faults.
     #[doc(hidden)]
     pub fn quiet_link_between(&self, from: Party, to: Party) -> LinkConfig {
-        latencies::link(
-            &self.plan.configuration.network,
-            &self.model,
-            self.model.links.get(&(from, to)).copied(),
-        )
+        self.link_with(self.model.links.get(&(from, to)).copied())
     }
 
-    /// The shortest and the longest election timeout.
+    fn link_with(&self, latency: Option<Duration>) -> LinkConfig {
+        let link = latencies::link(&self.plan.configuration.network, &self.model, latency);
+        let is_limited = self.is_loss_limited.load(Ordering::Relaxed);
+        LinkConfig { loss: if is_limited { latencies::LASTING_LOSS_MAX } else { link.loss }, ..link }
+    }
+
+    /// Whether `network.loss` is too high for the bounds of liveness.
+    #[doc(hidden)]
+    pub fn has_heavy_loss(&self) -> bool {
+        self.plan.configuration.network.loss > latencies::LASTING_LOSS_MAX
+    }
+
+    /// Lowers `network.loss` to a rate at which the bounds of liveness hold. Returns whether the links have changed.
+    #[doc(hidden)]
+    pub fn limit_loss(&self) -> bool {
+        if !self.has_heavy_loss() || self.is_loss_limited.swap(true, Ordering::Relaxed) {
+            return false;
+        }
+        self.net.set_links(self.quiet_link());
+        for (from, to) in self.model.links.keys() {
+            self.net.set_link(*from, *to, Some(self.quiet_link_between(*from, *to)));
+        }
+        true
+    }
+
+    /// The shortest and the longest election timeout of all nodes.
     #[doc(hidden)]
     pub fn election_timeout_ms(&self) -> (u64, u64) {
-        self.model.election_timeout_ms(&self.plan.configuration.cluster)
+        let of_node = |node| self.model.election_timeout_ms_of(node, &self.plan.configuration.cluster);
+        let ranges = self.node_ids().into_iter().map(of_node);
+        ranges.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1))).unwrap_or_default()
     }
 
     /// Makes the watcher measure the run.
@@ -376,6 +409,7 @@ impl World {
             bytes: net.sent_bytes(),
             fsyncs: disk.writes_so_far(),
         });
+        self.watcher.measure_failovers(Duration::from_millis(self.election_timeout_ms().1));
     }
 
     /// Keeps madsim's list of tasks from growing: counting the tasks prunes it.

@@ -216,8 +216,13 @@ impl World {
                 ..core
             },
             replica: Options {
-                heartbeat_ms: cluster.heartbeat_ms,
-                election_timeout_ms: self.election_timeout_ms(),
+                heartbeat_ms: self
+                    .model
+                    .nodes
+                    .get(&id)
+                    .and_then(|own| own.heartbeat_ms)
+                    .unwrap_or(cluster.heartbeat_ms),
+                election_timeout_ms: self.model.election_timeout_ms_of(id, cluster),
                 apply_flush_ms: cluster.apply_flush_ms,
                 apply_overlay_bytes_max: bytes(cluster.apply_overlay_bytes_max),
                 log_bytes_max: bytes(cluster.log_bytes_max),

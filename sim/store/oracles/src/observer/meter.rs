@@ -11,6 +11,7 @@ use eraft_base::types::{NodeId, Term};
 use eraft_env::observe::Event;
 use eraft_raft::Role;
 
+use super::failovers::Failovers;
 use super::{NodeView, Watcher};
 use crate::scenario::places::Place;
 
@@ -49,17 +50,50 @@ pub struct Measurements {
     pub ready_at: Duration,
     /// The most operations that one client has started, also before the period.
     pub most_started: u64,
-    /// Whether the longest outage, the longest operation or a time without a leader still lasted at the end of the period.
+    /// Whether the longest outage, the longest operation, a failover or a time without a leader still lasted at the end of the period.
     pub is_censored: bool,
+    /// The time since the start of the run at which the period began.
+    pub start: Duration,
+    /// The operations that ended in the period, and those that were in flight at its end.
+    #[doc(hidden)]
+    pub operations: Vec<MeasuredOperation>,
+    /// The failovers up to the end of the period, also those before its start. One that still lasted ends with the period.
+    pub failovers: Vec<Range<Duration>>,
+}
+
+/// An operation of the workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MeasuredOperation {
+    /// Its start. For an open-loop client, this is the intended start.
+    pub started: Duration,
+    /// Its end, or that of the period.
+    pub ended: Duration,
+    /// Whether it is a get.
+    pub is_read: bool,
+    /// How it has ended, or `None` if it was still in flight.
+    pub ending: Option<Ending>,
+}
+
+impl MeasuredOperation {
+    /// An operation that has lasted for `time`.
+    pub fn new(time: Range<Duration>, is_read: bool, ending: Option<Ending>) -> Self {
+        Self { started: time.start, ended: time.end, is_read, ending }
+    }
 }
 
 /// How an operation has ended. A client that crashes abandons it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub enum Ending {
     Acknowledged,
     Failed,
     Abandoned,
 }
+
+/// The start of an operation, and whether it is a get.
+type Started = (Duration, bool);
 
 type Probe = Box<dyn Fn() -> Traffic + Send>;
 
@@ -79,8 +113,9 @@ pub(super) struct Meter {
     leaderless_since: Option<Duration>,
     /// The latest term of each group with a candidate, and with a leader.
     terms: BTreeMap<Place, (Term, Term)>,
-    /// The starts of the operations in flight.
-    pending: Vec<Duration>,
+    failovers: BTreeMap<Place, Failovers>,
+    /// The operations in flight.
+    pending: Vec<Started>,
     /// The time since which clients have waited without an acknowledgement.
     waiting_since: Option<Duration>,
     found: Measurements,
@@ -96,6 +131,7 @@ impl Meter {
             start: None,
             is_over: false,
             terms: groups.iter().map(|group| (*group, Default::default())).collect(),
+            failovers: BTreeMap::new(),
             unled: groups,
             leaderless_since: None,
             pending: Vec::new(),
@@ -123,8 +159,11 @@ impl Meter {
     }
 
     pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &Event<'_>) {
-        let Event::Stepped { raft, .. } = event else { return };
+        let Event::Stepped { input, raft, .. } = event else { return };
         let is_measured = u64::from(self.period(now).is_some());
+        if let Some(failovers) = self.failovers.get_mut(&Place::of(node)).filter(|_| !self.is_over) {
+            failovers.stepped(now, *input, raft);
+        }
         let Some((contested, won)) = self.terms.get_mut(&Place::of(node)) else { return };
         let term = raft.hard().term;
         if matches!(raft.role(), Role::Candidate { .. } | Role::Leader(_)) && term > *contested {
@@ -143,6 +182,7 @@ impl Meter {
     /// Notes the nodes' roles after a change.
     pub(super) fn see(&mut self, now: Duration, views: &BTreeMap<NodeId, NodeView>) {
         self.period(now);
+        self.failovers.values_mut().for_each(|failovers| failovers.see(now, views));
         let is_led =
             |group: &Place| views.iter().any(|(node, view)| view.is_leader && Place::of(*node) == *group);
         if self.terms.keys().all(is_led) {
@@ -154,19 +194,20 @@ impl Meter {
         }
     }
 
-    fn operation_started(&mut self, client: u64, now: Duration) {
+    fn operation_started(&mut self, client: u64, operation: Started, now: Duration) {
         self.period(now);
         let started = self.started.entry(client).or_default();
         *started += u64::from(!self.is_over);
         self.found.most_started = self.found.most_started.max(*started);
-        self.pending.push(now);
-        self.waiting_since.get_or_insert(now);
+        self.pending.push(operation);
+        self.waiting_since.get_or_insert(operation.0);
     }
 
     /// An operation counts at its end, so that neither edge of the period lowers the throughput, and a fault at its start hides no latency.
-    fn operation_ended(&mut self, started: Duration, now: Duration, ending: Ending) {
+    fn operation_ended(&mut self, operation: Started, now: Duration, ending: Ending) {
+        let (started, is_read) = operation;
         let is_measured = self.period(now).is_some() && started >= self.found.ready_at;
-        if let Some(place) = self.pending.iter().position(|it| *it == started) {
+        if let Some(place) = self.pending.iter().position(|it| *it == operation) {
             self.pending.swap_remove(place);
         }
         let next_wait = (!self.pending.is_empty()).then_some(now);
@@ -185,6 +226,9 @@ impl Meter {
                 self.waiting_since = None;
             }
             Ending::Abandoned | Ending::Failed => {}
+        }
+        if is_measured {
+            self.found.operations.push(MeasuredOperation::new(started..now, is_read, Some(ending)));
         }
         self.found.failed += u64::from(is_measured && ending != Ending::Acknowledged);
     }
@@ -207,8 +251,21 @@ impl Meter {
         let usual = self.found.latencies.get(self.found.latencies.len() / 2).copied().unwrap_or_default();
         let is_outage_open = self.found.longest_outage > longest_finished.max(2 * usual);
         let longest = self.found.latencies.last().copied().unwrap_or_default();
-        let is_operation_open = self.pending.iter().any(|started| now - *started > 2 * longest);
+        let is_operation_open =
+            self.pending.iter().any(|(started, _)| now.saturating_sub(*started) > 2 * longest);
         self.found.is_censored = is_outage_open || is_operation_open || self.leaderless_since.is_some();
+        for group in self.failovers.values() {
+            let unfinished = group.unfinished_since(now).map(|since| since..now);
+            self.found.is_censored |= unfinished.is_some();
+            self.found.failovers.extend(group.finished.iter().cloned().chain(unfinished));
+        }
+        let measured = self.found.ready_at..=now;
+        for (started, is_read) in
+            self.pending.iter().copied().filter(|(started, _)| measured.contains(started))
+        {
+            self.found.operations.push(MeasuredOperation::new(started..now, is_read, None));
+        }
+        self.found.start = start;
         let leaderless = self.elapsed(self.leaderless_since, now);
         let after = (self.probe)();
         self.found.leaderless += leaderless;
@@ -236,23 +293,53 @@ impl Watcher {
             Some(Meter::new(state.groups.keys().copied().collect(), window, has_clients, Box::new(probe)));
     }
 
-    /// Runs an `operation` of `client`, and measures it. `is_acknowledged` checks its result.
+    /// Also measures failovers. Call this after [`Self::measure`], with the longest election timeout.
+    pub fn measure_failovers(&self, election_timeout: Duration) {
+        if let Some(meter) = &mut self.lock().meter {
+            meter.failovers =
+                meter.terms.keys().map(|group| (*group, Failovers::new(election_timeout))).collect();
+        }
+    }
+
+    /// Notes that a fault starts now.
+    pub fn measure_fault(&self) {
+        let now = self.time.elapsed();
+        if let Some(meter) = &mut self.lock().meter {
+            meter.period(now);
+            meter.failovers.values_mut().for_each(|failovers| failovers.fault_started(now));
+        }
+    }
+
+    /// Runs an `operation` of `client`, and measures it as a write. `is_acknowledged` checks its result.
     pub async fn measured<T>(
         &self,
         client: u64,
         operation: impl Future<Output = T>,
         is_acknowledged: fn(&T) -> bool,
     ) -> T {
+        self.measured_from(client, self.time.elapsed(), false, operation, is_acknowledged).await
+    }
+
+    /// Like [`Self::measured`], for an operation that was due at `started`, which is not in the future.
+    pub async fn measured_from<T>(
+        &self,
+        client: u64,
+        started: Duration,
+        is_read: bool,
+        operation: impl Future<Output = T>,
+        is_acknowledged: fn(&T) -> bool,
+    ) -> T {
         /// Counts an operation as failed if its client crashes.
-        struct Pending<'a>(&'a Watcher, Duration, Ending);
+        struct Pending<'a>(&'a Watcher, Started, Ending);
         impl Drop for Pending<'_> {
             fn drop(&mut self) {
                 let now = self.0.time.elapsed();
                 self.0.lock().meter.iter_mut().for_each(|meter| meter.operation_ended(self.1, now, self.2));
             }
         }
-        let mut pending = Pending(self, self.time.elapsed(), Ending::Abandoned);
-        self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(client, pending.1));
+        let mut pending = Pending(self, (started, is_read), Ending::Abandoned);
+        let now = self.time.elapsed();
+        self.lock().meter.iter_mut().for_each(|meter| meter.operation_started(client, pending.1, now));
         let result = operation.await;
         pending.2 = if is_acknowledged(&result) { Ending::Acknowledged } else { Ending::Failed };
         result
@@ -285,11 +372,12 @@ mod tests {
         let mut meter = Meter::new(BTreeSet::new(), at(100)..at(2_000), true, Box::new(Traffic::default));
         let mut open = open;
         for (start, end, ending) in finished {
-            open.take_if(|open| *open <= *start).inspect(|open| meter.operation_started(2, at(*open)));
-            meter.operation_started(1, at(*start));
-            meter.operation_ended(at(*start), at(*end), *ending);
+            open.take_if(|open| *open <= *start)
+                .inspect(|open| meter.operation_started(2, (at(*open), true), at(*open)));
+            meter.operation_started(1, (at(*start), true), at(*start));
+            meter.operation_ended((at(*start), true), at(*end), *ending);
         }
-        open.inspect(|open| meter.operation_started(2, at(*open)));
+        open.inspect(|open| meter.operation_started(2, (at(*open), true), at(*open)));
         meter.end(at(4_000));
         meter.found
     }

@@ -8,6 +8,7 @@ pub mod calls;
 #[doc(hidden)]
 pub mod canonical;
 mod divergence;
+mod failovers;
 mod gateway;
 mod group;
 mod health;
@@ -69,6 +70,8 @@ use ledger::Ledger;
 #[doc(hidden)]
 pub use lost::Loss;
 #[doc(hidden)]
+#[doc(hidden)]
+pub use meter::{Ending, MeasuredOperation};
 pub use meter::{Measurements, Traffic};
 #[doc(hidden)]
 pub use overtaking::Overtaker;
@@ -131,6 +134,8 @@ struct State {
     losses: Vec<Loss>,
     /// Only in a run of a sweep.
     meter: Option<meter::Meter>,
+    /// The end of the message of a liveness violation.
+    liveness_caveat: Option<String>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// The members for which a leader has proposed a new data directory.
@@ -183,6 +188,7 @@ impl Watcher {
             logs: None,
             losses: Vec::new(),
             meter: None,
+            liveness_caveat: None,
             members: (cluster.spares > 0).then(Default::default),
             replaced: BTreeSet::new(),
             committed_voters: BTreeMap::new(),
@@ -248,6 +254,12 @@ impl Watcher {
             self.lock().violate(breach, at_ns);
         }
         self.violated.notify_one();
+    }
+
+    /// Makes every liveness violation end with `caveat`, which says why the scenario's settings may be its cause.
+    #[doc(hidden)]
+    pub fn set_liveness_caveat(&self, caveat: Option<String>) {
+        self.lock().liveness_caveat = caveat;
     }
 
     /// The first violation.
@@ -523,7 +535,7 @@ impl State {
         if self.breach.is_some() {
             return;
         }
-        let breach = naming::with_node_names(breach);
+        let mut breach = naming::with_node_names(breach);
         let text = format!("{}: {}", breach.violation.oracle, breach.violation.message);
         self.recorder.record(at_ns, "world", "violation", text.as_bytes(), || text.clone());
         logs::note("world", "violation", &text);
@@ -531,6 +543,13 @@ impl State {
             let scene = &mut *stage.lock();
             let lane = naming::lane_of(&breach.diagnosis, scene);
             scene.happened(at_ns / 1_000, &lane, "violation", &text, 0, (0, 0));
+        }
+        // The caveat is added after the trace has the message, so it changes no digest.
+        let is_liveness =
+            ["sim.liveness", "sim.no_lost_wakeup", crate::scenario::oracles::GATEWAY_WATCH_LIVENESS]
+                .contains(&breach.violation.oracle.as_str());
+        if let Some(caveat) = self.liveness_caveat.as_ref().filter(|_| is_liveness) {
+            breach.violation.message += &format!(" ({caveat})");
         }
         self.breach = Some(breach);
     }

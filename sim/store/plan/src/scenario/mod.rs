@@ -21,6 +21,7 @@ mod faults;
 mod hint;
 mod model;
 mod names;
+mod nodes;
 mod operator;
 pub mod oracles;
 mod overrides;
@@ -56,6 +57,8 @@ pub use hint::suggestion;
 #[doc(hidden)]
 pub use model::{Fractions, Model};
 pub use names::Names;
+#[doc(hidden)]
+pub use nodes::NodeSettings;
 pub use operator::{Command, CommandKind, Operators, OperatorsSettings};
 #[doc(hidden)]
 pub use overrides::Override;
@@ -176,7 +179,7 @@ section! {
         latency_ms: u64 = 1, 0 => 10_000;
         /// The scale of the random latency that is added to each message: half of this on average, and at most ten times this.
         jitter_ms: u64 = 4, 0 => 10_000;
-        /// The fraction of the messages of nodes and clients that is lost, throughout the run. Handshakes and snapshots are exempt.
+        /// The fraction of the messages of nodes and clients that is lost; after the fault phase, at most 0.02. Handshakes and snapshots are exempt.
         loss: f64 = 0.0, 0.0 => 0.9;
         /// The fraction of peer messages that is duplicated, throughout the run.
         duplicate: f64 = 0.0, 0.0 => 0.9;
@@ -297,6 +300,7 @@ const ROOT_KEYS: &[&str] = &[
     "steps",
     "checks",
     "protocol",
+    "node",
     "sweep",
 ];
 
@@ -313,6 +317,7 @@ const TABLES: &[(&str, &[&str])] = &[
     ("phases", PhasesSettings::KEYS),
     ("phases", &["heal"]),
     ("cluster", model::CLUSTER_KEYS),
+    ("workload", model::WORKLOAD_KEYS),
     ("network", model::NETWORK_KEYS),
     ("phases", model::PHASES_KEYS),
     ("protocol", model::PROTOCOL_KEYS),
@@ -350,7 +355,8 @@ impl Scenario {
                 return Err(cluster_section.error(key, message));
             }
         }
-        let workload_section = root.section("workload", WorkloadSettings::KEYS)?;
+        let workload_section =
+            root.section("workload", &[WorkloadSettings::KEYS, model::WORKLOAD_KEYS].concat())?;
         let mut workload = WorkloadSettings::read(&workload_section)?;
         if cluster.ctrlers.high() > 0 && cluster.groups.high() == 0 {
             if root.has("workload") {
@@ -402,6 +408,11 @@ impl Scenario {
                 format!("{max} ms is below election_timeout_ms ({} ms)", cluster.election_timeout_ms.high());
             return Err(cluster_section.error("election_timeout_max_ms", message));
         }
+        nodes::check_timers(&root, &model, &cluster)?;
+        if let Some(rate) = model.arrivals_per_second.filter(|_| !workload_section.has("operations")) {
+            workload.operations =
+                Setting::Fixed(operations_for(rate, &workload, &phases, &workload_section)?);
+        }
         if steps.is_empty()
             && root.open("phases")?.has("measure_from_ms")
             && model.measure_from.as_millis() >= phases.safety_ms.low().into()
@@ -412,14 +423,14 @@ impl Scenario {
             );
             return Err(phases_section.error("measure_from_ms", message));
         }
-        root.section("sweep", SWEEP_KEYS)?.sections("variants", &["name", "set"])?;
+        root.section("sweep", SWEEP_KEYS)?.sections("variants", &["name", "set", "published"])?;
         let check_section = root.section("checks", &["oracles", "also", "skip"])?;
         let mut checks = read_checks(&check_section, &smallest, !steps.is_empty(), &kinds)?;
         for key in ["oracles", "also"] {
             let named = check_section.texts(key)?.unwrap_or_default();
             if let Some(oracle) = named.iter().find(|oracle| !model.permits(oracle)) {
                 let message = format!(
-                    "`{oracle}` does not hold with this [protocol] or election_timeout_max_ms; remove the oracle or the setting"
+                    "`{oracle}` does not hold with this [protocol], [node], arrivals_per_second or election_timeout_max_ms; remove the oracle or the setting"
                 );
                 return Err(check_section.error(key, message));
             }
@@ -459,6 +470,26 @@ impl Scenario {
 /// Whether the scenario in `text` has no random faults. The text may be older than the present rules for scenarios.
 pub fn is_scripted(file: &str, text: &str) -> Result<bool, ScenarioError> {
     Ok(!Source { file, text }.parse()?.get_ref().contains_key("random_faults"))
+}
+
+/// The operations that last an open-loop client through the fault phase, if all clients together start `rate` in a second.
+fn operations_for(
+    rate: f64,
+    workload: &WorkloadSettings,
+    phases: &PhasesSettings,
+    section: &Section<'_>,
+) -> Result<u64, ScenarioError> {
+    const OPERATIONS_MAX: u64 = 100_000;
+    let mean = rate / workload.clients.low().max(1) as f64 * phases.safety_ms.high() as f64 / 1e3;
+    // The number of arrivals has a Poisson distribution, whose variance is its mean.
+    let ample = (mean + 6.0 * mean.sqrt()) as u64 + 10;
+    if ample > OPERATIONS_MAX {
+        let message = format!(
+            "each client would need {ample} operations, but can have {OPERATIONS_MAX}; add clients, or lower the rate or phases.safety_ms"
+        );
+        return Err(section.error("arrivals_per_second", message));
+    }
+    Ok(ample)
 }
 
 /// Machines of one group at most.

@@ -1,5 +1,5 @@
-//! The settings of a scenario that are the same in all of its runs: protocol switches, the upper election timeout, regions, and
-//! fractions of a millisecond.
+//! The settings of a scenario that are the same in all of its runs: protocol switches, the upper election timeout, regions, the
+//! settings of single nodes, an arrival rate, and fractions of a millisecond.
 //!
 //! [`Scenario`](super::Scenario) and [`Plan`](crate::schedule::Plan) are released structs that cannot grow. Every request and artifact
 //! has the scenario's text, so a run reads these settings from that.
@@ -9,9 +9,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use eraft_base::mutants::Extension;
+use eraft_base::types::NodeId;
 use eraft_env::link::Party;
 
 use super::hint::nearest_or_all;
+use super::nodes::{self, NodeSettings};
 use super::reader::{ScenarioError, Section, Source};
 use super::{Cluster, places};
 use crate::schedule::DEATH_NOTICE_MS_MAX;
@@ -19,8 +21,9 @@ use crate::schedule::DEATH_NOTICE_MS_MAX;
 /// The keys of `[protocol]`.
 pub(super) const PROTOCOL_KEYS: &[&str] =
     &["pre_vote", "check_quorum", "leader_stickiness", "live_migration", "knob"];
-/// The keys that this module reads in `[cluster]`, `[network]` and `[phases]`.
+/// The keys that this module reads in `[cluster]`, `[workload]`, `[network]` and `[phases]`.
 pub(super) const CLUSTER_KEYS: &[&str] = &["election_timeout_max_ms"];
+pub(super) const WORKLOAD_KEYS: &[&str] = &["arrivals_per_second"];
 pub(super) const NETWORK_KEYS: &[&str] = &["regions", "links", "reset_ms"];
 pub(super) const PHASES_KEYS: &[&str] = &["measure_from_ms"];
 
@@ -58,9 +61,13 @@ pub struct Model {
     pub disk: Fractions,
     /// The earliest start of a sweep's measurements.
     pub measure_from: Duration,
+    /// The mean number of operations that all clients together start in a second, if they are open-loop clients.
+    pub arrivals_per_second: Option<f64>,
+    /// The nodes that have settings of their own.
+    pub nodes: BTreeMap<NodeId, NodeSettings>,
 }
 
-fn from_ms(ms: f64) -> Duration {
+pub(super) fn from_ms(ms: f64) -> Duration {
     Duration::from_nanos((ms * 1e6).round() as u64)
 }
 
@@ -100,6 +107,8 @@ impl Model {
             network: Fractions::read(&network)?,
             disk: Fractions::read(&root.open("disk")?)?,
             measure_from: Duration::from_millis(measure_from_ms.unwrap_or_default()),
+            arrivals_per_second: root.open("workload")?.single("arrivals_per_second", 0.01..=1e6)?,
+            nodes: nodes::read(root, largest.map(|(cluster, _)| cluster))?,
         })
     }
 
@@ -109,10 +118,19 @@ impl Model {
         (min, self.election_timeout_max_ms.map_or(2 * min, |max| max.max(min)))
     }
 
+    /// The shortest and the longest election timeout of `node`.
+    pub fn election_timeout_ms_of(&self, node: NodeId, cluster: &Cluster) -> (u64, u64) {
+        let own = self.nodes.get(&node).copied().unwrap_or_default();
+        let (min, max) =
+            own.election_timeout_ms.map_or(self.election_timeout_ms(cluster), |min| (min, 2 * min));
+        (min, own.election_timeout_max_ms.unwrap_or(max).max(min))
+    }
+
     /// Whether the assumptions of `oracle` hold under this model.
     pub(super) fn permits(&self, oracle: &str) -> bool {
         let lacks = |extension| self.disabled.contains(&extension);
-        let has_other_elections = !self.disabled.is_empty() || self.election_timeout_max_ms.is_some();
+        let has_other_elections =
+            !self.disabled.is_empty() || self.election_timeout_max_ms.is_some() || !self.nodes.is_empty();
         let has_late_resets = self.reset > Some(Duration::from_millis(DEATH_NOTICE_MS_MAX));
         match oracle {
             "raft.pre_vote" => !lacks(Extension::PreVote) && !lacks(Extension::LeaderStickiness),
@@ -120,6 +138,8 @@ impl Model {
             "raft.premises" => self.disabled.is_empty(),
             "availability.handover" if self.has_blocking_migration => false,
             _ if oracle.starts_with("availability.") && has_late_resets => false,
+            // Their bounds count on a limited number of operations in flight.
+            _ if oracle.starts_with("availability.") && self.arrivals_per_second.is_some() => false,
             // Their bounds count on the usual range of timeouts, and on leaders that only a failure deposes.
             _ if oracle.starts_with("availability.") || oracle == "resource.idle" => !has_other_elections,
             _ => true,

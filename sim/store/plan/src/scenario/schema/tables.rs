@@ -49,7 +49,7 @@ struct ScenarioFile {
     /// The cluster's groups and limits.
     cluster: Cluster,
     /// The client workload.
-    workload: WorkloadSettings,
+    workload: Workload,
     /// Controller clients that add and remove groups and move shards.
     operators: OperatorsSettings,
     /// The network without faults.
@@ -70,6 +70,9 @@ struct ScenarioFile {
     checks: Checks,
     /// Switches for the parts of the protocol that basic Raft lacks. All are on by default, as in production.
     protocol: Protocol,
+    /// Settings of single nodes, as in `n1.disk.latency_ms = 20`. A node can have `cluster.election_timeout_ms`, `cluster.election_timeout_max_ms`, `cluster.heartbeat_ms`, `disk.latency_ms`, `disk.jitter_ms` and `network.latency_ms`.
+    #[schemars(schema_with = "any_table")]
+    node: (),
     /// The experiment that `cargo sim sweep` runs. Other commands ignore this table.
     sweep: Sweep,
 }
@@ -99,6 +102,16 @@ struct Cluster {
     /// The longest election timeout. Defaults to twice `election_timeout_ms`.
     #[schemars(schema_with = "whole_number")]
     election_timeout_max_ms: u64,
+}
+
+#[derive(JsonSchema)]
+#[schemars(inline, deny_unknown_fields, transform = optional_keys)]
+struct Workload {
+    #[schemars(flatten)]
+    settings: WorkloadSettings,
+    /// Makes the clients open-loop: together they start this many operations a second on average, without waiting for earlier ones. `think_ms` and `pipeline` then apply only after the faults, and `operations` defaults to enough for `safety_ms`.
+    #[schemars(schema_with = "number")]
+    arrivals_per_second: f64,
 }
 
 fn number(_: &mut SchemaGenerator) -> Schema {
@@ -161,6 +174,9 @@ struct Variant {
     /// The settings that it overrides, as in `set.cluster.nodes = 5`.
     #[schemars(schema_with = "any_table")]
     set: (),
+    /// Published values to show beside ours, as in `published.leaderless_ms = { mean = 475 }`. The statistics are `median`, `mean`, `p90`, `p99`, `p999` and `max`.
+    #[schemars(schema_with = "any_table")]
+    published: (),
 }
 
 #[derive(JsonSchema)]

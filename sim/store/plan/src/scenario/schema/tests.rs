@@ -178,9 +178,15 @@ fn an_unknown_key_is_a_mistake_in_every_table_as_it_is_for_the_reader() {
         tables(&mut whole, "", &mut |place, _| places.push(place.to_owned()));
         // The user names the keys of these tables. The tests of the model and of sweeps cover wrong ones.
         let is_free = |place: &str| {
-            [".network.regions", ".network.links", ".sweep.variants.set"]
-                .iter()
-                .any(|it| place.starts_with(it))
+            [
+                ".network.regions",
+                ".network.links",
+                ".node",
+                ".sweep.variants.set",
+                ".sweep.variants.published",
+            ]
+            .iter()
+            .any(|it| place.starts_with(it))
         };
         for (number, _) in
             places.iter().enumerate().filter(|(_, place)| !is_free(place) && seen.insert((*place).clone()))

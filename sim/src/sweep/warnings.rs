@@ -1,0 +1,136 @@
+//! Finds the reasons to distrust the metrics of a run, and the metrics that must not enter the statistics.
+
+use std::time::Duration;
+
+use super::course::{Fired, Recovery};
+use crate::observer::Measurements;
+use crate::outcome::{Outcome, Verdict};
+use crate::scenario::{FaultKind, Target};
+use crate::schedule::{FaultEvent, Plan};
+
+/// The faults that replace the ordinary client with one that is made to test an interface.
+const TESTING_CLIENTS: [FaultKind; 4] = [
+    FaultKind::ClientApi,
+    FaultKind::ClientApplication,
+    FaultKind::ClientGateway,
+    FaultKind::ClientTransactions,
+];
+
+/// The metrics that a run did not measure as its scenario intends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Missed {
+    #[default]
+    Nothing,
+    /// Those that describe the loss of a leader.
+    Failover,
+    Everything,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    reasons: Vec<String>,
+    pub missed: Missed,
+}
+
+/// Whether the scenario's author has chosen the time of `fault`, and it disturbs the cluster.
+fn is_timed(fault: &FaultEvent) -> bool {
+    !fault.is_random() && fault.kind() != FaultKind::ClientIdle && !TESTING_CLIENTS.contains(&fault.kind())
+}
+
+impl Warnings {
+    pub fn of_unmeasured(outcome: &Outcome) -> Self {
+        let why = match outcome.verdict {
+            Verdict::Fail => "an oracle stopped the run",
+            _ => "the fault phase ended before the cluster was ready; raise phases.safety_ms",
+        };
+        Self { reasons: vec![format!("not measured, because {why}")], missed: Missed::Everything }
+    }
+
+    pub fn of(
+        plan: &Plan,
+        outcome: &Outcome,
+        found: &Measurements,
+        fired: &[Fired<'_>],
+        recovery: Option<Recovery>,
+    ) -> Self {
+        let mut warnings = Self::default();
+        if let Some(it) = fired.iter().find(|it| TESTING_CLIENTS.contains(&it.fault.kind())) {
+            let kind = it.fault.kind().id();
+            warnings.add(format!(
+                "the clients of {kind} misbehave on purpose, and not all of their requests are measured"
+            ));
+        }
+        warnings.check_early_faults(found, fired);
+        if let Some(vacuous) = outcome.violation.as_ref().filter(|_| outcome.verdict == Verdict::Vacuous) {
+            warnings.add(&vacuous.message);
+            // A fault that fired without an effect is a valid point of a sweep, which may begin at a rate of zero.
+            let has_fired = |fault: &&FaultEvent| fired.iter().any(|it| it.fault.id == fault.id);
+            if let Some(fault) = plan.faults.iter().filter(|it| is_timed(it)).find(|it| !has_fired(it)) {
+                warnings.omit(Missed::Everything, format!("the fault {} did not fire in time", fault.id));
+            }
+        }
+        if (1..=found.most_started).contains(&plan.configuration.workload.operations) {
+            warnings.add(
+                "a client ran out of operations before the measured period ended; raise workload.operations",
+            );
+        }
+        if recovery.is_some_and(|it| !it.is_complete) {
+            warnings.add("the store had not recovered from the faults when the measured period ended");
+        }
+        if found.is_censored {
+            warnings.add(
+                "an outage or an operation outlasted the measured period, so its length is a lower bound",
+            );
+        }
+        warnings
+    }
+
+    fn check_early_faults(&mut self, found: &Measurements, fired: &[Fired<'_>]) {
+        let period_end = found.start + found.duration;
+        let timed = || fired.iter().filter(|it| is_timed(it.fault));
+        // A lasting fault on parties that no election chooses has the same effect however early it starts.
+        let is_condition = |it: &&Fired<'_>| {
+            let is_named = matches!(it.fault.target, Target::Nodes(_) | Target::Clients(_) | Target::All);
+            is_named && it.end().is_none_or(|end| end >= period_end)
+        };
+        let early = timed().filter(|it| it.at <= found.ready_at);
+        if let Some(it) = early.min_by_key(is_condition) {
+            let why = format!(
+                "the fault {} was due before the first leader or the first acknowledgement; raise its at_ms",
+                it.fault.id
+            );
+            return if is_condition(&it) { self.add(why) } else { self.omit(Missed::Everything, why) };
+        }
+        if found.failovers.iter().any(|failover| failover.start >= found.start) {
+            return;
+        }
+        // A failover that lasts for the whole period is measured as a lower bound.
+        let missed = found.failovers.iter().filter(|failover| failover.end < period_end);
+        let Some(last_start) = missed.map(|failover| failover.start).max() else { return };
+        // An operator's action, such as a transfer, sets the experiment up. A hit's time is rounded down to a millisecond.
+        let is_cause = |it: &&Fired<'_>| {
+            !it.fault.kind().id().starts_with("ops.") && it.at <= last_start + Duration::from_millis(1)
+        };
+        if let Some(it) = timed().rfind(is_cause) {
+            let why = format!(
+                "the leader was lost to the fault {} before phases.measure_from_ms; raise its at_ms",
+                it.fault.id
+            );
+            self.omit(Missed::Failover, why);
+        }
+    }
+
+    fn add(&mut self, reason: impl Into<String>) {
+        self.reasons.push(reason.into());
+    }
+
+    fn omit(&mut self, missed: Missed, why: String) {
+        self.missed = self.missed.max(missed);
+        let what = if missed == Missed::Failover { "outages and elections not" } else { "not" };
+        self.add(format!("{what} measured, because {why}"));
+    }
+
+    pub fn text(&self) -> Option<String> {
+        (!self.reasons.is_empty()).then(|| self.reasons.join(". Also, "))
+    }
+}
