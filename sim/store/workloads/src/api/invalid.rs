@@ -124,7 +124,11 @@ impl ApiClient {
         let cases = self.invalid_requests(shard);
         let requests = cases.iter().map(|(_, request, _)| request.clone()).collect();
         let outcomes = self.exchange(node, Some(self.new_caller()), requests).await?;
-        for ((name, _, expected), outcome) in cases.into_iter().zip(outcomes) {
+        for ((name, request, expected), mut outcome) in cases.into_iter().zip(outcomes) {
+            // The requests together may exceed the leader's limit on uncommitted entries, and would do so in every attempt.
+            if matches!(&outcome, Some(reply::Outcome::Refused(it)) if it.reason() == RefusedOverloaded) {
+                outcome = self.exchange(node, Some(self.new_caller()), vec![request]).await?.pop().flatten();
+            }
             let checked = match outcome {
                 Some(reply::Outcome::Refused(it)) if it.reason() == expected => Ok(()),
                 Some(reply::Outcome::Refused(it)) if TEMPORARY.contains(&it.reason()) => {
