@@ -124,7 +124,7 @@ impl RunRequest {
     /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
-        let scope = self.scope().flag();
+        let scope = self.scope().flags();
         let overrides = scenario::Override::recorded_in(&self.scenario_text);
         let overrides: String = overrides.map(|it| format!(" --set {}", shell_word(it))).collect();
         format!(

@@ -75,7 +75,7 @@ pub(super) fn execute(
         Some(_) if has_extension("json") => refused("an artifact has its own seed; omit --seed"),
         None if has_extension("toml") => refused("not an artifact; to draw a run of a scenario, add --seed"),
         None if !arguments.premises.scope().is_all() => {
-            refused("an artifact records whether it checks the premises; omit --no-premises")
+            refused("an artifact records which oracles it checks; omit --no-premises and --skip")
         }
         None if !arguments.overrides.set.is_empty() => {
             refused("an artifact has its own settings; omit --set")

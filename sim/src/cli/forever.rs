@@ -223,5 +223,5 @@ fn command(campaign: &Campaign) -> String {
     }
     words.extend(campaign.mutant.iter().map(|mutant| format!("--mutant {mutant}")));
     words.push(format!("--forever --resume --out {}", shell_word(&campaign.out.to_string_lossy())));
-    words.join(" ") + campaign.scope().flag()
+    words.join(" ") + &campaign.scope().flags()
 }

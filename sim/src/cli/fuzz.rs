@@ -37,6 +37,7 @@ const SECONDS_DEFAULT: u64 = 60;
 #[command(after_help = "Examples:\n  cargo sim fuzz --seconds 600 --keep-going\n  \
                         cargo sim fuzz --seeds 0..100000 --shard 1/8 --out shard-1 --junit fuzz.xml\n  \
                         cargo sim fuzz --seeds 0..100000 --out long --resume\n  \
+                        cargo sim fuzz --no-premises --set cluster.nodes=5\n  \
                         cargo sim fuzz --forever --out forever\n  \
                         cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..1000")]
 pub(super) struct Arguments {
@@ -143,13 +144,20 @@ impl Arguments {
 }
 
 impl Arguments {
+    /// The scenarios of the default campaign, with the overrides.
+    fn default_sources(&self) -> Result<Vec<Source>, Failure> {
+        if let Some(skip) = self.overrides.set.iter().find(|it| it.key() == "checks.skip") {
+            return Err(Failure::usage(format!(
+                "--set {skip} would not reach the schedulers; use --skip ORACLE"
+            )));
+        }
+        layers::sources().map(|source| source.with(&self.overrides.set).map_err(Failure::usage)).collect()
+    }
+
     /// Returns the campaign and the header of its results.
     fn campaign(&self) -> Result<(Campaign, Head), Failure> {
         check_mutant(self.mutant.as_deref())?;
         let is_default = self.scenarios.is_empty();
-        if is_default && !self.overrides.set.is_empty() {
-            return Err(Failure::usage("--set does not apply to the default campaign; name a scenario file"));
-        }
         let has_last_seed = self.seeds.is_some_and(|seeds| seeds.end.is_some());
         let needs_time_limit = is_default && !has_last_seed && !self.forever;
         let seconds = self.seconds.or(needs_time_limit.then_some(SECONDS_DEFAULT));
@@ -164,8 +172,7 @@ impl Arguments {
         let shard = self.shard.unwrap_or(Shard::WHOLE);
         let sources: Vec<Source> =
             self.scenarios.iter().map(|path| self.overrides.read(path)).collect::<Result<_, _>>()?;
-        let sources =
-            if is_default { layers::sources().collect() } else { super::drills::runnable(sources)? };
+        let sources = if is_default { self.default_sources()? } else { super::drills::runnable(sources)? };
         check_names(&sources)?;
         let mut campaign = Campaign {
             sources: sources.into_iter().map(|source| source.within(self.premises.scope())).collect(),
@@ -279,7 +286,7 @@ pub(super) fn execute(
         runs.push(run.line_alone());
     };
     let summary = if head.is_default_campaign() {
-        layers::fuzz(simulate, &campaign, &head, each)?
+        layers::fuzz(simulate, &campaign, &head, &arguments.overrides.set, each)?
     } else {
         fuzz(simulate, &campaign, each)?
     };

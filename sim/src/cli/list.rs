@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use eraft_sim_pure::oracle_classes::Class;
 use serde::Serialize;
 
 use super::Failure;
@@ -64,6 +65,7 @@ struct OracleEntry {
     id: &'static str,
     about: &'static str,
     source: &'static str,
+    class: Option<Class>,
 }
 
 #[derive(Debug, Serialize)]
@@ -84,7 +86,12 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         buggify: scenario::buggify_catalogue().map(|(id, about)| Entry { id, about }).collect(),
         invariants: ORACLES
             .iter()
-            .map(|oracle| OracleEntry { id: oracle.id, about: oracle.about, source: oracle.source })
+            .map(|oracle| OracleEntry {
+                id: oracle.id,
+                about: oracle.about,
+                source: oracle.source,
+                class: Class::of(oracle.id),
+            })
             .collect(),
         mutants: eraft::mutants::CATALOGUE
             .iter()
@@ -119,12 +126,10 @@ fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Resul
         row("fault", entry.id, &format!("{}{parameters}", entry.about))
     }));
     rows.extend(everything.buggify.iter().map(|entry| row("buggify", entry.id, entry.about)));
-    rows.extend(
-        everything
-            .invariants
-            .iter()
-            .map(|entry| row("invariant", entry.id, &format!("{} [{}]", entry.about, entry.source))),
-    );
+    rows.extend(everything.invariants.iter().map(|entry| {
+        let class = entry.class.map_or("", Class::word);
+        row("invariant", entry.id, &format!("{} [{class}; {}]", entry.about, entry.source))
+    }));
     rows.extend(everything.mutants.iter().map(|entry| row("mutant", entry.id, entry.about)));
     output::rows(out, output, &["kind", "id", "about"], &rows)
 }

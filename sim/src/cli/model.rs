@@ -7,12 +7,13 @@ use std::time::Duration;
 use clap::Args;
 use eraft::mutants::{Layer, Mutants};
 use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::scope::Scope;
 use eraft_sim_schedulers::saved::{Saved, WithArtifact};
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::model::bounds::Bounds;
-use crate::model::{ModelReport, Options, run, specs};
+use crate::model::{ModelReport, Options, run_within, specs};
 use crate::scenario::suggestion;
 
 #[derive(Debug, Args)]
@@ -23,6 +24,9 @@ pub(super) struct Arguments {
     /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
+    /// Check only safety and liveness, and not the placement policy or the limits of sessions.
+    #[arg(long)]
+    no_premises: bool,
     /// Check only these models [default: all].
     #[arg(long, value_name = "MODEL", value_delimiter = ',', env = "ERAFT_ONLY")]
     only: Vec<String>,
@@ -67,8 +71,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         bounds: arguments.bound.clone(),
         mutants,
     };
-    let report = run(&options);
-    let found = report.models.iter().find_map(|model| Counterexample::of_model(model, &options));
+    let scope = if arguments.no_premises { Scope::NO_PREMISES } else { Scope::ALL };
+    let report = run_within(&options, scope);
+    let found = report.models.iter().find_map(|model| Counterexample::of_model(model, &options, scope));
     let story = found.as_ref().map(|found| found.replay(mutants).story).unwrap_or_default();
     let saved = found.map_or_else(Saved::default, |found| {
         Saved::new(found, None, arguments.mutant.clone(), mutants, &arguments.out)

@@ -10,7 +10,7 @@ use super::results::{DEFAULT_CAMPAIGN, hash_of};
 use super::schedulers::Scheduler;
 use super::{Campaign, Head, Run, Source, Summary};
 use crate::runner::{RunError, Simulate};
-use crate::scenario::{Scenario, Variable};
+use crate::scenario::{Override, Scenario, Variable};
 
 /// The assignment repeats after this many seeds. A campaign from a multiple of it begins with the cheapest layers.
 const CYCLE_SEEDS: usize = 1_000;
@@ -85,12 +85,17 @@ static VARIABLES: LazyLock<BTreeMap<usize, Variable>> = LazyLock::new(|| {
     LAYERS.iter().enumerate().filter_map(variable).collect()
 });
 
-/// Returns `source`, the scenario of the layer `index`, as it is varied for `seed`.
-fn varied(source: &Source, index: usize, seed: u64) -> Result<Source, RunError> {
+/// Returns `source`, the scenario of the layer `index`, as it is varied for `seed`. The user's settings in `set` take precedence.
+fn varied(source: &Source, index: usize, seed: u64, set: &[Override]) -> Result<Source, RunError> {
     let others: Vec<&Variable> =
         VARIABLES.iter().filter(|(other, _)| **other != index).map(|(_, it)| it).collect();
     let overrides = VARIABLES.get(&index).map(|own| own.overrides(&others, seed));
-    source.with(&overrides.unwrap_or_default()).map_err(RunError::Internal)
+    match source.with(&[&overrides.unwrap_or_default(), set].concat()) {
+        // The settings are valid for the scenario as it is written, but may contradict a variation.
+        Err(_) if !set.is_empty() => source.with(set),
+        result => result,
+    }
+    .map_err(RunError::Internal)
 }
 
 /// Returns the index of the layer of each seed in a cycle.
@@ -128,16 +133,18 @@ pub(crate) fn sources() -> impl Iterator<Item = Source> {
 
 /// Returns the header of the campaign's results. It names one scenario, because each seed runs once.
 pub(crate) fn head(campaign: &Campaign) -> Head {
-    let texts: Vec<String> = sources().map(|source| source.text).collect();
+    let texts: Vec<String> = campaign.sources.iter().map(|source| source.text.clone()).collect();
     let hash = hash_of(&format!("{texts:?} {:?}", cycle()), campaign.scope());
     Head { scenarios: vec![(DEFAULT_CAMPAIGN.to_owned(), hash)], ..Head::of(campaign) }
 }
 
-/// Like [`super::fuzz`], but runs each seed in its layer instead of in the campaign's scenarios.
+/// Like [`super::fuzz`], but runs each seed in its layer instead of in the campaign's scenarios. Those must be [`sources`], with
+/// the overrides in `set`.
 pub(crate) fn fuzz(
     simulate: Simulate,
     campaign: &Campaign,
     head: &Head,
+    set: &[Override],
     each: impl FnMut(&Run),
 ) -> Result<Summary, RunError> {
     let cycle = cycle();
@@ -147,7 +154,7 @@ pub(crate) fn fuzz(
         let index = cycle[(seed % CYCLE_SEEDS as u64) as usize];
         Some(match &LAYERS[index].subject {
             Subject::Scheduler(scheduler) => scheduler.run(campaign, seed, scope),
-            Subject::Cluster(source) => varied(source, index, seed)
+            Subject::Cluster(source) => varied(source, index, seed, set)
                 .and_then(|source| super::run_scenario(simulate, campaign, &source.within(scope), seed)),
         })
     };
@@ -181,7 +188,7 @@ mod tests {
         let mut focused = 0;
         for (seed, index) in (0..).zip(cycle()) {
             let Subject::Cluster(source) = &LAYERS[index].subject else { continue };
-            let source = varied(source, index, seed).unwrap();
+            let source = varied(source, index, seed, &[]).unwrap();
             let overrides = crate::scenario::Override::recorded_in(&source.text);
             let own: Vec<String> = overrides.map(|it| it.split('=').next().unwrap().to_owned()).collect();
             if own.iter().any(|key| key == "buggify.chance") {

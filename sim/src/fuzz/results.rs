@@ -24,7 +24,7 @@ const NO_PREMISES_BITS: u64 = 0x5AFE;
 
 /// The hash of a scenario's `text` in a header.
 pub(super) fn hash_of(text: &str, scope: Scope) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(text.as_bytes()) ^ if scope.is_all() { 0 } else { NO_PREMISES_BITS }
+    xxhash_rust::xxh3::xxh3_64(text.as_bytes()) ^ if scope.has_premises() { 0 } else { NO_PREMISES_BITS }
 }
 
 /// The header, which identifies the campaign so that results of different campaigns are never mixed.
@@ -83,7 +83,7 @@ impl Head {
         if let Some(((file, own), (_, other))) = both.find(|(own, other)| own != other) {
             return Some(match own ^ other {
                 NO_PREMISES_BITS => "only one of the two has --no-premises".to_owned(),
-                _ => format!("{file} has changed since"),
+                _ => format!("{file} has changed since, or was run with another --set or --skip"),
             });
         }
         (self != other).then(|| "it was run with a different --shard or eraft-sim version".to_owned())

@@ -79,7 +79,7 @@ impl Scheduler {
                 Batch { counts, violation: report.violation }
             }
             Self::Transactions => {
-                let (total, violation) = transactions::run(&options(40));
+                let (total, violation) = transactions::run(&options(40), scope);
                 let counts = [
                     ("schedules", total.schedules),
                     ("entries", total.entries),
@@ -115,7 +115,7 @@ impl Scheduler {
         // With another --out, the command does not replace the results of this campaign.
         let mut again = format!("{} fuzz --seeds {seed} --out artifacts/seed-{seed}", program());
         again.extend(mutant.iter().map(|id| format!(" --mutant {id}")));
-        again += scope.flag();
+        again += &scope.flags();
         let mut violation = batch.violation.as_ref().map(|found| found.violation.clone());
         if same_twice == Some(false) {
             violation

@@ -1,6 +1,7 @@
-//! Applies `--no-premises` to scenarios, and recognizes it afterwards.
+//! Applies `--no-premises` and `--skip` to scenarios, and recognizes them afterwards.
 //!
-//! The flag removes oracles from a scenario's checks, and so from its plans and artifacts. The scenario's text still has them.
+//! The options remove oracles from a scenario's checks, and so from its plans and artifacts. The scenario's text still has them. Its
+//! last line records `--skip`, because the released structs of requests and campaigns cannot get a field.
 
 use eraft_sim_pure::scope::Scope;
 
@@ -8,11 +9,17 @@ use super::{Campaign, Source};
 use crate::artifact::{Artifact, RunRequest};
 use crate::scenario::Scenario;
 
+const RECORD: &str = "# --skip ";
+
 /// The scope that turns the checks of the scenario `text` into `checks`.
 fn scope_of(file: &str, text: &str, checks: &[String]) -> Scope {
-    let has_premises = |checks: &[String]| checks.iter().any(|id| !Scope::NoPremises.includes(id));
+    let recorded = text.lines().last().and_then(|line| line.strip_prefix(RECORD)).unwrap_or_default();
+    let skipping =
+        recorded.split(',').filter_map(|id| Scope::ALL.skipping(id).ok()).fold(Scope::ALL, Scope::and);
+    let has_premises =
+        |checks: &[String]| checks.iter().any(|id| skipping.includes(id) && !Scope::NO_PREMISES.includes(id));
     let had_premises = || Scenario::parse(file, text).is_ok_and(|written| has_premises(&written.checks));
-    if !has_premises(checks) && had_premises() { Scope::NoPremises } else { Scope::All }
+    if !has_premises(checks) && had_premises() { skipping.and(Scope::NO_PREMISES) } else { skipping }
 }
 
 impl Source {
@@ -20,6 +27,10 @@ impl Source {
     #[cfg(madsim)]
     pub(crate) fn within(mut self, scope: Scope) -> Self {
         self.scenario.checks.retain(|id| scope.includes(id));
+        let skipped = scope.skipped();
+        if !skipped.is_empty() {
+            self.text += &format!("\n{RECORD}{}\n", skipped.join(","));
+        }
         self
     }
 }
@@ -38,8 +49,8 @@ impl Artifact {
 
 impl Campaign {
     pub(crate) fn scope(&self) -> Scope {
-        let mut scopes =
+        let scopes =
             self.sources.iter().map(|source| scope_of(&source.file, &source.text, &source.scenario.checks));
-        scopes.find(|scope| !scope.is_all()).unwrap_or_default()
+        scopes.fold(Scope::ALL, Scope::and)
     }
 }

@@ -217,7 +217,9 @@ impl Run {
                 }
             }
             clock.set_back(Duration::from_millis(total_back_ms));
-            clock.set_rate((total_speed * TRUE_RATE_PPM as f64) as u64);
+            clock.set_rate(
+                (eraft_sim_pure::assumptions::clock_speed(total_speed) * TRUE_RATE_PPM as f64) as u64,
+            );
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use eraft::env::buggify::Point;
 use eraft::env::link::Party;
 use eraft::types::{Index, NodeId};
+use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::diagnosis::{Breach, Statement};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
@@ -222,7 +223,9 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         && world.points.forced().contains_key(Point::BootstrapWithoutId.id());
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
-        Heal::Majority if !changes && !Exemption::EarlierRelease.applies(needs_all) => majority,
+        Heal::Majority if !changes && !Exemption::EarlierRelease.applies(needs_all) => {
+            Quorums::with_knob(world.mutants.knob()).for_progress(nodes.len())
+        }
         Heal::All | Heal::Majority => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),
     };
     let broken = nodes.split_off(healthy);

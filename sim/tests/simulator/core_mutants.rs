@@ -118,7 +118,7 @@ fn every_planted_bug_is_found_by_the_invariant_that_it_breaks() {
         assert_found(mutant, oracle, &report);
         let mutants = Mutants::with(mutant);
         let seed = report.violation.expect("the mutant is found").seed;
-        let replay = Counterexample::of_raft_seed(seed, mutants, Scope::All).replay(mutants);
+        let replay = Counterexample::of_raft_seed(seed, mutants, Scope::ALL).replay(mutants);
         assert_readable(mutant, &replay);
         assert!(!replay.diagnosis.is_premise || !replay.diagnosis.rule.is_empty(), "{mutant:?}");
     }
@@ -133,7 +133,7 @@ fn scheduler_without_premises_passes_deliberate_changes() {
         MutantId::ElectionProposalsDuringTransfer,
     ] {
         let options = Options { seeds_max: 100, mutants: Mutants::with(mutant), ..Options::default() };
-        let report = run_within(&options, Scope::NoPremises);
+        let report = run_within(&options, Scope::NO_PREMISES);
         assert_eq!((report.violation, report.verdict), (None, Verdict::Pass), "{mutant:?}");
     }
 }
@@ -149,10 +149,10 @@ fn scheduler_without_premises_finds_unsafe_changes() {
     ] {
         let mutants = Mutants::with(mutant);
         let found =
-            run_within(&Options { seeds_max: 2000, mutants, ..Options::default() }, Scope::NoPremises)
+            run_within(&Options { seeds_max: 2000, mutants, ..Options::default() }, Scope::NO_PREMISES)
                 .violation;
         let found = found.unwrap_or_else(|| panic!("{mutant:?} is not found"));
-        let replay = Counterexample::of_raft_seed(found.seed, mutants, Scope::NoPremises).replay(mutants);
+        let replay = Counterexample::of_raft_seed(found.seed, mutants, Scope::NO_PREMISES).replay(mutants);
         assert_eq!(replay.violation, Some(found.violation), "{mutant:?}");
         assert!(!replay.diagnosis.is_premise, "{mutant:?}");
     }

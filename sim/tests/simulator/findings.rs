@@ -153,6 +153,36 @@ fn no_premises_passes_a_deliberate_change_in_every_command() {
 }
 
 #[test]
+fn default_campaign_tolerates_another_placement_policy_but_no_lost_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let other_policy = "fuzz --seeds 0..12 --mutant ctrler.moves_too_many";
+    assert_eq!(row(&sim(directory, other_policy, 1), "oracle"), "ctrler.minimal");
+    sim(directory, &format!("{other_policy} --no-premises"), 0);
+    let unrelated = sim(directory, &format!("{other_policy} --skip ctrler.balanced"), 1);
+    assert!(unrelated.contains("--skip ctrler.balanced"), "{unrelated}");
+    sim(directory, &format!("{other_policy} --skip ctrler.minimal"), 0);
+    sim(directory, "core --machine shard --mutant shardkv.live_write_lost --no-premises --skip ctrler.*", 1);
+    for line in ["core --machine shard", "fuzz scenarios/dense/controllers.toml"] {
+        let unassigned =
+            sim(directory, &format!("{line} --mutant ctrler.leave_drops_shard --no-premises"), 1);
+        assert_eq!(row(&unassigned, "oracle"), "ctrler.refused");
+    }
+    assert!(sim(directory, "fuzz --skip ctrler.minmal", 2).contains("did you mean `ctrler.minimal`"));
+}
+
+#[test]
+fn default_campaign_applies_set_to_its_scenarios() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let line = "fuzz --seeds 0..40 --mutant async.drop_is_delivery --set network.latency_ms=7";
+    let failed = sim(directory, line, 1);
+    assert!(failed.contains("--set 'network.latency_ms=7'"), "{failed}");
+    assert!(sim(directory, "fuzz --set network.latancy_ms=7", 2).contains("did you mean `latency_ms`"));
+    assert!(sim(directory, "fuzz --set checks.skip=kv.model", 2).contains("use --skip"));
+}
+
+#[test]
 fn no_premises_is_repeated_by_artifacts_and_printed_commands() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

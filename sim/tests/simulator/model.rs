@@ -114,7 +114,9 @@ fn every_planted_bug_that_a_model_can_see_is_found_with_the_steps_that_lead_to_i
         assert_eq!(found, Some(oracle), "{mutant:?} in {model}");
         assert!(violation.is_some_and(|violation| !violation.steps.is_empty()), "{mutant:?} in {model}");
         assert_eq!(report.verdict, Verdict::Fail);
-        let counterexample = Counterexample::of_model(&report.models[0], &options).expect("the model fails");
+        let counterexample =
+            Counterexample::of_model(&report.models[0], &options, eraft_sim_pure::scope::Scope::ALL)
+                .expect("the model fails");
         assert_readable(mutant, &counterexample.replay(options.mutants));
     }
 }

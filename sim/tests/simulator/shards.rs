@@ -76,7 +76,7 @@ fn assert_readable(found: &CoreViolation, mutants: Mutants) {
         assert!(!["{", "[", "Some(", "None", "Id(", "Num("].iter().any(|mark| text.contains(mark)), "{text}");
     };
     assert_plain(&found.violation.message);
-    let counterexample = Counterexample::of_shard_seed(found.seed, mutants, Scope::All);
+    let counterexample = Counterexample::of_shard_seed(found.seed, mutants, Scope::ALL);
     let diagnosis = counterexample.replay(mutants).diagnosis;
     diagnosis.generated_inputs.iter().chain(&diagnosis.evidence).for_each(assert_plain);
     assert!(!diagnosis.nodes.is_empty() || !diagnosis.groups.is_empty(), "{found:?} names no party");

@@ -13,6 +13,8 @@ macro_rules! require {
 
 #[doc(hidden)] // shared with the other crates of the simulator
 pub mod allowances;
+#[doc(hidden)] // shared with the other crates of the simulator
+pub mod assumptions;
 pub mod core;
 #[doc(hidden)]
 pub mod counterexample;
@@ -26,6 +28,8 @@ pub mod invariants;
 #[doc(hidden)] // shared with the other crates of the simulator
 pub mod invocation;
 pub mod model;
+#[doc(hidden)] // shared with eraft-sim
+pub mod oracle_classes;
 pub mod oracles;
 pub mod outcome;
 pub mod places;

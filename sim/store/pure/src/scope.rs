@@ -1,50 +1,185 @@
-//! Selects whether a run checks the premises.
-//!
-//! A premise is a rule of this implementation, such as pre-vote, that a deliberate change to the protocol may break
-//! without making it unsafe.
+//! Selects the oracles that a run checks: `--no-premises` and `--skip`.
+
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The oracles that check only premises, besides all others whose ID ends with `.premises`.
-pub const PREMISE_ORACLES: [&str; 6] = [
-    "raft.premises",
-    "raft.pre_vote",
-    "raft.check_quorum",
-    "raft.transfer",
-    "shard.premises",
-    "driver.premises",
-];
+use crate::diagnosis::Breach;
+use crate::oracle_classes::{self, Class};
+use crate::spelling::suggestion;
 
-/// The rules that a run checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Scope {
-    /// Properties and premises.
-    #[default]
-    All,
-    /// Only the properties, as with `--no-premises`.
-    NoPremises,
+const _: () = assert!(oracle_classes::COUNT <= u128::BITS as usize, "a scope has one bit for each oracle");
+
+/// The oracles that a run checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(into = "Stored", try_from = "Stored")]
+pub struct Scope {
+    omits_premises: bool,
+    /// One bit for each skipped oracle, in the order of [`oracle_classes::all`].
+    skipped: u128,
+}
+
+/// A name that matches no oracle.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown oracle `{name}`{hint}")]
+pub struct UnknownOracle {
+    name: String,
+    hint: String,
 }
 
 impl Scope {
+    /// Safety, liveness and the premises.
+    pub const ALL: Self = Self { omits_premises: false, skipped: 0 };
+    /// Safety and liveness, as with `--no-premises`.
+    pub const NO_PREMISES: Self = Self { omits_premises: true, skipped: 0 };
+
+    /// Also skips the oracle `name`, or all oracles of a family such as `resource.*`.
+    pub fn skipping(self, name: &str) -> Result<Self, UnknownOracle> {
+        let family = name.strip_suffix('*').filter(|family| family.ends_with('.'));
+        let is_named = |id: &str| id == name || family.is_some_and(|family| id.starts_with(family));
+        let named = bits().filter(|(id, _)| is_named(id)).fold(0, |named, (_, bit)| named | bit);
+        if named == 0 {
+            let mut hint = suggestion(name, bits().map(|(id, _)| id));
+            if hint.is_empty() {
+                hint = format!("; `{} list` shows the oracles", crate::invocation::program());
+            }
+            return Err(UnknownOracle { name: name.to_owned(), hint });
+        }
+        Ok(Self { skipped: self.skipped | named, ..self })
+    }
+
+    /// The scope that omits what this one or `other` omits.
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            omits_premises: self.omits_premises || other.omits_premises,
+            skipped: self.skipped | other.skipped,
+        }
+    }
+
+    /// The oracles that are skipped by name.
+    pub fn skipped(self) -> Vec<&'static str> {
+        bits().filter(|(_, bit)| self.skipped & bit != 0).map(|(id, _)| id).collect()
+    }
+
     /// Whether a run in this scope checks `oracle`.
     pub fn includes(self, oracle: &str) -> bool {
-        self.is_all() || !(PREMISE_ORACLES.contains(&oracle) || oracle.ends_with(".premises"))
+        if self.is_all() {
+            return true;
+        }
+        let is_omitted_premise = self.omits_premises && Class::of(oracle) == Some(Class::Premise);
+        !is_omitted_premise && !self.skipped().contains(&oracle)
+    }
+
+    /// Drops a violation of an oracle that is out of scope. A scheduler removes such oracles beforehand where it can; otherwise the
+    /// schedule has ended at that point, and passes.
+    pub(crate) fn retain(self, breach: Option<Breach>) -> Option<Breach> {
+        breach.filter(|breach| self.includes(&breach.violation.oracle))
     }
 
     /// Whether the premises are checked.
-    pub fn is_all(&self) -> bool {
-        *self == Self::All
+    pub fn has_premises(self) -> bool {
+        !self.omits_premises
     }
 
-    /// The part of a file name that keeps a run's artifact apart from that of the same seed in another scope.
+    /// Whether every oracle is checked.
+    pub fn is_all(&self) -> bool {
+        *self == Self::ALL
+    }
+
+    /// The part of a file name that keeps an artifact apart from that of the same seed with premises.
     pub fn file_word(self) -> Option<String> {
-        (!self.is_all()).then(|| "no-premises".to_owned())
+        self.omits_premises.then(|| "no-premises".to_owned())
     }
 
     /// The text that selects this scope at the end of a command line.
-    pub fn flag(self) -> &'static str {
-        if self.is_all() { "" } else { " --no-premises" }
+    pub fn flags(self) -> String {
+        let premises = if self.omits_premises { " --no-premises" } else { "" };
+        match self.skipped() {
+            skipped if skipped.is_empty() => premises.to_owned(),
+            skipped => format!("{premises} --skip {}", skipped.join(",")),
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    /// Says what a pass in this scope means.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.omits_premises {
+            "safety and liveness"
+        } else {
+            "safety, liveness and premises"
+        })?;
+        match self.skipped() {
+            skipped if skipped.is_empty() => Ok(()),
+            skipped => write!(f, ", without {}", skipped.join(", ")),
+        }
+    }
+}
+
+fn bits() -> impl Iterator<Item = (&'static str, u128)> {
+    oracle_classes::all().enumerate().map(|(position, (id, _))| (id, 1 << position))
+}
+
+/// A scope in an artifact. It has names instead of bits, which change when an oracle is added.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stored {
+    All,
+    NoPremises,
+    Without { premises: bool, oracles: Vec<String> },
+}
+
+impl From<Scope> for Stored {
+    fn from(scope: Scope) -> Self {
+        match scope {
+            Scope::ALL => Self::All,
+            Scope::NO_PREMISES => Self::NoPremises,
+            _ => Self::Without {
+                premises: scope.omits_premises,
+                oracles: scope.skipped().into_iter().map(str::to_owned).collect(),
+            },
+        }
+    }
+}
+
+impl TryFrom<Stored> for Scope {
+    type Error = UnknownOracle;
+
+    fn try_from(stored: Stored) -> Result<Self, UnknownOracle> {
+        match stored {
+            Stored::All => Ok(Self::ALL),
+            Stored::NoPremises => Ok(Self::NO_PREMISES),
+            Stored::Without { premises, oracles } => oracles
+                .iter()
+                .try_fold(Self { omits_premises: premises, skipped: 0 }, |scope, id| scope.skipping(id)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_premises_leaves_exactly_safety_and_liveness() {
+        for (id, class) in oracle_classes::all() {
+            assert_eq!(Scope::NO_PREMISES.includes(id), class != Class::Premise, "{id}");
+        }
+    }
+
+    #[test]
+    fn skipping_takes_names_and_families_and_rejects_typos() {
+        let scope = Scope::ALL.skipping("lease.*").unwrap().skipping("kv.model").unwrap();
+        assert_eq!(scope.flags(), " --skip kv.model,lease.not_early,lease.expires");
+        assert!(!scope.includes("lease.expires") && scope.includes("kv.linearizable"));
+        assert!(Scope::ALL.skipping("kv.modle").unwrap_err().to_string().contains("did you mean `kv.model`"));
+        assert!(Scope::ALL.skipping("*").is_err() && Scope::ALL.skipping("").is_err());
+    }
+
+    #[test]
+    fn scope_survives_an_artifact_and_keeps_its_released_spelling() {
+        assert_eq!(serde_json::from_str::<Scope>(r#""no_premises""#).unwrap(), Scope::NO_PREMISES);
+        let scope = Scope::NO_PREMISES.skipping("raft.read_index").unwrap();
+        assert_eq!(serde_json::from_str::<Scope>(&serde_json::to_string(&scope).unwrap()).unwrap(), scope);
     }
 }

@@ -91,7 +91,7 @@ impl Scheduler {
                 (report.seeds, report.verdict, report.violation)
             }
             Self::Transactions => {
-                let (counts, violation) = transactions::run(options);
+                let (counts, violation) = transactions::run(options, scope);
                 (counts.schedules, if violation.is_some() { Verdict::Fail } else { Verdict::Pass }, violation)
             }
         }
@@ -121,6 +121,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     let scope = arguments.premises.scope();
     let schedulers =
         if arguments.schedulers.is_empty() { Scheduler::value_variants() } else { &arguments.schedulers };
+    output::line(out, format!("{:<14}{scope}", "checking"))?;
     for scheduler in schedulers {
         let (schedules, verdict, violation) = scheduler.search(&options, scope);
         output::line(

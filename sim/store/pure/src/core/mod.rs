@@ -173,13 +173,13 @@ pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Op
 /// Runs seeds until one fails or a limit is reached. Seeds are started in order, so the smallest failing seed
 /// is reported.
 pub fn run(options: &Options) -> CoreReport {
-    run_within(options, Scope::All)
+    run_within(options, Scope::ALL)
 }
 
 /// Like [`run`], but checks only the rules in `scope`.
 #[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> CoreReport {
-    report(seeds::search(options, |seed| run_seed(seed, options, scope)))
+    report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }
 
 /// The outcome of a search in which each of `judged` compared something so often.

@@ -9,6 +9,7 @@ use super::quiet;
 use super::{CoreViolation, Options};
 use crate::cpu::thread_core_seconds;
 use crate::diagnosis::Breach;
+use crate::scope::Scope;
 
 /// What one or more runs did.
 pub(crate) trait Tally: Default + Send {
@@ -80,6 +81,7 @@ const UNSURE_MAX: usize = 4096;
 /// Runs seeds until one fails or a bound is reached. Seeds are begun in order, so the one reported is the smallest.
 pub(crate) fn search<T: Tally>(
     options: &Options,
+    scope: Scope,
     run_seed: impl Fn(u64) -> (T, Option<Breach>) + Sync,
 ) -> Searched<T> {
     let started = Instant::now();
@@ -97,7 +99,7 @@ pub(crate) fn search<T: Tally>(
             }
             let seed = options.seed.wrapping_add(offset);
             let (stats, found) = run_seed(seed);
-            if let Some(breach) = found {
+            if let Some(breach) = scope.retain(found) {
                 failed.fetch_min(offset, Ordering::Relaxed);
                 violation.get_or_insert(CoreViolation {
                     seed,
@@ -123,14 +125,17 @@ pub(crate) fn search<T: Tally>(
         result
     };
     let jobs = options.jobs.max(1);
-    let results: Vec<_> = std::thread::scope(|scope| {
+    let results: Vec<_> = std::thread::scope(|threads| {
         // `make mutations` attributes the code that a thread reaches to the run whose name it has.
         let name = std::thread::current().name().unwrap_or_default().to_owned();
         let spawn = |_| {
-            std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, work).expect("a thread starts")
+            std::thread::Builder::new()
+                .name(name.clone())
+                .spawn_scoped(threads, work)
+                .expect("a thread starts")
         };
-        let threads: Vec<_> = (0..jobs).map(spawn).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a run's panic is caught inside")).collect()
+        let handles: Vec<_> = (0..jobs).map(spawn).collect();
+        handles.into_iter().map(|thread| thread.join().expect("a run's panic is caught inside")).collect()
     });
     let last = failed.load(Ordering::Relaxed);
     let (mut seeds, mut total) = (0, T::default());

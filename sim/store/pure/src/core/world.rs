@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_raft::{
-    Base, Config, Effect, Input, Membership, Message, Position, Raft, Refusal, RequestId, Timer, quorum,
+    Base, Config, Effect, Input, Membership, Message, Position, Raft, Refusal, RequestId, Timer,
 };
 
 use super::Stats;
@@ -16,6 +16,7 @@ use super::node::{Node, State};
 use super::recording::Recording;
 use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
+use crate::assumptions::{CLOCK_DRIFT_MAX, Decision, Quorums};
 use crate::diagnosis::Breach;
 use crate::invariants::{Kind, Suite};
 use crate::scope::Scope;
@@ -108,7 +109,9 @@ impl World {
 
     /// Checks only the rules in `scope`.
     pub(super) fn within(mut self, scope: Scope) -> Self {
-        self.suite.restrict(scope);
+        // Timers fire at any step here, which no bound on the drift of clocks allows.
+        let needs_clocks = |oracle: &str| CLOCK_DRIFT_MAX.is_some() && oracle == "raft.read_index";
+        self.suite.restrict(|oracle| scope.includes(oracle) && !needs_clocks(oracle));
         self
     }
 
@@ -207,7 +210,7 @@ impl World {
     /// Whether the group can do without the state of `node`: only a node with a state can lead, and send its state to
     /// others.
     pub(super) fn others_have_state(&self, node: usize) -> bool {
-        quorum::is_quorum(&self.swarm.membership, |member| {
+        Quorums::default().suffice(Decision::Election, &self.swarm.membership, |member| {
             let member = member.0 as usize - 1;
             member != node && !self.nodes[member].is_outside && self.nodes[member].disk.has_state()
         })

@@ -44,6 +44,8 @@ enum Plan {
         name: String,
         bounds: Vec<(String, u8)>,
         steps: Vec<Step<String>>,
+        #[serde(default, skip_serializing_if = "Scope::is_all")]
+        scope: Scope,
     },
     /// A whole seed, for a violation that recorded steps do not reproduce.
     Seed {
@@ -141,7 +143,7 @@ impl Counterexample {
 
     /// Refers to a seed of the transaction scheduler, whose violations list their own minimized steps.
     pub fn of_transaction_seed(seed: u64) -> Self {
-        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed, scope: Scope::All })
+        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed, scope: Scope::ALL })
     }
 
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
@@ -151,11 +153,11 @@ impl Counterexample {
         whole.filter(differs).unwrap_or(recorded.executed)
     }
 
-    /// The counterexample in `report`, if it has one. `options` are the options with which the model was checked.
-    pub fn of_model(report: &ModelReport, options: &model::Options) -> Option<Self> {
+    /// The counterexample in `report`, if it has one. The model was checked with `options` and `scope`.
+    pub fn of_model(report: &ModelReport, options: &model::Options, scope: Scope) -> Option<Self> {
         let actions = report.violation.as_ref()?.steps.iter().cloned();
         let steps = (1..).zip(actions).map(|(id, action)| Step { id, action, message: None }).collect();
-        Some(Self(Plan::Model { name: report.model.clone(), bounds: options.bounds.clone(), steps }))
+        Some(Self(Plan::Model { name: report.model.clone(), bounds: options.bounds.clone(), steps, scope }))
     }
 
     /// The scheduler or model, such as `core raft`, `core shard` or `model election`.
@@ -186,8 +188,7 @@ impl Counterexample {
         match &self.0 {
             Plan::Raft { setup, .. } => setup.scope,
             Plan::Shard { setup, .. } => setup.scope,
-            Plan::Seed { scope, .. } => *scope,
-            Plan::Model { .. } => Scope::All,
+            Plan::Model { scope, .. } | Plan::Seed { scope, .. } => *scope,
         }
     }
 
@@ -216,7 +217,7 @@ impl Counterexample {
                 setup.check().map_err(at("setup"))?;
                 check_steps(steps, |step, is_last| setup.check_step(step, is_last))
             }
-            Plan::Model { name, bounds, steps } => {
+            Plan::Model { name, bounds, steps, .. } => {
                 if specs::all().iter().all(|check| check.name != name) {
                     return Err(at("name")(format!("this build has no model `{name}`")));
                 }
@@ -255,15 +256,16 @@ impl Counterexample {
                 let replayed = shard::replay(setup, steps, mutants, matching, narrates);
                 Replay::new(replayed, |steps| Plan::Shard { setup: setup.clone(), steps })
             }
-            Plan::Model { name, bounds, steps } => {
-                let replayed =
-                    model::steps::replay(name, bounds, steps, mutants, narrates).unwrap_or_else(|| {
+            Plan::Model { name, bounds, steps, scope } => {
+                let replayed = model::steps::replay(name, bounds, steps, mutants, *scope, narrates)
+                    .unwrap_or_else(|| {
                         let skipped = steps.iter().map(|step| step.id).collect();
                         Replayed { steps: Vec::new(), skipped, violation: None, story: None }
                     });
                 Replay::new(replayed, |steps| Plan::Model {
                     name: name.clone(),
                     bounds: bounds.clone(),
+                    scope: *scope,
                     steps,
                 })
             }

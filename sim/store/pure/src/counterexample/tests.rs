@@ -17,14 +17,17 @@ fn found(mutant: MutantId, seeds_max: u64) -> Option<(Counterexample, Violation)
     let is_sharded = ["ctrler", "shardkv"].contains(&group);
     let found = if is_sharded { shards::run(&options).violation } else { core::run(&options).violation }?;
     let record = if is_sharded { Counterexample::of_shard_seed } else { Counterexample::of_raft_seed };
-    Some((record(found.seed, mutants, Scope::All), found.violation))
+    Some((record(found.seed, mutants, Scope::ALL), found.violation))
 }
 
 fn found_by_model(name: &str, mutant: MutantId) -> (Counterexample, model::ModelViolation) {
     let (only, mutants) = (vec![name.to_owned()], Mutants::with(mutant));
     let options = model::Options { only, jobs: 1, time_max: None, bounds: Vec::new(), mutants };
     let report = model::run(&options).models.remove(0);
-    (Counterexample::of_model(&report, &options).expect("the model fails"), report.violation.unwrap())
+    (
+        Counterexample::of_model(&report, &options, Scope::ALL).expect("the model fails"),
+        report.violation.unwrap(),
+    )
 }
 
 #[test]
@@ -55,7 +58,7 @@ fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
 fn seed_replaces_steps_that_have_a_different_result() {
     let mutants = Mutants::with(MutantId::ElectionVoteTwice);
     let found = core::run(&Options { seeds_max: 100, mutants, ..Options::default() }).violation.unwrap();
-    let passing = Counterexample::of_raft_seed(found.seed, mutants, Scope::All).replay(Mutants::default());
+    let passing = Counterexample::of_raft_seed(found.seed, mutants, Scope::ALL).replay(Mutants::default());
     let whole = Counterexample::verified(found.seed, mutants, passing);
     assert_eq!((whole.steps(), whole.replay(mutants).violation.as_ref()), (0, Some(&found.violation)));
     assert!(!whole.replay(mutants).diagnosis.nodes.is_empty());
@@ -69,7 +72,7 @@ fn raft_recording_replays_every_input_of_a_passing_seed() {
     for seed in 0..40 {
         let inputs = core::run(&Options { seed, seeds_max: 1, ..Options::default() }).steps;
         let replay =
-            Counterexample::of_raft_seed(seed, Mutants::default(), Scope::All).replay(Mutants::default());
+            Counterexample::of_raft_seed(seed, Mutants::default(), Scope::ALL).replay(Mutants::default());
         let last = replay.story.lines.iter().rev().find_map(|line| line.number);
         assert_eq!((last, replay.skipped), (Some(inputs), Vec::new()), "seed {seed}");
     }
@@ -82,7 +85,7 @@ fn replay_of_any_subsequence_passes_on_correct_code() {
     let (mut dice, correct) = (Dice::new(1), Mutants::default());
     for seed in 0..24 {
         let record = if seed % 4 == 0 { Counterexample::of_shard_seed } else { Counterexample::of_raft_seed };
-        let mut recorded = record(seed, correct, Scope::All);
+        let mut recorded = record(seed, correct, Scope::ALL);
         assert!(recorded.steps() > 0, "seed {seed}");
         if let Plan::Raft { steps, .. } = &mut recorded.0 {
             steps.push(Step {

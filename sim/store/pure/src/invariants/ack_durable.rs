@@ -5,8 +5,9 @@
 use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Body, Effect};
 
-use super::facts::{members_before, quorum_holds};
+use super::facts::members_before;
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::Breach;
 use crate::statement;
 
@@ -82,7 +83,9 @@ impl Check for AckDurable {
                     self.judged += 1;
                     let commit = me.now.commit;
                     let prefix = me.memory.prefix_at(commit).unwrap_or_default();
-                    if !quorum_holds(step.facts, members_before(raft, effects), commit, prefix) {
+                    let holds =
+                        |node| step.facts.nodes.get(&node).is_some_and(|facts| facts.holds(commit, prefix));
+                    if !Quorums::of(raft).suffice(Decision::Commit, members_before(raft, effects), holds) {
                         let message = statement!(
                             "leader {node} commits entry {commit} in term {term} before a majority of the voters has persisted it; it is durable on {holders}",
                             node = step.node,

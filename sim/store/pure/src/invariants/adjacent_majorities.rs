@@ -8,6 +8,7 @@ use eraft_raft::{Membership, Payload, Raft};
 
 use super::facts::appended;
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::{Breach, Statement};
 use crate::statement;
 
@@ -19,9 +20,9 @@ pub struct AdjacentMajorities {
     judged: u64,
 }
 
-/// Whether every majority of `one` shares a node with every majority of `other`. A joint membership decides only with
-/// majorities of both its sets.
-fn share(one: &Membership, other: &Membership) -> bool {
+/// Whether every election quorum of each membership shares a node with every commit quorum of the other. A joint membership
+/// decides only with quorums of both its sets.
+fn share(quorums: Quorums, one: &Membership, other: &Membership) -> bool {
     let sets = [&one.voters, &one.outgoing, &other.voters, &other.outgoing];
     let all: BTreeSet<NodeId> = sets.into_iter().flatten().copied().collect();
     // A set of nodes is a number with a bit for each of its nodes.
@@ -32,11 +33,19 @@ fn share(one: &Membership, other: &Membership) -> bool {
         let sets = [&membership.voters, &membership.outgoing];
         sets.into_iter().filter(|set| !set.is_empty()).map(bits).collect::<Vec<u32>>()
     };
-    let decides =
-        |nodes: u32, sets: &[u32]| sets.iter().all(|set| 2 * (nodes & set).count_ones() > set.count_ones());
+    let decides = |decision, nodes: u32, sets: &[u32]| {
+        sets.iter().all(|set| {
+            (nodes & set).count_ones() as usize >= quorums.size(decision, set.count_ones() as usize)
+        })
+    };
     let (one, other) = (sets_of(one), sets_of(other));
-    // A majority stays one if nodes are added. So it is enough to divide all nodes into two parts, in every way.
-    (0..1_u32 << all.len()).all(|part| !decides(part, &one) || !decides(!part, &other))
+    // A quorum stays one if nodes are added. So it is enough to divide all nodes into two parts, in every way.
+    let are_disjoint = |electing: &[u32], committing: &[u32]| {
+        (0..1_u32 << all.len()).any(|part| {
+            decides(Decision::Election, part, electing) && decides(Decision::Commit, !part, committing)
+        })
+    };
+    !are_disjoint(&one, &other) && !are_disjoint(&other, &one)
 }
 
 /// Compares the newest members in the log of the leader `raft` with those that may still decide beside them. Returns
@@ -49,7 +58,7 @@ pub fn judge(raft: &Raft) -> Result<(), (&'static str, String)> {
 pub(crate) fn diagnose(raft: &Raft) -> Result<(), (&'static str, Statement)> {
     let memberships: Vec<&Membership> = raft.log().memberships_from(raft.commit()).collect();
     match memberships[..] {
-        [committed, newest] if !share(committed, newest) => {
+        [committed, newest] if !share(Quorums::of(raft), committed, newest) => {
             let message = statement!(
                 "leader {node} changes the voters from {committed} to {newest} in one step, although majorities of the two need not intersect",
                 node = raft.id(),
@@ -107,6 +116,7 @@ mod tests {
     #[test]
     fn one_voter_may_come_or_go_at_once_and_more_have_to_agree_with_the_old_ones() {
         let of = |ids: &[u64]| Membership::of(ids.iter().copied().map(NodeId));
+        let share = |one: &Membership, other: &Membership| share(Quorums::default(), one, other);
         let three = of(&[1, 2, 3]);
         assert!(share(&three, &three) && share(&three, &of(&[1, 2, 3, 4])) && share(&three, &of(&[1, 2])));
         for other in [of(&[1, 2, 4]), of(&[1]), of(&[1, 2, 3, 4, 5]), of(&[4, 5, 6])] {

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{NodeId, Term};
-use eraft_raft::{Body, Input, Timer, quorum};
+use eraft_raft::{Body, Input, Timer};
 
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::Breach;
 use crate::statement;
 
@@ -60,7 +61,7 @@ impl Check for CheckQuorum {
                 let heard = |node| {
                     node == step.node || leading.heard.contains(&node) || !leading.members.contains(&node)
                 };
-                let quorum = quorum::is_quorum(raft.membership(), heard);
+                let quorum = Quorums::of(raft).suffice(Decision::Commit, raft.membership(), heard);
                 if !quorum && now.leads && now.term == before.term {
                     let message = statement!(
                         "{node} remains the leader of term {term} after an election timeout without replies from a majority; the followers that replied: {heard}",

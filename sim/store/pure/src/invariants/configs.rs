@@ -59,6 +59,12 @@ pub enum Told {
     Config(Option<Config>, ConfigNum, ConfigNum),
 }
 
+/// The oracle that reports an invalid config. Such a config is wrong under any placement policy, so it stays a violation when the
+/// premise `ctrler.balanced` is not checked.
+pub(crate) fn oracle_of_invalid_config(checks: &dyn Fn(&str) -> bool) -> &'static str {
+    if checks("ctrler.balanced") { "ctrler.balanced" } else { "ctrler.refused" }
+}
+
 /// The state of the controllers, and its invariants.
 #[derive(Default)]
 pub struct Configs {
@@ -129,7 +135,7 @@ impl Configs {
                 Some(Ok(config)) => config,
                 Some(Err(why)) => {
                     return judge(
-                        "ctrler.balanced",
+                        oracle_of_invalid_config(checks),
                         checks,
                         Err(statement!("{node} creates an invalid config: {why}", node)),
                     );
@@ -154,7 +160,7 @@ impl Configs {
                     flaw
                 )
             });
-            return judge("ctrler.minimal", checks, held);
+            return judge("ctrler.refused", checks, held);
         }
         change.map_or(Ok(()), |change| self.made(node, num, &change, checks))
     }

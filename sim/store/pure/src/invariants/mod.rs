@@ -40,7 +40,6 @@ use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
 use crate::diagnosis::{Breach, Statement};
 pub use crate::outcome::Violation;
-use crate::scope::Scope;
 use crate::statement;
 use facts::{Facts, NodeFacts};
 
@@ -247,9 +246,9 @@ impl Suite {
         self
     }
 
-    /// Removes the invariants that are outside of `scope`.
-    pub(crate) fn restrict(&mut self, scope: Scope) {
-        self.invariants.retain(|invariant| scope.includes(invariant.id()));
+    /// Removes the invariants whose IDs `is_checked` rejects.
+    pub(crate) fn restrict(&mut self, is_checked: impl Fn(&str) -> bool) {
+        self.invariants.retain(|invariant| is_checked(invariant.id()));
     }
 
     /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::NodeId;
-use eraft_raft::{Body, Input, Timer, quorum};
+use eraft_raft::{Body, Input, Timer};
 
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::Breach;
 use crate::statement;
 
@@ -57,7 +58,9 @@ impl Check for PreVote {
         self.judged += 1;
         let promised = self.promised.remove(&step.node).unwrap_or_default();
         if !is_wanted
-            && !quorum::is_quorum(raft.membership(), |node| node == step.node || promised.contains(&node))
+            && !Quorums::of(raft).suffice(Decision::Election, raft.membership(), |node| {
+                node == step.node || promised.contains(&node)
+            })
         {
             let message = statement!(
                 "{node} increments its term to {term} and sends RequestVote without having won a pre-vote; the nodes that granted one: {promised}",

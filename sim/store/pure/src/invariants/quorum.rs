@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Body, Effect, Input, Message, Raft};
 
 use super::facts::members_before;
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::{Breach, Statement};
 use crate::statement;
 
@@ -64,7 +64,10 @@ impl Quorum {
         let none = Answers::default();
         let answers = self.answers.get(&own_id).filter(|answers| answers.term == me.now.term);
         let Answers { votes, acknowledged, .. } = answers.unwrap_or(&none);
-        if is_elected && !is_quorum(members, |node| node == own_id || votes.contains(&node)) {
+        let quorums = Quorums::of(raft);
+        if is_elected
+            && !quorums.suffice(Decision::Election, members, |node| node == own_id || votes.contains(&node))
+        {
             let message = statement!(
                 "{node} becomes the leader of term {term}{cause} without a majority of the voters {voters}; besides its own, it has received votes for that term from: {votes}",
                 node = own_id,
@@ -80,7 +83,7 @@ impl Quorum {
         let without_vote = acknowledged.keys().find(|node| has(**node) && !members.is_voter(**node));
         if let Some(node) = without_vote
             && me.has_counted()
-            && !is_quorum(members, has)
+            && !quorums.suffice(Decision::Commit, members, has)
         {
             let message = statement!(
                 "leader {leader} commits entry {commit} by counting the acknowledgement of {node}, which is not a voter",

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_raft::{Entry, Membership, Raft, RequestId, quorum};
+use eraft_raft::{Entry, Membership, Raft, RequestId};
 
 use super::group::Group;
 use super::shared::Shared;
 use super::state::State;
+use crate::assumptions::{Decision, Quorums};
 use crate::core::node::Node;
 use crate::core::words;
 use crate::diagnosis::Statement;
@@ -154,7 +155,9 @@ impl Ghost {
             return;
         }
         let has_voted = |node| node == id || has_vote(node, term);
-        if !before.is_leader() && !quorum::is_quorum(before.membership(), has_voted) {
+        if !before.is_leader()
+            && !Quorums::of(raft).suffice(Decision::Election, before.membership(), has_voted)
+        {
             let message = statement!(
                 "{id} becomes the leader of term {term} with only the votes of {voted} in that term, which are no majority of its {members}",
                 id,
@@ -259,10 +262,9 @@ impl Ghost {
             let disk = &nodes[node.0 as usize - 1].disk;
             disk.entry(committed.entry.index).is_some_and(|entry| hash_entry(entry) == committed.hash)
         };
-        let lost = self
-            .committed
-            .iter()
-            .find(|committed| !quorum::is_quorum(&committed.members, |node| holds(node, committed)));
+        let lost = self.committed.iter().find(|committed| {
+            !Quorums::of(raft).suffice(Decision::Commit, &committed.members, |node| holds(node, committed))
+        });
         if let Some(lost) = lost {
             let message = statement!(
                 "after a step of {node}, the committed {entry} is not on the disks of a majority of {members}; the disks that have it: {stored}",

@@ -38,6 +38,7 @@ use crate::core::quiet;
 use crate::core::seeds::PANIC;
 use crate::diagnosis::Statement;
 use crate::outcome::Verdict;
+use crate::scope::Scope;
 use steps::Narrate;
 
 /// Options for a model checking run.
@@ -66,6 +67,8 @@ pub struct Brake {
     /// Restricts the model to one execution. A [`specs::Check`] hides its model's type and accepts only options and a
     /// brake, so a replay reaches the model through this field.
     replay: Option<Arc<steps::Request>>,
+    /// Whether the premises are checked. It reaches the model in the same way.
+    scope: Scope,
 }
 
 impl Brake {
@@ -176,6 +179,12 @@ impl<M: Model> Spec<M> {
 /// Checks the models in parallel. Each model is single-threaded, so its states and first violation are the
 /// same on every run. Once a model finds a violation, such as a mutant, no further model is started.
 pub fn run(options: &Options) -> Report {
+    run_within(options, Scope::ALL)
+}
+
+/// Like [`run`], but checks the premises only if they are in `scope`.
+#[doc(hidden)] // shared with eraft-sim
+pub fn run_within(options: &Options, scope: Scope) -> Report {
     let started = Instant::now();
     let is_pulled = Arc::new(AtomicBool::new(false));
     let is_wanted = |name| options.only.is_empty() || options.only.iter().any(|only| only == name);
@@ -187,7 +196,7 @@ pub fn run(options: &Options) -> Report {
             let at = next.fetch_add(1, Ordering::Relaxed);
             let Some(check) = checks.get(at) else { break };
             let until = options.time_max.map(|time_max| Instant::now() + time_max);
-            let brake = Brake { until, is_pulled: is_pulled.clone(), ..Brake::default() };
+            let brake = Brake { until, is_pulled: is_pulled.clone(), scope, ..Brake::default() };
             let report = (check.run)(options, brake);
             is_pulled.fetch_or(report.verdict == Verdict::Fail, Ordering::Relaxed);
             done.push((at, report));
@@ -195,9 +204,9 @@ pub fn run(options: &Options) -> Report {
         done
     };
     let jobs = options.jobs.clamp(1, checks.len().max(1));
-    let mut models: Vec<(usize, ModelReport)> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
-        let done = threads.into_iter().map(|thread| thread.join().expect("a model's panic is caught inside"));
+    let mut models: Vec<(usize, ModelReport)> = std::thread::scope(|threads| {
+        let handles: Vec<_> = (0..jobs).map(|_| threads.spawn(work)).collect();
+        let done = handles.into_iter().map(|thread| thread.join().expect("a model's panic is caught inside"));
         done.flatten().collect()
     });
     models.sort_by_key(|(at, _)| *at);

@@ -282,6 +282,9 @@ impl Sessions {
         } else {
             return;
         };
+        if !self.brake.scope.includes("kv.sessions_bounded") {
+            return;
+        }
         let request = describe(request.client, request.sequence);
         state.break_with(
             "kv.sessions_bounded",

@@ -15,6 +15,7 @@ use crate::core::replay::{Replayed, Step};
 use crate::core::seeds::{PANIC, panic_violation};
 use crate::core::story::Story;
 use crate::diagnosis::Breach;
+use crate::scope::Scope;
 
 /// Describes a model's executions for people. The defaults put every action into a single lane.
 pub(crate) trait Narrate: Model<Action: std::fmt::Debug> {
@@ -51,12 +52,13 @@ pub(crate) fn replay(
     bounds: &[(String, u8)],
     steps: &[Step<String>],
     mutants: Mutants,
+    scope: Scope,
     narrates: bool,
 ) -> Option<Replayed<String>> {
     let check = specs::all().into_iter().find(|check| check.name == name)?;
     let request = Arc::new(Request { steps: steps.to_vec(), narrates, result: Mutex::default() });
     let options = Options { only: Vec::new(), jobs: 1, time_max: None, bounds: bounds.to_vec(), mutants };
-    (check.run)(&options, Brake { replay: Some(request.clone()), ..Brake::default() });
+    (check.run)(&options, Brake { replay: Some(request.clone()), scope, ..Brake::default() });
     request.result.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 

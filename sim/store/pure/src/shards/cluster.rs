@@ -23,6 +23,9 @@ use super::placement;
 use super::premises::controllers::Retention;
 use super::premises::migration::{Applied, ClusterView};
 use super::words::{self, CONTROLLER, blame_group, configs, with_copies};
+use crate::invariants::configs::oracle_of_invalid_config;
+use crate::oracles::SHARD_PREMISES;
+use crate::scope::Scope;
 use crate::statement;
 
 /// All controllers, groups and clients.
@@ -37,6 +40,7 @@ pub struct Cluster {
     ledger: Ledger,
     /// Set if the premises are checked too. The models check only consequences.
     premises: Option<Retention>,
+    pub(crate) scope: Scope,
 }
 
 /// The result of applying an entry in a group.
@@ -82,7 +86,14 @@ impl Cluster {
             clients: Clients::new(shards as usize),
             ledger: Ledger::new(shards as usize),
             premises: None,
+            scope: Scope::ALL,
         }
+    }
+
+    /// Checks the oracles in `scope`. The cluster must be new.
+    pub(super) fn within(self, scope: Scope) -> Self {
+        let restricted = Self { scope, ..self };
+        if scope.includes(SHARD_PREMISES) { restricted.with_premises() } else { restricted }
     }
 
     /// Also checks the rules in [`super::premises`]. The cluster must be new.
@@ -314,12 +325,17 @@ impl Cluster {
                     command = configs::change(change),
                     why = self.controllers.invalid_config().unwrap_or(error)
                 );
-                ("ctrler.balanced", invalid.about(before.num.next()))
+                (
+                    oracle_of_invalid_config(&|oracle| self.scope.includes(oracle)),
+                    invalid.about(before.num.next()),
+                )
             })?,
             (Err(_), _) => None,
         };
         if let Some(after) = &made {
-            placement::check_config(&before, after, change)?;
+            // Another placement policy breaks premises here with its first config. The schedule then goes on.
+            let placed = placement::check_config(&before, after, change);
+            placed.or_else(|broken| if self.scope.includes(broken.0) { Err(broken) } else { Ok(()) })?;
         }
         if let Some(retention) = &mut self.premises {
             retention.changed(&self.controllers, &before, change)?;

@@ -69,13 +69,13 @@ pub struct ShardsReport {
 
 /// Runs seeds until one fails or a bound is reached. `options.oracles` is ignored.
 pub fn run(options: &Options) -> ShardsReport {
-    run_within(options, Scope::All)
+    run_within(options, Scope::ALL)
 }
 
 /// Like [`run`], but checks only the rules in `scope`.
 #[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
-    report(seeds::search(options, |seed| run_seed(seed, options, scope)))
+    report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }
 
 pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {

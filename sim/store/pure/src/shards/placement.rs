@@ -40,7 +40,7 @@ pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
 pub(super) fn check_config(before: &Config, after: &Config, change: &Of) -> Result<(), Broken> {
     after.check().map_err(|why| {
         (
-            "ctrler.balanced",
+            "ctrler.refused",
             statement!("the controller creates an invalid config {num}: {why}", num = after.num),
         )
     })?;
@@ -48,7 +48,7 @@ pub(super) fn check_config(before: &Config, after: &Config, change: &Of) -> Resu
         let epoch = if was.owner == is.owner { was.epoch } else { after.num };
         require!(
             is.epoch == epoch,
-            "ctrler.minimal",
+            "ctrler.refused",
             "the controller creates config {num}, in which the ownership period of shard {shard} starts at config {actual} \
              instead of config {expected}",
             num = after.num,

@@ -97,9 +97,9 @@ impl World {
         }
     }
 
-    /// Also checks the premises, if they are in `scope`. The world must be new.
+    /// Checks the oracles in `scope`, including the premises of each step. The world must be new.
     pub fn within(self, scope: Scope) -> Self {
-        if scope.is_all() { Self { cluster: self.cluster.with_premises(), ..self } } else { self }
+        Self { cluster: self.cluster.within(scope), ..self }
     }
 
     /// Executes the run's random actions.

@@ -16,6 +16,7 @@ use eraft_base::mutants::Mutants;
 use crate::core::dice::Dice;
 use crate::core::{CoreViolation, Options, seeds};
 use crate::diagnosis::Breach;
+use crate::scope::Scope;
 use crate::shards::Broken;
 use crate::shards::minimize::first_violation;
 use crate::shards::violation;
@@ -52,8 +53,8 @@ impl seeds::Tally for Counts {
 }
 
 /// Runs seeds until one fails or a bound is reached. A violation lists a minimized sequence of steps that leads to it.
-pub fn run(options: &Options) -> (Counts, Option<CoreViolation>) {
-    let searched = seeds::search(options, |seed| run_seed(seed, options.mutants));
+pub fn run(options: &Options, scope: Scope) -> (Counts, Option<CoreViolation>) {
+    let searched = seeds::search(options, scope, |seed| run_seed(seed, options.mutants));
     (searched.total, searched.violation)
 }
 

@@ -334,6 +334,7 @@ impl Shards {
     /// The state after the first configs, which all groups have adopted, with an open session of the client.
     fn begin(&self) -> Result<State, Broken> {
         let mut cluster = Cluster::new(self.groups, self.shards, 0, self.mutants);
+        cluster.scope = self.brake.scope;
         for seen in &mut cluster.seen {
             (seen.group.until_pulled, seen.group.is_live) = (self.until_pulled, self.is_live());
         }

@@ -1,0 +1,105 @@
+//! What the oracles and the faults assume about the protocol. If you change the protocol's quorums, or make it depend on clocks,
+//! say so here; docs/test/CHANGING_THE_PROTOCOL.md has two examples.
+//!
+//! This file shares no code with the protocol, so a wrong quorum in `eraft-raft` is a violation. An assumption proves nothing: if
+//! the quorums below need not intersect, the oracles of elections, logs and histories still report the damage.
+
+use std::collections::BTreeSet;
+
+use eraft_base::types::NodeId;
+use eraft_raft::{Membership, Raft};
+
+/// The number of votes, out of `voters`, that a candidate needs. `_knob` is the scenario's `protocol.knob`.
+fn election_quorum(voters: usize, _knob: u32) -> usize {
+    voters / 2 + 1
+}
+
+/// The number of voters, out of `voters`, that must have persisted an entry before it is committed.
+fn commit_quorum(voters: usize, _knob: u32) -> usize {
+    voters / 2 + 1
+}
+
+/// The fraction by which the rate of a node's clock may differ from true time, if safety depends on clocks.
+///
+/// With a bound, `clock.skew` stays within it and `clock.jump` moves no clock. The Raft scheduler, whose timers fire at any step,
+/// then leaves `raft.read_index` to the simulated clusters.
+pub const CLOCK_DRIFT_MAX: Option<f64> = None;
+
+/// What a quorum decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// A candidate wins a pre-vote or an election.
+    Election,
+    /// An entry is committed, or a leader stays in office.
+    Commit,
+}
+
+/// The quorums of one run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Quorums {
+    knob: u32,
+}
+
+impl Quorums {
+    /// The quorums under this value of `protocol.knob`.
+    pub fn with_knob(knob: u32) -> Self {
+        Self { knob }
+    }
+
+    /// The quorums of the run that `raft` is part of.
+    pub fn of(raft: &Raft) -> Self {
+        Self::with_knob(raft.config().mutants.knob())
+    }
+
+    /// The number of `voters` that `decision` needs.
+    pub fn size(self, decision: Decision, voters: usize) -> usize {
+        match decision {
+            Decision::Election => election_quorum(voters, self.knob),
+            Decision::Commit => commit_quorum(voters, self.knob),
+        }
+    }
+
+    /// The number of `voters` that must be healthy for a group to make progress.
+    pub fn for_progress(self, voters: usize) -> usize {
+        self.size(Decision::Election, voters).max(self.size(Decision::Commit, voters))
+    }
+
+    /// Whether the voters that `agree` suffice for `decision`. A joint membership needs a quorum of both of its sets.
+    pub fn suffice(
+        self,
+        decision: Decision,
+        membership: &Membership,
+        agree: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let is_quorum = |voters: &BTreeSet<NodeId>| {
+            let agreeing = voters.iter().filter(|voter| agree(**voter)).count();
+            agreeing > 0 && agreeing >= self.size(decision, voters.len())
+        };
+        is_quorum(&membership.voters) && (membership.outgoing.is_empty() || is_quorum(&membership.outgoing))
+    }
+}
+
+/// The rate of a clock that faults would make run at `speed`.
+pub fn clock_speed(speed: f64) -> f64 {
+    CLOCK_DRIFT_MAX.map_or(speed, |drift| speed.clamp(1.0 - drift, 1.0 + drift))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joint_quorum_needs_both_sets_and_no_learner_counts() {
+        let of = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
+        let joint = Membership {
+            voters: of(&[1, 2, 3]),
+            outgoing: of(&[3, 4, 5]),
+            learners: of(&[6]),
+            ..Membership::default()
+        };
+        let suffice =
+            |ids| Quorums::default().suffice(Decision::Commit, &joint, |node| of(ids).contains(&node));
+        assert!(suffice(&[1, 3, 4]));
+        assert!(!suffice(&[1, 2, 3, 6]) && !suffice(&[3, 4, 5, 6]));
+    }
+}
