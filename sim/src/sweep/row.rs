@@ -100,7 +100,8 @@ pub(crate) const METRICS: [Metric; 22] = [
     Metric::new("fsyncs_per_operation", "synced writes per acknowledged operation", |it| {
         ratio(it.found.traffic.fsyncs as usize, it.found.latencies.len() as f64)
     }),
-    Metric::new("failover_ms", "longest time to replace a lost leader (ms)", |it| it.longest_failover()),
+    Metric::new("failover_ms", "longest time to replace a lost leader (ms)", |it| it.longest_failover())
+        .of_failover(),
     Metric::new("recovery_ms", "time to recover after the faults (ms)", |it| ms(it.recovery?.time)),
     Metric::new("read_latency_p50_ms", "median latency of reads (ms)", |it| it.latency_of(true, 50)),
     Metric::new("read_latency_p99_ms", "p99 latency of reads (ms)", |it| it.latency_of(true, 99)),

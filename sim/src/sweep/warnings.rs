@@ -93,31 +93,40 @@ impl Warnings {
             let is_named = matches!(it.fault.target, Target::Nodes(_) | Target::Clients(_) | Target::All);
             is_named && it.end().is_none_or(|end| end >= period_end)
         };
-        let early = timed().filter(|it| it.at <= found.ready_at);
-        if let Some(it) = early.min_by_key(is_condition) {
+        let has_failover = found.failovers.iter().any(|failover| failover.start >= found.start);
+        if let Some(it) = timed().filter(|it| it.at <= found.ready_at).min_by_key(is_condition) {
             let why = format!(
                 "the fault {} was due before the first leader or the first acknowledgement; raise its at_ms",
                 it.fault.id
             );
-            return if is_condition(&it) { self.add(why) } else { self.omit(Missed::Everything, why) };
+            if !is_condition(&it) {
+                return self.omit(Missed::Everything, why);
+            }
+            // With a later at_ms, the author may have expected a leader there.
+            if it.fault.at_ms > 0 && !has_failover {
+                return self.omit(Missed::Failover, why);
+            }
+            self.add(why);
         }
-        if found.failovers.iter().any(|failover| failover.start >= found.start) {
+        if has_failover {
             return;
         }
+        // An operator's action, such as a transfer, sets the experiment up.
+        let disturbances = || timed().filter(|it| !it.fault.kind().id().starts_with("ops."));
         // A failover that lasts for the whole period is measured as a lower bound.
         let missed = found.failovers.iter().filter(|failover| failover.end < period_end);
-        let Some(last_start) = missed.map(|failover| failover.start).max() else { return };
-        // An operator's action, such as a transfer, sets the experiment up. A hit's time is rounded down to a millisecond.
-        let is_cause = |it: &&Fired<'_>| {
-            !it.fault.kind().id().starts_with("ops.") && it.at <= last_start + Duration::from_millis(1)
+        // The time of a hit is rounded down to a millisecond.
+        let cause = missed
+            .map(|failover| failover.start + Duration::from_millis(1))
+            .max()
+            .and_then(|start| disturbances().rfind(|it| it.at <= start));
+        let is_over = |it: &Fired<'_>| it.end().is_some_and(|end| end <= found.start);
+        let what = match (cause, disturbances().next_back()) {
+            (Some(it), _) => format!("the leader was lost to the fault {}", it.fault.id),
+            (None, Some(it)) if disturbances().all(is_over) => format!("the fault {} ended", it.fault.id),
+            _ => return,
         };
-        if let Some(it) = timed().rfind(is_cause) {
-            let why = format!(
-                "the leader was lost to the fault {} before phases.measure_from_ms; raise its at_ms",
-                it.fault.id
-            );
-            self.omit(Missed::Failover, why);
-        }
+        self.omit(Missed::Failover, format!("{what} before phases.measure_from_ms; raise its at_ms"));
     }
 
     fn add(&mut self, reason: impl Into<String>) {

@@ -213,6 +213,16 @@ fn sweep_measures_the_failover_of_a_leader_that_keeps_its_role() {
     }
 }
 
+/// Without check-quorum, a leader that sends but cannot receive is never replaced.
+#[test]
+fn sweep_counts_a_lost_leader_that_works_again_as_a_failover() {
+    let deaf = "action = 'net.loss', target = 'leader', direction = 'to', rate = 1.0, at_ms = 2000, duration_ms = 900";
+    for row in rows_with_fault(deaf, &["protocol.check_quorum=false", "workload.clients=0"]) {
+        assert_eq!(row["leader_changes"], 0);
+        assert!(row["failover_ms"].as_f64().is_some_and(|ms| (850.0..1_000.0).contains(&ms)), "{row}");
+    }
+}
+
 /// The new leader commits one round trip of 10 ms and one write after its election.
 #[test]
 fn sweep_failover_begins_with_the_crash_and_needs_a_lost_leader() {
@@ -238,12 +248,21 @@ fn sweep_omits_the_metrics_of_a_fault_that_it_has_missed() {
         assert!(row["leaderless_ms"].is_null() && row["throughput"].is_number(), "{row}");
         assert!(row["warning"].as_str().unwrap().contains("before phases.measure_from_ms"), "{row}");
     }
+    for keys in [
+        "action = 'node.crash', target = 'n3', at_ms = 100",
+        "action = 'node.pause', target = 'follower', at_ms = 1300, duration_ms = 100",
+    ] {
+        for row in rows_with_fault(keys, &["phases.measure_from_ms=3000"]) {
+            assert!(row["longest_outage_ms"].is_null() && row["throughput"].is_number(), "{row}");
+        }
+    }
     let never = "action = 'node.crash', target = 'leader', at_ms = 2000, after = 'snapshot'";
     assert!(rows_with_fault(never, &[]).iter().all(|row| row["leaderless_ms"].is_null()));
-    // A node that is down from the start is a condition of the whole run.
-    for row in rows_with_fault("action = 'node.crash', target = 'n3', at_ms = 0", &["phases.safety_ms=6000"])
+    // A disk that is slow from the start is a condition of the whole run.
+    for row in
+        rows_with_fault("action = 'disk.slow', target = 'n3', factor = 5, at_ms = 0, duration_ms = 4000", &[])
     {
-        assert!(row["measured_ms"].is_null() || row["leaderless_ms"] == 0, "{row}");
+        assert_eq!(row["leaderless_ms"], 0, "{row}");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Measures how long a group takes to replace a leader that has stopped working.
 //!
 //! A partitioned or paused leader keeps its role, so roles cannot tell when a failover begins. A leader works while a majority answers
-//! it and it applies its entries. The failover ends when a leader of a later term has committed an entry of that term.
+//! it and it applies its entries. The failover ends when a leader of a later term has committed an entry of that term. If the
+//! lost leader works again instead, the group was without a leader for just as long, so that counts as a failover too.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -74,6 +75,7 @@ impl Failovers {
             };
             self.finished.extend(self.leader.replace(successor).map(|old| old.lost_at(now)..now));
         }
+        let lost_since = self.unfinished_since(now);
         let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == term) else { return };
         let voters = &raft.membership().voters;
         leader.heard.retain(|node, _| voters.contains(node));
@@ -86,10 +88,18 @@ impl Failovers {
         {
             leader.heard.entry(*from).and_modify(|heard| *heard = now);
         }
+        self.finish_if_leader_works(lost_since, now);
+    }
+
+    fn finish_if_leader_works(&mut self, lost_since: Option<Duration>, now: Duration) {
+        if let Some(since) = lost_since.filter(|_| self.unfinished_since(now).is_none()) {
+            self.finished.push(since..now);
+        }
     }
 
     /// Notes the nodes' states after a change.
     pub fn see(&mut self, now: Duration, views: &BTreeMap<NodeId, NodeView>) {
+        let lost_since = self.unfinished_since(now);
         let Some(leader) = self.leader.as_mut().filter(|leader| leader.deposed_at.is_none()) else { return };
         let view = views.get(&leader.node).copied().unwrap_or_default();
         if !view.is_leader || view.term != leader.term {
@@ -103,6 +113,7 @@ impl Failovers {
         let has_progressed = std::mem::replace(&mut leader.applied, view.applied) != view.applied;
         let since = if has_progressed { now } else { leader.stalled_since.unwrap_or(now) };
         leader.stalled_since = (view.applied < view.last).then_some(since);
+        self.finish_if_leader_works(lost_since, now);
     }
 
     /// Notes the start of any fault.
