@@ -23,7 +23,7 @@ use eraft_node::process::room::Reserve;
 use eraft_node::process::tls::{self, Files, NodeCredentials, Refused};
 use eraft_node::process::{self, NodeBuilder, NodeParts, RunError, RunningNode};
 use eraft_node::replica::Service;
-use eraft_node::service::{ClientPorts, CustomService};
+use eraft_node::service::{ClientPorts, CustomService, authority_filter};
 use eraft_proto::admin::Status;
 use eraft_proto::fencing::ETCD_CLUSTER_PREFIX as CLUSTER_PREFIX;
 
@@ -322,7 +322,7 @@ impl Server {
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
         let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
-        let shared_limit = ClientPorts::new(config.name.clone(), api::authority::filter)
+        let shared_limit = ClientPorts::new(config.name.clone(), authority_filter)
             .with_unread_limit(unread_bytes_max)
             .with_probes(api::is_probe);
         let (member, mut background) =

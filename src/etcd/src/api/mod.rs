@@ -1,6 +1,5 @@
 //! Routes the requests on a member's ports to their handlers.
 
-pub mod authority;
 mod call;
 mod cluster;
 mod election;

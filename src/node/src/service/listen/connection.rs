@@ -18,7 +18,7 @@ use super::paced::{Paced, RESETS_MAX};
 use super::rewind::Rewind;
 use super::routes::{HEAD_BYTES_MAX, Server};
 use super::shutdown::Signal;
-use super::{grpc, http1};
+use super::{authority, grpc, http1};
 use eraft_env::BoxFuture;
 use eraft_env::direct::PREFACE;
 use eraft_env::wire::Wire;
@@ -85,10 +85,8 @@ fn is_http1(first: &[u8; HTTP2.len()]) -> bool {
 
 async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Server>, mut shutdown: Signal) {
     let (interval, timeout) = server.routes.keepalive;
-    let stream = match server.routes.custom.as_ref().and_then(|custom| custom.http2_filter) {
-        Some(filter) => Rewind::new(filter(Box::new(stream))),
-        None => stream,
-    };
+    let custom_filter = server.routes.custom.as_ref().and_then(|custom| custom.http2_filter);
+    let stream = Rewind::new(custom_filter.unwrap_or(authority::filter)(Box::new(stream)));
     // `Paced` also hides vectored I/O, with which h2 makes a separate system call for every message of 256 bytes or more.
     let stream = Paced::new(stream);
     let burst = stream.burst.clone();

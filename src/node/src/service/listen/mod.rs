@@ -5,6 +5,8 @@ pub(super) mod api;
 #[cfg(not(madsim))]
 mod authenticator;
 #[cfg(not(madsim))]
+mod authority;
+#[cfg(not(madsim))]
 mod connection;
 #[cfg(not(madsim))]
 mod counted;
@@ -22,6 +24,8 @@ mod guard;
 mod handshake;
 #[cfg(not(madsim))]
 mod http1;
+#[cfg(not(madsim))]
+mod huffman;
 #[cfg(not(madsim))]
 mod limit;
 #[cfg(not(madsim))]
@@ -43,6 +47,8 @@ use std::time::Duration;
 
 #[cfg(not(madsim))]
 pub(crate) use authenticator::Authenticator;
+#[cfg(not(madsim))]
+pub use authority::filter as authority_filter;
 #[cfg(not(madsim))]
 pub use custom::{ClientPorts, CustomService, Handler, ResponseLimit};
 #[cfg(not(madsim))]

@@ -1,8 +1,9 @@
-//! Lets clients connect whose `:authority` is invalid. etcd ignores the field, but the h2 crate resets such a stream.
+//! Lets clients connect whose `:authority` is invalid. gRPC servers ignore the field, but the h2 crate resets such a stream.
 //!
 //! The Go clients of etcd 3.5.0, such as that of CoreDNS 1.8, send `#initially=[…]`. This filter renames their field to `user-agent`.
-//! gRPC's C core sends the escaped path of a Unix socket, which is overwritten with letters. Neither repair changes a length, so both
-//! sides' dynamic tables stay in step. A connection whose first request needs no repair is not examined further.
+//! gRPC's C core sends the escaped path of a Unix socket, or the whole list of a target such as `ipv4:A,B`, which is overwritten with
+//! letters. Neither repair changes a length, so both sides' dynamic tables stay in step. A connection whose first request needs no
+//! repair is not examined further.
 
 use std::io;
 use std::pin::Pin;
@@ -12,12 +13,14 @@ use bytes::{Buf as _, BytesMut};
 use hyper::http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::huffman;
 use eraft_env::wire::BoxWire;
 
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEADER_BYTES: usize = 9;
 /// The server does not allow larger frames.
 const FRAME_BYTES_MAX: usize = 16 << 10;
+const NAME: &[u8] = b":authority";
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
@@ -25,6 +28,7 @@ const PRIORITY: u8 = 0x20;
 const AUTHORITY: u8 = 0x40 | 1;
 const USER_AGENT: u8 = 0x40 | 58;
 
+/// Wraps the stream of an HTTP/2 connection, from its preface on.
 pub fn filter(stream: BoxWire) -> BoxWire {
     Box::new(Filter { stream, buffer: BytesMut::new(), examined: PREFACE_BYTES, is_needed: None })
 }
@@ -69,7 +73,7 @@ fn repair(block: &mut [u8], mut at: usize) -> Option<()> {
         let name_index = integer(block, &mut at, bits)?;
         let has_name = name_index == 0;
         let mut is_authority = name_index == 1;
-        for _ in 0..if has_value { 1 + usize::from(has_name) } else { 0 } {
+        for part in 0..if has_value { 1 + usize::from(has_name) } else { 0 } {
             let (is_huffman, length) = (*block.get(at)? >= 0x80, integer(block, &mut at, 7)?);
             // The Huffman code of `#` is 0xffa.
             match (first, is_huffman, block.get(at..at + length)?) {
@@ -81,8 +85,14 @@ fn repair(block: &mut [u8], mut at: usize) -> Option<()> {
                     block[at..at + length].fill(b'x');
                     return Some(());
                 }
+                (_, true, value) if is_authority && Authority::try_from(huffman::decode(value)).is_err() => {
+                    huffman::overwrite(&mut block[at..at + length]);
+                    return Some(());
+                }
                 (.., text) => {
-                    is_authority = text == b":authority";
+                    let is_name = has_name && part == 0;
+                    is_authority =
+                        is_name && if is_huffman { huffman::decode(text) == NAME } else { text == NAME };
                     at += length;
                 }
             }
@@ -129,6 +139,8 @@ impl AsyncRead for Filter {
                 self.examined = self.examined.saturating_sub(count);
                 return Poll::Ready(Ok(()));
             } else if is_done {
+                // Idle connections keep no buffer.
+                self.buffer = BytesMut::new();
                 return Pin::new(&mut self.stream).poll_read(context, output);
             }
             let mut bytes = [0; 4 << 10];
@@ -195,6 +207,20 @@ mod tests {
             .concat()
         };
         assert_eq!(filtered(&connection(b"a%2Fb"), 7), connection(b"xxxxx"));
+    }
+
+    #[test]
+    fn filter_overwrites_an_address_list_but_not_one_address() {
+        let connection = |value: &[u8]| {
+            [&[b'P'; PREFACE_BYTES][..], &frame(HEADERS, &[b"\x83\x41", value, b"\x84"].concat())].concat()
+        };
+        assert_eq!(filtered(&connection(b"\x07a:1,b:2"), 7), connection(b"\x07xxxxxxx"));
+        let (list, one) = (b"\x86\x1d\xc0\xfd\x47\x70\x5f", b"\x83\x1d\xc0\xff");
+        assert_eq!(huffman::decode(&list[1..]), b"a:1,b:2");
+        let repaired = filtered(&connection(list), 7);
+        assert_eq!(huffman::decode(&repaired[repaired.len() - 7..][..6]), b"tztZuzt");
+        assert_eq!(huffman::decode(&one[1..]), b"a:1");
+        assert_eq!(filtered(&connection(one), 7), connection(one));
     }
 
     proptest! {
