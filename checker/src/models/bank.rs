@@ -2,6 +2,7 @@
 //! is a single partition.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::model::{Class, Entry, Model};
 
@@ -34,12 +35,49 @@ pub enum BankRet {
 #[derive(Clone, Debug)]
 pub struct Bank {
     initial: BTreeMap<u32, i64>,
+    /// The sorted names, whose positions are the account numbers. Empty if the accounts are known by their numbers.
+    names: Arc<[String]>,
 }
 
 impl Bank {
     /// Creates a bank with exactly these accounts and initial balances, which must not be negative.
     pub fn new(initial: BTreeMap<u32, i64>) -> Bank {
-        Bank { initial }
+        Bank { initial, names: Arc::default() }
+    }
+
+    /// Creates a bank from balances by name. If all names are numbers, they become the account numbers.
+    pub(crate) fn named(initial: BTreeMap<String, i64>) -> Bank {
+        let number = |name: &str| name.parse::<u32>().ok().filter(|number| number.to_string() == name);
+        match initial.iter().map(|(name, balance)| Some((number(name)?, *balance))).collect() {
+            Some(numbered) => Bank::new(numbered),
+            None => Bank {
+                initial: (0..).zip(initial.values().copied()).collect(),
+                names: initial.into_keys().collect(),
+            },
+        }
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Option<u32> {
+        if !self.has_names() {
+            return name.parse().ok();
+        }
+        self.names.binary_search_by(|known| known.as_str().cmp(name)).ok()?.try_into().ok()
+    }
+
+    pub(crate) fn name(&self, account: u32) -> String {
+        self.names.get(account as usize).cloned().unwrap_or_else(|| account.to_string())
+    }
+
+    pub(crate) fn by_name(&self, balances: &BTreeMap<u32, i64>) -> BTreeMap<String, i64> {
+        balances.iter().map(|(account, balance)| (self.name(*account), *balance)).collect()
+    }
+
+    fn describe_account(&self, account: u32) -> String {
+        if self.has_names() { format!("{:?}", self.name(account)) } else { account.to_string() }
     }
 
     /// Returns the initial balances.
@@ -111,14 +149,24 @@ impl Model for Bank {
 
     fn describe(&self, op: &BankOp, ret: Option<&BankRet>) -> String {
         let request = match op {
-            BankOp::Transfer { from, to, amount } => format!("transfer {amount} from {from} to {to}"),
+            BankOp::Transfer { from, to, amount } => {
+                format!(
+                    "transfer {amount} from {} to {}",
+                    self.describe_account(*from),
+                    self.describe_account(*to)
+                )
+            }
             BankOp::Read => "read".to_owned(),
         };
         match ret {
             None => format!("{request} -> unknown"),
             Some(BankRet::Moved(moved)) => format!("{request} -> moved: {moved}"),
-            Some(BankRet::Balances(balances)) => format!("{request} -> {balances:?}"),
+            Some(BankRet::Balances(balances)) => format!("{request} -> {}", self.describe_state(balances)),
         }
+    }
+
+    fn describe_state(&self, state: &BTreeMap<u32, i64>) -> String {
+        if self.has_names() { format!("{:?}", self.by_name(state)) } else { format!("{state:?}") }
     }
 
     fn state_bytes(&self, state: &BTreeMap<u32, i64>) -> usize {

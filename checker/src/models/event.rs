@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::marker::PhantomData;
 
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::model::Model;
+use crate::models::bank::Bank;
 use crate::models::controller::{Configuration, GroupId};
 use crate::value::Value;
 
@@ -116,13 +118,13 @@ fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Val
 }
 
 /// Deserializes balances by account. A duplicate account is an error.
-pub(crate) fn balances<'de, D: Deserializer<'de>>(
+pub(crate) fn balances<'de, D: Deserializer<'de>, A: Deserialize<'de> + Ord + fmt::Display>(
     deserializer: D,
-) -> Result<Option<BTreeMap<u32, i64>>, D::Error> {
-    struct Balances;
+) -> Result<Option<BTreeMap<A, i64>>, D::Error> {
+    struct Balances<A>(PhantomData<A>);
 
-    impl<'de> Visitor<'de> for Balances {
-        type Value = BTreeMap<u32, i64>;
+    impl<'de, Account: Deserialize<'de> + Ord + fmt::Display> Visitor<'de> for Balances<Account> {
+        type Value = BTreeMap<Account, i64>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("balances by account, such as {\"1\":10}")
@@ -130,20 +132,22 @@ pub(crate) fn balances<'de, D: Deserializer<'de>>(
 
         fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
             let mut balances = BTreeMap::new();
-            while let Some((account, balance)) = map.next_entry::<u32, i64>()? {
-                if balances.insert(account, balance).is_some() {
-                    return Err(de::Error::custom(format!("duplicate account {account}")));
+            while let Some((account, balance)) = map.next_entry::<Account, i64>()? {
+                if balances.contains_key(&account) {
+                    let account = account.to_string();
+                    return Err(de::Error::custom(format!("duplicate account {}", account.escape_debug())));
                 }
+                balances.insert(account, balance);
             }
             Ok(balances)
         }
     }
 
-    deserializer.deserialize_map(Balances).map(Some)
+    deserializer.deserialize_map(Balances(PhantomData)).map(Some)
 }
 
 /// Whether `accounts` are valid initial balances. A negative balance in a later read is a violation, not a parse error.
-pub(crate) fn is_solvent(accounts: &BTreeMap<u32, i64>) -> bool {
+pub(crate) fn is_solvent<A>(accounts: &BTreeMap<A, i64>) -> bool {
     accounts.values().all(|balance| *balance >= 0)
 }
 
@@ -176,6 +180,12 @@ pub trait Wire: Model {
 
     /// Encodes a result into an `ok` event whose `f` is already set.
     fn encode_ret(&self, ret: &Self::Ret, event: &mut Event);
+
+    /// The bank whose account names the events may use.
+    #[doc(hidden)]
+    fn bank(&self) -> Option<&Bank> {
+        None
+    }
 }
 
 impl Event {

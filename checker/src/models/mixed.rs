@@ -276,6 +276,12 @@ macro_rules! models {
         }
 
         impl<'h> Wire for Mixed<'h> {
+            fn bank(&self) -> Option<&Bank> {
+                match &self.model {
+                    $(Which::$name(model) => model.bank(),)+
+                }
+            }
+
             fn decode_op(&self, event: &Event) -> Result<MixedOp<'h>, FieldError> {
                 match &self.model {
                     $(Which::$name(model) => Ok(MixedOp::$name(Cow::Owned(model.decode_op(event)?))),)+

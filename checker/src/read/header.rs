@@ -39,9 +39,11 @@ struct Header {
     shards: Option<usize>,
     /// The initial value for a key-value store or registers.
     initial: Option<Value>,
+    /// Whether the first read of each key gives its initial value.
+    initial_from_reads: bool,
     /// The initial balances of a bank.
     #[serde(deserialize_with = "balances")]
-    accounts: Option<BTreeMap<u32, i64>>,
+    accounts: Option<BTreeMap<String, i64>>,
     /// This field and the next two are informational: they record the history's origin.
     #[serde(rename = "seed")]
     _seed: IgnoredAny,
@@ -59,8 +61,10 @@ pub(crate) struct Subject {
     pub(crate) shards: usize,
     /// The initial value of every key or register, or `None` if they start out missing.
     pub(crate) initial: Option<Value>,
+    /// Whether the first read of each key gives its initial value.
+    pub(crate) initial_from_reads: bool,
     /// The initial balances of all accounts of a bank.
-    pub(crate) accounts: BTreeMap<u32, i64>,
+    pub(crate) accounts: BTreeMap<String, i64>,
 }
 
 /// Reads the optional header and combines it with the options in `source`.
@@ -108,7 +112,19 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
         let initial = one_of(header.initial, source.initial_value(model)?);
         (initial.ok_or_else(|| differs("initial"))?, BTreeMap::new())
     };
-    Ok(Subject { model, shards: header.shards.unwrap_or(SHARDS_DEFAULT), initial, accounts })
+    let initial_from_reads = header.initial_from_reads;
+    if initial_from_reads && (model != ModelKind::Kv || initial.is_some()) {
+        let message =
+            "\"initial_from_reads\" is allowed only for model kv, and without another initial value";
+        return Err(wrong("initial_from_reads", message.to_owned()));
+    }
+    Ok(Subject {
+        model,
+        shards: header.shards.unwrap_or(SHARDS_DEFAULT),
+        initial,
+        initial_from_reads,
+        accounts,
+    })
 }
 
 /// Merges two optional values. Returns `None` if both are given and differ.

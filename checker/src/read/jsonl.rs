@@ -9,8 +9,11 @@ use serde::Deserialize;
 use crate::history::{Failed, History, HistoryBuilder, Misfit, Operation, Outcome, Position};
 use crate::model::Model;
 use crate::models::ModelKind;
+use crate::models::bank::Bank;
 use crate::models::event::{Event, EventType, FieldError, Wire};
 use crate::online::{Online, OnlineOptions};
+use crate::read::accounts::{NamedEvent, named};
+use crate::read::first_reads::FirstReads;
 use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::plain;
 use crate::report::{Report, Verdict};
@@ -55,9 +58,18 @@ pub(crate) fn read_events<M: Wire, R: BufRead>(
     model: &M,
     lines: &mut Lines<R>,
 ) -> Result<History<M::Op, M::Ret>, Malformed> {
+    read_events_with(model, lines, None)
+}
+
+/// Like [`read_events`]. With `first_reads`, the keys may already have values.
+pub(crate) fn read_events_with<M: Wire, R: BufRead>(
+    model: &M,
+    lines: &mut Lines<R>,
+    mut first_reads: Option<FirstReads>,
+) -> Result<History<M::Op, M::Ret>, Malformed> {
     let mut builder = HistoryBuilder::new();
     while let Some(line) = lines.next()? {
-        add_line(model, &mut builder, line)?;
+        add_line(model, &mut builder, &mut first_reads, line)?;
     }
     Ok(builder.finish())
 }
@@ -69,6 +81,7 @@ pub(crate) fn read_events<M: Wire, R: BufRead>(
 pub(crate) fn follow<M: Wire, R: Read>(
     model: M,
     lines: &mut Lines<BufReader<R>>,
+    mut first_reads: Option<FirstReads>,
     options: OnlineOptions,
     on_time: &mut dyn FnMut(usize, u64),
 ) -> Result<Report, Malformed> {
@@ -81,7 +94,7 @@ pub(crate) fn follow<M: Wire, R: Read>(
         if let Some(violation) = online.violation() {
             return Ok(violation.clone());
         }
-        let add = |line: &Line| Ok((line.number, add_line(&model, &mut online, line)?));
+        let add = |line: &Line| Ok((line.number, add_line(&model, &mut online, &mut first_reads, line)?));
         match lines.next().and_then(|line| line.map(add).transpose()) {
             Ok(Some((line, Some(time_ns)))) => on_time(line, time_ns),
             Ok(Some((_, None))) => {}
@@ -187,19 +200,40 @@ impl<M: Model> Sink<M> for Online<M> {
 }
 
 /// Adds a line, and returns the time that the history records for it.
-fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<Option<u64>, Malformed> {
+fn add_line<M: Wire>(
+    model: &M,
+    sink: &mut impl Sink<M>,
+    first_reads: &mut Option<FirstReads>,
+    line: &Line,
+) -> Result<Option<u64>, Malformed> {
     // Nearly all lines are events, so try that first.
-    let added = match &plain::event(&line.text) {
-        Some(event) => add(model, sink, event, line.number),
-        None => match parse(line) {
-            Ok(event) => add(model, sink, &event, line.number),
-            Err(no_event) => return add_other(sink, line, no_event).map(|()| None),
+    let parsed = match model.bank() {
+        Some(bank) if bank.has_names() => parse_named(bank, line),
+        bank => match plain::event(&line.text) {
+            Some(event) => Ok(event),
+            // Account numbers may be in quotes.
+            None => parse(line).or_else(|error| bank.map_or(Err(error), |bank| parse_named(bank, line))),
         },
+    };
+    let event = match &parsed {
+        Ok(event) => event,
+        Err(no_event) => return add_other(sink, line, no_event.clone()).map(|()| None),
+    };
+    let added = match first_reads.as_mut().map_or(Ok(None), |reads| reads.replace(event)) {
+        Ok(None) => add(model, sink, event, line.number),
+        Ok(Some(events)) => events.iter().try_fold(None, |_, event| add(model, sink, event, line.number)),
+        Err(error) => Err(error.into()),
     };
     added.map_err(|problem| match problem {
         Problem::Field(error) => line.malformed(column_of(&line.text, error.field), error.message),
         Problem::Misfit(misfit) => line.malformed(column_of(&line.text, "process"), misfit.to_string()),
     })
+}
+
+/// Parses an event that may name the accounts of `bank`.
+fn parse_named(bank: &Bank, line: &Line) -> Result<Event, Malformed> {
+    let event = parse::<NamedEvent>(line)?.numbered(bank);
+    event.map_err(|error| line.malformed(column_of(&line.text, error.field), error.message))
 }
 
 /// Handles a line that failed to parse as an event. Returns `no_event` unless the line is a note or a misplaced header.
@@ -352,6 +386,10 @@ pub(crate) fn write_events<M: Wire>(
     let mut left_open: BTreeMap<u64, Option<u64>> = BTreeMap::new();
     let info =
         |process, index| serde_json::to_string(&Event { index, ..Event::new(process, EventType::Info) });
+    let text = |event: &Event| match model.bank() {
+        Some(bank) if bank.has_names() => named(bank, event),
+        _ => serde_json::to_string(event),
+    };
     let executed = history.operations.iter().map(Request::<M>::Executed);
     let mut requests: Vec<_> = executed.chain(history.failed.iter().map(Request::Failed)).collect();
     by_rank(&mut requests, |request| [request.asked().2.event, 0]);
@@ -363,7 +401,7 @@ pub(crate) fn write_events<M: Wire>(
         let mut invoke = Event::new(process, EventType::Invoke);
         model.encode_op(op, &mut invoke);
         invoke.time = invoked.time_ns.get();
-        lines.push((invoked.event, happens, serde_json::to_string(&invoke)?));
+        lines.push((invoked.event, happens, text(&invoke)?));
         let mut end = Event { f: invoke.f, ..Event::new(process, EventType::Fail) };
         let returned = match request {
             Request::Failed(failed) => failed.returned,
@@ -378,7 +416,7 @@ pub(crate) fn write_events<M: Wire>(
             }
         };
         end.time = returned.time_ns.get();
-        lines.push((returned.event, happens, serde_json::to_string(&end)?));
+        lines.push((returned.event, happens, text(&end)?));
     }
     for (process, index) in left_open.into_iter().filter(|(_, index)| index.is_some()) {
         lines.push((usize::MAX, closes, info(process, index)?));

@@ -8,8 +8,10 @@
 //! its machine code, which users such as the testbed never call. Without `cli`, every non-generic function that
 //! leads to them is `inline`, so that only a crate that calls it compiles it.
 
+mod accounts;
 mod edn;
 mod encoding;
+mod first_reads;
 mod header;
 mod jepsen;
 mod jepsen_edn;
@@ -264,7 +266,10 @@ impl AnyHistory {
             AnyHistory::WholeSet(model, history) => write_jsonl(model, ModelKind::WholeSet, history, out),
             AnyHistory::Queue(model, history) => write_jsonl(model, ModelKind::Queue, history, out),
             AnyHistory::Bank(model, history) => {
-                let accounts = serde_json::to_string(model.accounts())?;
+                let accounts = match model.has_names() {
+                    true => serde_json::to_string(&model.by_name(model.accounts()))?,
+                    false => serde_json::to_string(model.accounts())?,
+                };
                 jsonl::write_header(ModelKind::Bank, &format!(",\"accounts\":{accounts}"), out)?;
                 jsonl::write_events(model, history, out)
             }

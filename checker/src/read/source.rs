@@ -3,7 +3,10 @@
 //! Invariant: the options in a [`Source`] never override the file. A conflict between the two is an error.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{BufRead, Read};
+
+use serde::de::DeserializeOwned;
 
 use crate::evidence::hint_at_initial;
 use crate::models::ModelKind;
@@ -20,6 +23,7 @@ use crate::models::register::Register;
 use crate::models::set::{Set, WholeSet};
 use crate::online::OnlineOptions;
 use crate::read::encoding::decoded;
+use crate::read::first_reads::FirstReads;
 use crate::read::header::{NO_HEADER, Subject, read_header};
 use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::transactions::first_transaction;
@@ -139,7 +143,7 @@ impl Source {
         subject: Subject,
         lines: &mut Lines<R>,
     ) -> Result<AnyHistory, Malformed> {
-        let Subject { model, shards, initial, accounts } = subject;
+        let Subject { model, shards, initial, initial_from_reads, accounts } = subject;
         let register = |model: Register, lines: &mut Lines<R>| {
             let history = jsonl::read_events(&model, lines)?;
             Ok(AnyHistory::Register(model, history))
@@ -147,7 +151,8 @@ impl Source {
         match model {
             ModelKind::Kv => {
                 let model = Kv::starting_with(initial);
-                let history = jsonl::read_events(&model, lines)?;
+                let history =
+                    jsonl::read_events_with(&model, lines, initial_from_reads.then(FirstReads::default))?;
                 Ok(AnyHistory::Kv(model, history))
             }
             ModelKind::Register => register(Register::plain().starting_with(initial), lines),
@@ -172,7 +177,7 @@ impl Source {
                 Ok(AnyHistory::Queue(model, history))
             }
             ModelKind::Bank => {
-                let model = Bank::new(accounts);
+                let model = Bank::named(accounts);
                 let history = jsonl::read_events(&model, lines)?;
                 Ok(AnyHistory::Bank(model, history))
             }
@@ -209,7 +214,7 @@ impl Source {
                 "--follow supports only the JSON Lines format; check this file without --follow",
             ));
         }
-        let Subject { model, shards, initial, accounts } = read_header(lines, self)?;
+        let Subject { model, shards, initial, initial_from_reads, accounts } = read_header(lines, self)?;
         if let Some(line) = first_transaction(lines)? {
             return Err(Malformed::new(
                 line,
@@ -217,16 +222,22 @@ impl Source {
                 "--follow cannot check transactions; check this file without --follow",
             ));
         }
-        let begins_empty = has_initial_value(model) && initial.is_none();
+        let begins_empty = has_initial_value(model) && initial.is_none() && !initial_from_reads;
         let mut mixed =
-            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, options, on_time);
+            |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, None, options, on_time);
         let followed = match model {
-            ModelKind::Kv => jsonl::follow(Kv::starting_with(initial), lines, options, on_time),
+            ModelKind::Kv => jsonl::follow(
+                Kv::starting_with(initial),
+                lines,
+                initial_from_reads.then(FirstReads::default),
+                options,
+                on_time,
+            ),
             ModelKind::Register => {
-                jsonl::follow(Register::plain().starting_with(initial), lines, options, on_time)
+                jsonl::follow(Register::plain().starting_with(initial), lines, None, options, on_time)
             }
             ModelKind::CasRegister => {
-                jsonl::follow(Register::with_cas().starting_with(initial), lines, options, on_time)
+                jsonl::follow(Register::with_cas().starting_with(initial), lines, None, options, on_time)
             }
             ModelKind::Counter if is_keyed(lines)? => mixed(Keyed(Counter).mixed(), lines),
             ModelKind::Counter => mixed(Counter.mixed(), lines),
@@ -235,7 +246,7 @@ impl Source {
             ModelKind::WholeSet if is_keyed(lines)? => mixed(Keyed(WholeSet).mixed(), lines),
             ModelKind::WholeSet => mixed(WholeSet.mixed(), lines),
             ModelKind::Queue => mixed(Queue::new().mixed(), lines),
-            ModelKind::Bank => mixed(Bank::new(accounts).mixed(), lines),
+            ModelKind::Bank => mixed(Bank::named(accounts).mixed(), lines),
             ModelKind::Ctrler => mixed(Controller::new(shards).mixed(), lines),
         };
         let mut report = followed?;
@@ -277,7 +288,9 @@ impl Source {
     }
 
     /// Parses the initial balances of a bank.
-    pub(crate) fn accounts(&self) -> Result<Option<BTreeMap<u32, i64>>, Malformed> {
+    pub(crate) fn accounts<A: DeserializeOwned + Ord + Display>(
+        &self,
+    ) -> Result<Option<BTreeMap<A, i64>>, Malformed> {
         let Some(initial) = &self.initial else { return Ok(None) };
         let mut json = serde_json::Deserializer::from_slice(initial.as_bytes());
         let accounts = balances(&mut json).and_then(|accounts| json.end().map(|()| accounts));

@@ -84,3 +84,76 @@ fn unknown_header_field_is_rejected() {
     assert!(error.message.contains("unknown field `inital`"), "{error}");
     assert_eq!(read(&header("\"seed\":7,\"scenario\":\"a\",\"about\":{\"any\":[1]}")), Ok(()));
 }
+
+/// Returns the report of `text`, after comparing its verdict with those of following it and of a rewritten copy.
+fn report_in_every_mode(text: &str) -> Report {
+    let history = read_history(text.as_bytes(), Format::Auto, None).unwrap();
+    let (report, mut written) = (history.check(&Options::default()), Vec::new());
+    history.write(&mut written).unwrap();
+    let again = read_history(&written[..], Format::Auto, None).unwrap().check(&Options::default());
+    let followed = eraft_checker::follow_jsonl(text.as_bytes(), None, Default::default()).unwrap();
+    assert_eq!([again.verdict, followed.verdict], [report.verdict; 2], "{text}");
+    report
+}
+
+const NAMED_BANK: &str = r#"{"format":"eraft-history","version":1,"model":"bank","accounts":{"rent":50,"savings":0}}
+{"process":0,"type":"invoke","f":"transfer","from":"rent","to":"savings","amount":20}
+{"type":"note","text":"a failover","from":"n1"}
+{"process":0,"type":"ok","moved":true}
+{"process":0,"type":"invoke","f":"read"}
+{"process":0,"type":"ok","balances":{"savings":20,"rent":30}}
+"#;
+
+#[test]
+fn bank_accounts_may_have_names() {
+    for (source, target) in [("rent", "savings"), ("1", "2"), ("7", "savings"), ("01", "1")] {
+        let text = NAMED_BANK.replace("rent", source).replace("savings", target);
+        assert_eq!(report_in_every_mode(&text).verdict, Verdict::Linearizable, "{text}");
+    }
+    let doubled = report_in_every_mode(&NAMED_BANK.replace(r#"20,"rent":30"#, r#"40,"rent":10"#));
+    assert_eq!(doubled.verdict, Verdict::Violation);
+    let reason = doubled.reason.unwrap();
+    assert!(reason.contains(r#"{"rent": 10, "savings": 40}"#), "{reason}");
+    for (right, wrong, message) in [
+        (r#""to":"savings""#, r#""to":"saving""#, r#"2:59: the bank has no account "saving""#),
+        (r#""to":"savings""#, r#""to":1"#, r#"2:59: the bank has no account "1""#),
+        (r#""savings":20"#, r#""rent":20"#, "duplicate account rent"),
+        ("amount", "amuont", "unknown field `amuont`"),
+    ] {
+        let error =
+            read_history(NAMED_BANK.replace(right, wrong).as_bytes(), Format::Auto, None).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+}
+
+const USED_KEYS: &str = r#"{"format":"eraft-history","version":1,"model":"kv","initial_from_reads":true}
+{"process":1,"type":"invoke","f":"get","key":"a"}
+{"process":2,"type":"invoke","f":"get","key":"a"}
+{"process":2,"type":"ok","value":"old"}
+{"process":2,"type":"invoke","f":"append","key":"a","value":"+"}
+{"process":1,"type":"ok","value":"old+"}
+{"process":2,"type":"ok"}
+{"process":1,"type":"invoke","f":"get","key":"b"}
+{"process":1,"type":"ok","value":null}
+{"process":1,"type":"invoke","f":"get","key":"c"}
+{"process":1,"type":"ok","value":"other"}
+"#;
+
+#[test]
+fn initial_from_reads_trusts_only_the_first_read_of_each_key() {
+    assert_eq!(report_in_every_mode(USED_KEYS).verdict, Verdict::Linearizable);
+    for (key, value) in [("a", "old"), ("a", "old++"), ("b", "other"), ("c", "old")] {
+        let read = format!(
+            "{{\"process\":3,\"type\":\"invoke\",\"f\":\"get\",\"key\":{key:?}}}\n{{\"process\":3,\"type\":\"ok\",\"value\":{value:?}}}\n"
+        );
+        assert_eq!(
+            report_in_every_mode(&(USED_KEYS.to_owned() + &read)).verdict,
+            Verdict::Violation,
+            "{read}"
+        );
+    }
+    for (right, wrong, line) in [(r#""key":"a","value""#, r#""key":"d","value""#, 5), ("kv", "register", 1)] {
+        let error = read_history(USED_KEYS.replace(right, wrong).as_bytes(), Format::Auto, None).unwrap_err();
+        assert!(error.line == line && error.message.contains("initial_from_reads"), "{error}");
+    }
+}
