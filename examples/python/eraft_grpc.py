@@ -24,7 +24,7 @@ TEMPORARY = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED)
 
 class Client:
     def __init__(self, address: str, retry_seconds: float = 60) -> None:
-        """`address` is the HOST:PORT of any node, or of a load balancer."""
+        """`address` is the HOST:PORT of any node or of a load balancer, or a list such as "ipv4:10.0.0.1:5001,10.0.0.2:5001"."""
         channel = grpc.insecure_channel(address)
         self.stub = api_pb2_grpc.KeyValueStub(channel)
         self.coordination = api_pb2_grpc.CoordinationStub(channel)
@@ -82,7 +82,8 @@ class Client:
         return self._call(method, request)
 
     def _call(self, method: str, request: Any) -> Any:
-        return retry(lambda: self.attempt(method, request), self.retry_seconds)
+        is_write = hasattr(request, "idempotency_key")
+        return retry(lambda: self.attempt(method, request), self.retry_seconds, is_write)
 
     def attempt(self, method: str, request: Any) -> Any:
         """Sends a request once. Returns the response, or None if the request's condition did not hold."""

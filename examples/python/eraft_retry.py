@@ -1,9 +1,9 @@
-"""The errors and the retry policy that the HTTP and gRPC example clients share."""
+"""The errors and the retry policy that the HTTP and gRPC clients share."""
 
 import random
 import time
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
@@ -20,8 +20,28 @@ class NotExecuted(Exception):
 class Unknown(Exception):
     """The request may have taken effect, or may still take effect."""
 
+    idempotency_key: str | None = None
+    repeat: Callable[[], Any] | None = None
 
-def retry(attempt: Callable[[], T], seconds: float) -> T:
+    def retry(self) -> Any:
+        """Continues the failed call with the same idempotency key, and returns its result. The write takes effect at most once.
+
+        Raises `Unknown` if the outcome is still unknown. Its `repeat` is None if the call can no longer be repeated.
+        """
+        if self.repeat is None:
+            raise self
+        return self.repeat()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # `repeat` holds connections, which cannot be sent to another process.
+        return type(self), self.args, {"idempotency_key": self.idempotency_key}
+
+
+class NotSent(Unknown):
+    """No connection could be opened. Callers get an `Unknown`, as for any other network error."""
+
+
+def retry(attempt: Callable[[], T], seconds: float, is_write: bool = True) -> T:
     """Calls `attempt` until it returns, fails permanently, or `seconds` have passed.
 
     All attempts of a write must have the same idempotency key, and `seconds` must be well below 10 minutes.
@@ -33,12 +53,13 @@ def retry(attempt: Callable[[], T], seconds: float) -> T:
         try:
             return attempt()
         except Unknown as error:
-            unknown = error
+            if is_write and not isinstance(error, NotSent):
+                unknown = error
             if time.monotonic() > deadline:
                 raise
         except NotExecuted as error:
             if not error.temporary or time.monotonic() > deadline:
-                # A rejected retry says nothing about an earlier attempt whose outcome is unknown.
+                # A rejected retry says nothing about an earlier write whose outcome is unknown.
                 raise unknown or error
         time.sleep(random.uniform(pause / 2, pause))
         pause = min(2 * pause, 0.5)

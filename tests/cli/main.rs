@@ -9,6 +9,7 @@ mod autoscale;
 mod backup;
 mod backup_origin;
 mod bench;
+mod clients;
 #[path = "../common/mod.rs"]
 mod common;
 mod compare;

@@ -20,6 +20,13 @@ pub fn python() -> Command {
     command
 }
 
+/// Returns the `go` command, which needs no C compiler and downloads nothing.
+pub fn go() -> Command {
+    let mut command = tool("go");
+    command.env("CGO_ENABLED", "0").env("GOPROXY", "off").env("GOFLAGS", "-buildvcs=false");
+    command
+}
+
 /// Returns whether all `tools` are installed. `python3:MODULE` stands for a Python module.
 pub fn installed(tools: &[&str]) -> bool {
     let mut all = true;

@@ -1,0 +1,266 @@
+// Tests against real nodes, which tests/cli/clients.rs starts. tests/clients/test_client.py has the same cases.
+//
+// NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
+package eraft_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"iter"
+	"net"
+	"os"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"eraft"
+)
+
+var node, ctx = os.Getenv("NODE"), context.Background()
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func only[T any](_ T, err error) error { return err }
+
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Fatalf("got %#v, want %#v", got, want)
+	}
+}
+
+func hasCode(t *testing.T, err error, code string) {
+	t.Helper()
+	var rejection *eraft.Error
+	if !errors.As(err, &rejection) || rejection.Code != code || rejection.Temporary {
+		t.Fatalf("got %v, want the permanent error %s", err, code)
+	}
+}
+
+func recording(addresses string, options ...eraft.Option) *eraft.Client {
+	return must(eraft.New(addresses, append(options, eraft.WithHistory(os.Getenv("HISTORY")))...))
+}
+
+func setUp(t *testing.T) (*eraft.Client, string) {
+	if node == "" {
+		t.Skip("these tests need nodes; run `cargo test --test cli clients:: -- --include-ignored`")
+	}
+	t.Parallel()
+	return recording(node), "go/" + t.Name()
+}
+
+// relay forwards requests to the node. It forwards nothing while it hangs, and cuts off the replies to writes while it drops.
+type relay struct {
+	address      string
+	hangs, drops atomic.Bool
+}
+
+func newRelay() *relay {
+	server := must(net.Listen("tcp", "127.0.0.1:0"))
+	r := &relay{address: server.Addr().String()}
+	go func() {
+		for {
+			near, far, isWrite := must(server.Accept()), must(net.Dial("tcp", node)), new(atomic.Bool)
+			go r.copy(near, far, isWrite, false)
+			go r.copy(far, near, isWrite, true)
+		}
+	}()
+	return r
+}
+
+func (r *relay) copy(source, target net.Conn, isWrite *atomic.Bool, isReply bool) {
+	defer target.Close()
+	for buffer := make([]byte, 1<<16); ; {
+		size, err := source.Read(buffer)
+		if r.drops.Load() && bytes.Contains(buffer[:size], []byte("idempotency-key")) {
+			isWrite.Store(true)
+		}
+		if err != nil || isReply && isWrite.Load() {
+			return
+		}
+		if !r.hangs.Load() {
+			_, _ = target.Write(buffer[:size])
+		}
+	}
+}
+
+// deadAddress returns an address that closes each connection.
+func deadAddress() string {
+	server := must(net.Listen("tcp", "127.0.0.1:0"))
+	go func() {
+		for {
+			must(server.Accept()).Close()
+		}
+	}()
+	return server.Addr().String()
+}
+
+func appendZ(old []byte) ([]byte, error) { return append(old, 'z'), nil }
+
+func TestOperationsKeepAnyBytesAndTellEmptyFromMissing(t *testing.T) {
+	db, prefix := setUp(t)
+	key := prefix + "/../ +%?\xff"
+	equal(t, must(eraft.New(node)).Put(ctx, key, []byte("old")), nil)
+	for _, old := range [][]byte{nil, {}, []byte("old")} {
+		equal(t, must(db.CompareAndSet(ctx, key, old, nil)), len(old) > 0)
+	}
+	equal(t, must(db.Get(ctx, key)), []byte{})
+	equal(t, db.Append(ctx, key, []byte{0xfe}), nil)
+	var scanned []eraft.Item
+	for item, err := range db.Scan(ctx, prefix) {
+		scanned = append(scanned, must(item, err))
+	}
+	equal(t, scanned, []eraft.Item{*must(db.GetItem(ctx, key))})
+	result := must(db.Transact(ctx, eraft.Txn{
+		If:   []eraft.Compare{eraft.HasVersion(key, 0)},
+		Then: []eraft.Op{eraft.Put(key, nil)},
+		Else: []eraft.Op{eraft.Get(key), eraft.Delete(key)},
+	}))
+	equal(t, []any{result.Succeeded, result.Items[0].Value}, []any{false, []byte{0xfe}})
+	equal(t, must(db.Delete(ctx, key)), false)
+	equal(t, db.Put(ctx, key, []byte("brief"), eraft.WithTTL(50*time.Millisecond)), nil)
+	equal(t, must(db.Wait(ctx, key, []byte("brief"))), nil)
+	equal(t, must(db.Get(ctx, key)), nil)
+}
+
+func TestUpdateLosesNoIncrement(t *testing.T) {
+	db, key := setUp(t)
+	var running sync.WaitGroup
+	for range 6 {
+		running.Add(1)
+		go func() {
+			defer running.Done()
+			must(db.Update(ctx, key, appendZ))
+		}()
+	}
+	running.Wait()
+	equal(t, string(must(db.Get(ctx, key))), "zzzzzz")
+}
+
+func TestCallsLeaveDeadAndHungNodes(t *testing.T) {
+	db, key := setUp(t)
+	hung := newRelay()
+	hung.hangs.Store(true)
+	equal(t, recording(deadAddress()+","+hung.address+","+node).Append(ctx, key, []byte("x")), nil)
+	equal(t, string(must(db.Get(ctx, key))), "x")
+
+	// A deadline that ends the first call must not send the next one to the same node.
+	key += "/unrecorded"
+	impatient := must(eraft.New(hung.address + "," + node))
+	short, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	var unknown *eraft.UnknownError
+	err := impatient.Append(short, key, []byte("y"))
+	equal(t, errors.As(err, &unknown) && errors.Is(err, context.DeadlineExceeded), true)
+	equal(t, must(unknown.Retry(ctx)).Succeeded, true)
+	equal(t, string(must(impatient.Get(ctx, key))), "y")
+}
+
+func TestUnknownWriteIsRepeatedOnce(t *testing.T) {
+	direct, key := setUp(t)
+	relay := newRelay()
+	db := recording(relay.address, eraft.WithRetryTime(0))
+	var unknown *eraft.UnknownError
+	for _, step := range []struct {
+		write func() error
+		value string
+	}{
+		{func() error { return db.Append(ctx, key, []byte("x")) }, "x"},
+		{func() error { return only(db.CompareAndSet(ctx, key, []byte("x"), []byte("y"))) }, "y"},
+		{func() error { return only(db.Update(ctx, key, appendZ)) }, "yz"},
+		{func() error { return only(db.Delete(ctx, key)) }, ""},
+	} {
+		relay.drops.Store(true)
+		equal(t, errors.As(step.write(), &unknown), true)
+		equal(t, errors.As(only(unknown.Retry(ctx)), &unknown), true)
+		relay.drops.Store(false)
+		equal(t, string(must(direct.Get(ctx, key))), step.value)
+		equal(t, must(unknown.Retry(ctx)).Succeeded, true)
+		equal(t, string(must(direct.Get(ctx, key))), step.value)
+	}
+	equal(t, must(direct.Delete(ctx, key, eraft.WithIdempotencyKey(unknown.IdempotencyKey))), true)
+}
+
+func TestRejectionsHaveTheirCodes(t *testing.T) {
+	db, key := setUp(t)
+	// A connection holds its local port, on which nothing listens.
+	held := must(net.Dial("tcp", node))
+	defer held.Close()
+	hasCode(t, must(eraft.New(held.LocalAddr().String()+","+node)).Put(ctx, key, make([]byte, 8<<20)), "value_too_large")
+	hasCode(t, db.Append(ctx, key, nil, eraft.WithTTL(time.Second)), "invalid_request")
+	// An unanswered attempt hides a later rejection only if it was a write.
+	var unknown *eraft.UnknownError
+	equal(t, errors.As(must(eraft.New(deadAddress()+","+node)).Put(ctx, key, nil, eraft.WithLease("none")), &unknown), true)
+	hasCode(t, only(must(eraft.New(deadAddress()+","+node)).Lease(ctx, 0)), "invalid_request")
+	for _, address := range []string{"", "http://a:1", "a:port", "a:1 b:2", "a:1,"} {
+		equal(t, only(eraft.New(address)) != nil, true)
+	}
+	equal(t, only(eraft.OpenHistory(os.Getenv("HISTORY"), "bank", nil)) != nil, true)
+}
+
+func TestMirrorResumesAtAnotherNodeAndAfterLostEvents(t *testing.T) {
+	_, key := setUp(t)
+	relay, db := newRelay(), must(eraft.New(node))
+	pull, stop := iter.Pull2(must(eraft.New(relay.address+","+node)).Mirror(ctx, key))
+	defer stop()
+	next := func() map[string][]byte {
+		values, err, _ := pull()
+		return must(values, err)
+	}
+	equal(t, len(next()), 0)
+	relay.hangs.Store(true)
+	for range 18 {
+		equal(t, db.Put(ctx, key, make([]byte, 1_000_000)), nil)
+	}
+	equal(t, db.Put(ctx, key, []byte("last")), nil)
+	equal(t, next(), map[string][]byte{key: []byte("last")})
+	must(db.Delete(ctx, key))
+	equal(t, len(next()), 0)
+}
+
+func TestLockTellsItsHolderOfEachKindOfLoss(t *testing.T) {
+	db, key := setUp(t)
+	relay := newRelay()
+	var lock *eraft.Lock
+	for _, lose := range []func(){
+		func() { equal(t, db.Revoke(ctx, lock.ID), nil) },
+		func() { must(db.Delete(ctx, key)) },
+		func() { relay.hangs.Store(true) },
+	} {
+		lock = must(recording(relay.address).Lock(ctx, key, []byte("a"), 3*time.Second))
+		lose()
+		<-lock.Context().Done()
+		equal(t, context.Cause(lock.Context()), eraft.ErrLost)
+		lock.Release()
+	}
+	successor := must(db.Lock(ctx, key, []byte("b"), 10*time.Minute))
+	short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	equal(t, errors.Is(only(db.Lock(short, key, nil, time.Second)), context.DeadlineExceeded), true)
+	cancel()
+	equal(t, successor.Context().Err(), nil)
+	equal(t, []any{successor.Token > lock.Token, string(must(db.Get(ctx, key)))}, []any{true, "b"})
+	successor.Release()
+	equal(t, must(db.Get(ctx, key)), nil)
+}
+
+func TestTLSNeedsTheRightCertificates(t *testing.T) {
+	_, key := setUp(t)
+	secure, certs := os.Getenv("TLS_NODE"), os.Getenv("CERTS")
+	put := func(address string, options ...eraft.Option) error {
+		return must(eraft.New(address, append(options, eraft.WithRetryTime(5*time.Second))...)).Put(ctx, key, nil)
+	}
+	own := eraft.WithTLSFiles(certs+"/ca.crt", certs+"/app.crt", certs+"/app.key")
+	equal(t, put(secure, own), nil)
+	hasCode(t, put(secure, eraft.WithTLSFiles(certs+"/other/ca.crt", certs+"/app.crt", certs+"/app.key")), "tls_failed")
+	hasCode(t, put(secure, eraft.WithTLSFiles(certs+"/ca.crt", "", "")), "tls_failed")
+	hasCode(t, put(node, own), "tls_failed")
+	hasCode(t, put(secure), "tls_required")
+}

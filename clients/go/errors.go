@@ -1,0 +1,50 @@
+package eraft
+
+import (
+	"context"
+	"errors"
+)
+
+// ErrLost is the cause of the context of a [Lease] that may have expired, or of a [Lock] that may have another holder.
+var ErrLost = errors.New("eraft: the lease or lock is lost")
+
+// Error proves that a call changed nothing.
+type Error struct {
+	// Code is one of eraft's stable error codes, such as "events_gone".
+	Code   string
+	Detail string
+	// Temporary is true if the call may succeed later.
+	Temporary bool
+	cause     error
+}
+
+func (e *Error) Error() string { return "eraft: " + e.Code + ": " + e.Detail }
+func (e *Error) Unwrap() error { return e.cause }
+
+// UnknownError means that a write may have taken effect, or may still take effect.
+type UnknownError struct {
+	IdempotencyKey string
+	cause          error
+	repeat         func(context.Context) (Result, error)
+}
+
+func (e *UnknownError) Error() string { return "eraft: the outcome is unknown: " + e.cause.Error() }
+func (e *UnknownError) Unwrap() error { return e.cause }
+
+// CanRetry is false if the write is too old to be repeated safely.
+func (e *UnknownError) CanRetry() bool { return e.repeat != nil }
+
+// Retry continues the failed call with the same idempotency key, so the write takes effect at most once. The result is that of
+// the equivalent transaction. The error is an *UnknownError if the outcome is still unknown.
+func (e *UnknownError) Retry(ctx context.Context) (Result, error) {
+	if e.repeat == nil {
+		return Result{}, e
+	}
+	return e.repeat(ctx)
+}
+
+// isFinal reports whether repeating a call cannot help. The code curable is an exception.
+func isFinal(err error, curable string) bool {
+	var rejection *Error
+	return errors.As(err, &rejection) && !rejection.Temporary && rejection.Code != curable
+}

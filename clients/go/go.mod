@@ -1,0 +1,3 @@
+module eraft
+
+go 1.23

@@ -1,0 +1,136 @@
+package eraft
+
+import (
+	"bufio"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"sync"
+	"time"
+	"unicode/utf8"
+)
+
+// Fields are the fields of a line of a history. A []byte is recorded as a key or value, and as null if it is nil.
+type Fields map[string]any
+
+// History is a file for eraft-check. Any number of goroutines and processes on one machine can share it.
+type History struct {
+	path  string
+	mutex sync.Mutex
+	idle  []int64
+}
+
+// OpenHistory creates or continues a history. header holds further fields of its first line, such as a bank's "accounts".
+func OpenHistory(path, model string, header Fields) (*History, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	h := &History{path: path}
+	wanted, err := line(Fields{"format": "eraft-history", "version": 1, "model": model}, header)
+	if err != nil {
+		return nil, err
+	}
+	return h, h.locked(func(file *os.File) error {
+		first, err := bufio.NewReader(file).ReadBytes('\n')
+		if len(first) == 0 && err == io.EOF {
+			_, err = file.Write(wanted)
+			return err
+		}
+		var found, own any
+		if json.Unmarshal(first, &found) != nil || json.Unmarshal(wanted, &own) != nil || !reflect.DeepEqual(found, own) {
+			return fmt.Errorf("%s starts with another header; delete it or choose another file", path)
+		}
+		return nil
+	})
+}
+
+// Operation records run as one operation named f, with the results that it returns. After an error, its outcome is unknown.
+func (h *History) Operation(f string, arguments Fields, run func() (Fields, error)) error {
+	process, err := h.invoke(Fields{"f": f}, arguments)
+	if err != nil {
+		return err
+	}
+	results, err := run()
+	if err != nil {
+		h.complete(process, Fields{"type": "info", "error": err.Error()})
+	} else {
+		h.complete(process, Fields{"type": "ok"}, results)
+	}
+	return err
+}
+
+func (h *History) invoke(fields ...Fields) (process int64, err error) {
+	err = h.locked(func(file *os.File) error {
+		// A line's offset is a process number that no other writer of the file can choose.
+		if last := len(h.idle) - 1; last >= 0 {
+			process, h.idle = h.idle[last], h.idle[:last]
+		} else if process, err = file.Seek(0, io.SeekEnd); err != nil {
+			return err
+		}
+		return writeEvent(file, process, append(fields, Fields{"type": "invoke"}))
+	})
+	return process, err
+}
+
+// complete only logs an error, because the operation has happened. It then stays pending, which the checker accepts.
+func (h *History) complete(process int64, fields ...Fields) {
+	err := h.locked(func(file *os.File) error {
+		err := writeEvent(file, process, fields)
+		if err == nil {
+			h.idle = append(h.idle, process)
+		}
+		return err
+	})
+	if err != nil {
+		slog.Error("eraft: a result is missing from the history", "error", err)
+	}
+}
+
+func (h *History) locked(use func(*os.File) error) error {
+	h.mutex.Lock()
+	defer h.mutex.Unlock()
+	file, err := os.OpenFile(h.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o666)
+	if err == nil {
+		defer file.Close()
+		if err = lockFile(file); err == nil {
+			err = use(file)
+		}
+	}
+	if err != nil {
+		return &Error{Code: "rejected", Detail: "cannot record the history: " + err.Error(), cause: err}
+	}
+	return nil
+}
+
+func writeEvent(file *os.File, process int64, fields []Fields) error {
+	text, err := line(append(fields, Fields{"process": process, "time": time.Now().UnixNano()})...)
+	if err == nil {
+		_, err = file.Write(text)
+	}
+	return err
+}
+
+func line(parts ...Fields) ([]byte, error) {
+	all := Fields{}
+	for _, part := range parts {
+		maps.Copy(all, part)
+	}
+	for name, value := range all {
+		switch data, isBytes := value.([]byte); {
+		case !isBytes || data == nil:
+		case utf8.Valid(data):
+			all[name] = string(data)
+		default:
+			all[name] = Fields{"hex": hex.EncodeToString(data)}
+		}
+	}
+	text, err := json.Marshal(all)
+	return append(text, '\n'), err
+}

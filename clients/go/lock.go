@@ -1,0 +1,67 @@
+package eraft
+
+import (
+	"context"
+	"log/slog"
+	"net/url"
+	"time"
+)
+
+// Lock is a key under a lease. The holder must stop when its Context ends, and must call Release.
+type Lock struct {
+	*Lease
+	// Token is the fencing token for other systems. It is higher for each new holder.
+	Token uint64
+	// Guard is the condition for transactions that need the lock.
+	Guard Compare
+}
+
+// Lock waits in the queue of key, through any outage, and then holds the key with value. ctx limits only the wait. Use a ttl of
+// at least 10 s.
+func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Duration) (*Lock, error) {
+	for {
+		lease, err := c.grant(ctx, ttl, url.Values{"key": {key}})
+		if err == nil {
+			var token uint64
+			if token, err = c.acquire(ctx, key, value, lease); err == nil {
+				lease.held.Store(&Item{Key: key, Created: token})
+				return &Lock{lease, token, CreatedAt(key, token)}, nil
+			}
+			lease.Release()
+		}
+		if ctx.Err() != nil {
+			return nil, withContext(ctx, err)
+		}
+		if isFinal(err, "lease_not_found") {
+			return nil, err
+		}
+		slog.WarnContext(ctx, "eraft: still waiting for the lock", "key", key, "error", err)
+		sleep(ctx, 100*time.Millisecond)
+	}
+}
+
+func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *Lease) (uint64, error) {
+	recorded, err := c.record(ctx, Txn{Then: []Op{Put(key, value).WithLease(lease.ID)}})
+	if err != nil {
+		return 0, err
+	}
+	defer recorded.endUnknown()
+	query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(c.pollTime())}}
+	r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: c.pollTime()}
+	for turn := c.turn.Load(); ; turn = c.passTurn(turn) {
+		answer, err := c.sendFrom(ctx, &turn, r)
+		var state struct{ Token uint64 }
+		if err == nil {
+			err = answer.decode(&state)
+		}
+		switch {
+		case err != nil:
+			return 0, err
+		case lease.ctx.Err() != nil || time.Now().After(*lease.validUntil.Load()):
+			return 0, ErrLost
+		case state.Token != 0:
+			recorded.end(Result{true, []*Item{nil}})
+			return state.Token, nil
+		}
+	}
+}

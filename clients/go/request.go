@@ -1,0 +1,220 @@
+package eraft
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// A node that hangs is left after this time. Each timeout doubles the next attempt's, in case the cluster is only slow.
+	firstAttemptTime = 2 * time.Second
+	// Longer than a node's own request timeout, so that the node can report the outcome.
+	attemptTimeMax = 15 * time.Second
+	// Longer than a partitioned node needs to notice its isolation.
+	pollTime = 30 * time.Second
+	// With several addresses, short polls take turns instead, so that a hung or partitioned node delays an event only briefly.
+	turnTime = 3 * time.Second
+	// Polls leave out an address for this long after it has failed.
+	avoidTime = 30 * time.Second
+)
+
+type request struct {
+	method, path string
+	body         []byte
+	header       http.Header
+	// wait is the time for which the server may hold the request.
+	wait time.Duration
+}
+
+type reply struct {
+	status int
+	header http.Header
+	body   []byte
+	sent   time.Time
+}
+
+func (r reply) decode(into any) error {
+	if err := json.Unmarshal(r.body, into); err != nil {
+		return fmt.Errorf("eraft: the reply is not from eraft: %w", err)
+	}
+	return nil
+}
+
+func keyPath(route, key string) string {
+	return "/v1/" + route + "/" + url.PathEscape(key)
+}
+
+func milliseconds(duration time.Duration) string {
+	return fmt.Sprintf("%dms", duration.Milliseconds())
+}
+
+func (c *Client) node(turn int64) *node {
+	return c.nodes[turn%int64(len(c.nodes))]
+}
+
+func (c *Client) pollTime() time.Duration {
+	if len(c.nodes) == 1 {
+		return pollTime
+	}
+	return turnTime
+}
+
+// passTurn returns the next address that has not failed recently. A poll without a result may come from a partitioned node.
+func (c *Client) passTurn(turn int64) int64 {
+	for next := turn + 1; next < turn+int64(len(c.nodes)); next++ {
+		if failedAt := c.node(next).failedAt.Load(); failedAt == nil || time.Since(*failedAt) > avoidTime {
+			return next
+		}
+	}
+	return turn
+}
+
+// send is sendFrom for a request whose last address is the first one for later requests.
+func (c *Client) send(ctx context.Context, r request) (reply, error) {
+	first := c.turn.Load()
+	turn := first
+	defer func() { c.turn.CompareAndSwap(first, turn) }()
+	return c.sendFrom(ctx, &turn, r)
+}
+
+// sendFrom tries one address after the other. An *Error means that the request changed nothing, or is safe to repeat as it is.
+func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, error) {
+	deadline, timeout, pause := time.Now().Add(c.retryTime+r.wait), firstAttemptTime, 20*time.Millisecond
+	if len(c.nodes) == 1 && c.retryTime <= firstAttemptTime {
+		timeout = attemptTimeMax
+	}
+	rejected := map[*node]bool{}
+	var last, unknown error
+	for ctx.Err() == nil {
+		node := c.node(*turn)
+		answer, err := c.attempt(ctx, node, timeout, r)
+		if err == nil {
+			return answer, nil
+		}
+		last = err
+		var rejection *Error
+		if !errors.As(err, &rejection) {
+			unknown = err
+		} else if rejection.Code == "tls_failed" {
+			// One node may have a bad certificate. If all fail, the client's settings are wrong.
+			rejected[node] = true
+			rejection.Temporary = len(rejected) < len(c.nodes)
+		}
+		if isFinal(err, "") {
+			break
+		}
+		// A node is also left if the caller's deadline has ended the attempt, or calls with short deadlines would never fail over.
+		now := time.Now()
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			node.failedAt.Store(&now)
+			*turn++
+		}
+		if now.After(deadline) {
+			break
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			timeout = max(firstAttemptTime, min(2*timeout, attemptTimeMax, deadline.Sub(now)))
+		}
+		sleep(ctx, pause/2+rand.N(pause/2))
+		pause = min(2*pause, 500*time.Millisecond)
+	}
+	// A rejected retry says nothing about an earlier write whose outcome is unknown.
+	if unknown != nil && r.header.Get("Idempotency-Key") != "" {
+		return reply{}, withContext(ctx, unknown)
+	}
+	if last != nil && last != unknown && ctx.Err() == nil {
+		return reply{}, last
+	}
+	cause := withContext(ctx, last)
+	return reply{}, &Error{Code: "unavailable", Detail: cause.Error(), Temporary: true, cause: cause}
+}
+
+// withContext adds the context's error, if it has ended.
+func withContext(ctx context.Context, err error) error {
+	switch {
+	case err == nil:
+		return ctx.Err()
+	case ctx.Err() == nil || errors.Is(err, ctx.Err()):
+		return err
+	}
+	return fmt.Errorf("%w; last error: %v", ctx.Err(), err)
+}
+
+// attempt sends a request once. After any error but an *Error, its outcome is unknown.
+func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r request) (reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout+r.wait)
+	defer cancel()
+	scheme := "http://"
+	if c.transport.TLSClientConfig != nil {
+		scheme = "https://"
+	}
+	var isConnected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }})
+	message, err := http.NewRequestWithContext(ctx, r.method, scheme+to.address+r.path, bytes.NewReader(r.body))
+	if err != nil {
+		return reply{}, &Error{Code: "invalid_request", Detail: err.Error(), cause: err}
+	}
+	for name, values := range r.header {
+		// With the canonical name Idempotency-Key, net/http would repeat a write by itself, and hide its unknown outcome.
+		message.Header[strings.ToLower(name)] = values
+	}
+	answer := reply{sent: time.Now()}
+	response, err := c.transport.RoundTrip(message)
+	if err == nil {
+		defer response.Body.Close()
+		answer.status, answer.header = response.StatusCode, response.Header
+		answer.body, err = io.ReadAll(response.Body)
+	}
+	switch {
+	case isTLSRejection(err):
+		return reply{}, &Error{Code: "tls_failed", Detail: to.address + ": " + err.Error(), cause: err}
+	case err != nil && !isConnected.Load():
+		return reply{}, &Error{Code: "unavailable", Detail: to.address + ": " + err.Error(), Temporary: true, cause: err}
+	case err != nil:
+		return reply{}, fmt.Errorf("%s: %w", to.address, err)
+	case answer.status == http.StatusOK || answer.status == http.StatusNoContent || answer.status == http.StatusNotModified:
+		return answer, nil
+	}
+	// A proxy sends the same statuses as eraft, so only eraft's error code proves anything.
+	var problem struct{ Code, Detail string }
+	if !strings.HasPrefix(answer.header.Get("Content-Type"), "application/problem+json") || answer.decode(&problem) != nil || problem.Code == "" {
+		return reply{}, fmt.Errorf("%s: HTTP %d without an eraft error code", to.address, answer.status)
+	}
+	switch problem.Code {
+	case "key_not_found", "condition_failed":
+		return answer, nil
+	case "outcome_unknown":
+		return reply{}, fmt.Errorf("%s: %s", to.address, problem.Detail)
+	}
+	temporary := answer.status == http.StatusRequestTimeout || answer.status == http.StatusTooManyRequests || answer.status == http.StatusServiceUnavailable
+	return reply{}, &Error{Code: problem.Code, Detail: problem.Detail, Temporary: temporary}
+}
+
+// isTLSRejection reports whether one side has rejected the other's handshake, so that no request was read.
+func isTLSRejection(err error) bool {
+	var untrusted *tls.CertificateVerificationError
+	var plaintext tls.RecordHeaderError
+	var alert *net.OpError
+	// The type of a received alert is private. An eraft server sends one only in the handshake, unless a record is corrupted.
+	return errors.As(err, &untrusted) || errors.As(err, &plaintext) && plaintext.Conn != nil || errors.As(err, &alert) && alert.Op == "remote error"
+}
+
+func sleep(ctx context.Context, duration time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(duration):
+	}
+}

@@ -1,0 +1,165 @@
+package eraft
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// Batch holds the next writes of a watch, and the cursor after them.
+type Batch struct {
+	Events []Event
+	Cursor string
+}
+
+// Scan yields the keys that start with prefix, in order. A scan is not a snapshot. An error ends it.
+func (c *Client) Scan(ctx context.Context, prefix string) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		for after := new(string); after != nil; {
+			query := url.Values{"prefix": {prefix}, "after": {*after}, "versions": {"true"}}
+			var page struct {
+				Items []entry
+				Next  *string
+			}
+			answer, err := c.send(ctx, request{method: "GET", path: "/v1/kv?" + query.Encode()})
+			if err == nil {
+				err = answer.decode(&page)
+			}
+			if err != nil {
+				yield(Item{}, err)
+				return
+			}
+			for _, found := range page.Items {
+				if !yield(*found.item(), nil) {
+					return
+				}
+			}
+			after = page.Next
+		}
+	}
+}
+
+// Wait returns the value as soon as it differs from known, where nil is a missing key.
+func (c *Client) Wait(ctx context.Context, key string, known []byte) ([]byte, error) {
+	r := request{method: "GET", path: keyPath("kv", key) + "?wait=" + milliseconds(c.pollTime()), wait: c.pollTime()}
+	if known != nil {
+		r.header = http.Header{"If-None-Match": {etag(known)}}
+	}
+	for turn := c.turn.Load(); ; turn = c.passTurn(turn) {
+		answer, err := c.sendFrom(ctx, &turn, r)
+		if err != nil || answer.status == http.StatusNotFound && known != nil {
+			return nil, err
+		}
+		if answer.status == http.StatusOK {
+			return present(answer.body), nil
+		}
+	}
+}
+
+// Watch yields each batch of writes under prefix. Without a cursor, the first batch is empty and immediate.
+//
+// The watch resumes at another node after a failure. An error ends it, and has the code "events_gone" if events were lost.
+func (c *Client) Watch(ctx context.Context, prefix, cursor string) iter.Seq2[Batch, error] {
+	path := "/v1/watch?" + url.Values{"prefix": {prefix}, "wait": {milliseconds(c.pollTime())}}.Encode()
+	return func(yield func(Batch, error) bool) {
+		for turn, cursor := c.turn.Load(), cursor; ; {
+			r := request{method: "POST", path: path, body: []byte(cursor)}
+			if cursor != "" {
+				r.wait = c.pollTime()
+			}
+			var page struct {
+				Events []entry
+				Cursor string
+			}
+			answer, err := c.sendFrom(ctx, &turn, r)
+			if err == nil {
+				err = answer.decode(&page)
+			}
+			if err != nil {
+				yield(Batch{}, err)
+				return
+			}
+			if cursor != "" && len(page.Events) == 0 {
+				turn = c.passTurn(turn)
+			}
+			cursor = page.Cursor
+			batch := Batch{Cursor: cursor}
+			for _, written := range page.Events {
+				item := written.item()
+				if written.Deleted {
+					item.Value = nil
+				}
+				batch.Events = append(batch.Events, Event{item.Key, item.Value, item.Version})
+			}
+			if !yield(batch, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Mirror yields the keys and values under prefix, and again after each change. After its first result, it outlasts any outage.
+// An error ends it. The caller may keep each map, but must not modify the values.
+func (c *Client) Mirror(ctx context.Context, prefix string) iter.Seq2[map[string][]byte, error] {
+	return func(yield func(map[string][]byte, error) bool) {
+		var shown map[string][]byte
+		show := func(values map[string][]byte) bool {
+			if shown != nil && maps.EqualFunc(shown, values, bytes.Equal) {
+				return true
+			}
+			shown = maps.Clone(values)
+			return yield(maps.Clone(values), nil)
+		}
+		for {
+			err := c.follow(ctx, prefix, show)
+			if err == nil {
+				return
+			}
+			if shown == nil || ctx.Err() != nil || isFinal(err, "events_gone") {
+				yield(nil, err)
+				return
+			}
+			slog.WarnContext(ctx, "eraft: reading the prefix again", "prefix", prefix, "error", err)
+			sleep(ctx, 100*time.Millisecond)
+		}
+	}
+}
+
+// follow calls show after a scan and after each batch, until show returns false or a request fails.
+func (c *Client) follow(ctx context.Context, prefix string, show func(map[string][]byte) bool) error {
+	var scanned map[string]uint64
+	values := map[string][]byte{}
+	for batch, err := range c.Watch(ctx, prefix, "") {
+		if err != nil {
+			return err
+		}
+		// The watch starts before the scan, so that no write falls between them.
+		if scanned == nil {
+			scanned = map[string]uint64{}
+			for item, err := range c.Scan(ctx, prefix) {
+				if err != nil {
+					return err
+				}
+				scanned[item.Key], values[item.Key] = item.Version, item.Value
+			}
+		}
+		for _, event := range batch.Events {
+			switch {
+			case event.Version <= scanned[event.Key]:
+			case event.Value == nil:
+				delete(values, event.Key)
+			default:
+				values[event.Key] = event.Value
+			}
+		}
+		if !show(values) {
+			break
+		}
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+"""Tests of the Python client against real nodes, which tests/cli/clients.rs starts. clients/go/client_test.go has the same cases.
+
+NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
+"""
+
+import os
+import pickle
+import socket
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import eraft_http
+from eraft import Client, Compare, History, NotExecuted, Op, Unknown, tls_context
+
+NODE, CERTS = os.environ["NODE"], os.environ["CERTS"]
+
+
+class Relay:
+    """Forwards requests to the node. It forwards nothing if `mode` is "hang", and cuts off the replies to writes if it is "drop"."""
+
+    def __init__(self, mode=""):
+        self.mode, self.server = mode, socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self.server.getsockname()[1]}"
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        while True:
+            near, far = self.server.accept()[0], socket.create_connection(NODE.split(":"))
+            writes = []
+            for pair in ((near, far), (far, near)):
+                threading.Thread(target=self.copy, args=[*pair, writes, pair[0] is far], daemon=True).start()
+
+    def copy(self, source, target, writes, is_reply):
+        with suppress(OSError), source:
+            while data := source.recv(65536):
+                if self.mode == "drop" and b"Idempotency-Key" in data:
+                    writes.append(data)
+                if is_reply and writes:
+                    break
+                if self.mode != "hang":
+                    target.sendall(data)
+            target.shutdown(socket.SHUT_RDWR)
+
+
+class ClientTest(unittest.TestCase):
+    def setUp(self):
+        self.key = f"python/{self.id()}"
+        self.db = self.client(NODE)
+
+    def client(self, address, retry_seconds=60):
+        return Client(address, retry_seconds, history=os.environ["HISTORY"])
+
+    def test_operations_keep_any_bytes_and_tell_empty_from_missing(self):
+        db, key = self.db, self.key.encode() + b"/../ +%?\xff"
+        Client(NODE).put(key, b"old")
+        self.assertEqual([db.compare_and_set(key, old, b"") for old in (None, b"", b"old")], [False, False, True])
+        self.assertEqual(db.get(key), b"")
+        db.append(key, b"\xfe")
+        self.assertEqual([(found, item.value) for found, item in db.scan(self.key)], [(key, b"\xfe")])
+        result = db.transact([Compare(key, version=0)], [Op("put", key, b"a")], [Op("get", key), Op("delete", key)])
+        self.assertEqual((result.succeeded, result.results[0].value), (False, b"\xfe"))
+        self.assertEqual((db.delete(key), db.get(key)), (False, None))
+        db.put(key, b"brief", ttl=0.05)
+        self.assertEqual((db.wait(key, b"brief", 60), db.get(key)), (None, None))
+
+    def test_update_loses_no_increment_of_threads_or_forked_processes(self):
+        def increment(_):
+            return self.db.update(self.key, lambda old: b"%d" % (int(old or 0) + 1))
+
+        increment(0)
+        child = os.fork()
+        with ThreadPoolExecutor(3) as pool:
+            list(pool.map(increment, range(9)))
+        if child == 0:
+            os._exit(0)
+        os.waitpid(child, 0)
+        self.assertEqual(self.db.get(self.key), b"19")
+
+    def test_calls_leave_dead_and_hung_nodes(self):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            addresses = [f"127.0.0.1:{closed.getsockname()[1]}", Relay("hang").address, NODE]
+            self.client(addresses).append(self.key, b"x")
+        self.assertEqual(self.db.get(self.key), b"x")
+
+    def test_unknown_write_is_repeated_once(self):
+        relay = Relay()
+        db = self.client(relay.address, 0)
+        for write, result, value in [
+            (lambda: db.append(self.key, b"x"), None, b"x"),
+            (lambda: db.compare_and_set(self.key, b"x", b"y"), True, b"y"),
+            (lambda: db.update(self.key, lambda old: old + b"z"), b"yz", b"yz"),
+            (lambda: db.delete(self.key), True, None),
+        ]:
+            relay.mode = "drop"
+            with self.assertRaises(Unknown) as first:
+                write()
+            with self.assertRaises(Unknown) as second:
+                first.exception.retry()
+            relay.mode = ""
+            self.assertEqual((self.db.get(self.key), second.exception.retry(), self.db.get(self.key)), (value, result, value))
+        key = pickle.loads(pickle.dumps(first.exception)).idempotency_key
+        self.assertTrue(self.db.delete(self.key, idempotency_key=key))
+
+    def test_unknown_write_is_not_repeated_after_the_cluster_may_have_forgotten_it(self):
+        with self.assertRaises(Unknown) as first:
+            self.client(Relay("drop").address, 0).append(self.key, b"x")
+        now = eraft_http._now
+        self.addCleanup(setattr, eraft_http, "_now", now)
+        eraft_http._now = lambda: now() + 600
+        with self.assertRaisesRegex(Unknown, "too old") as second:
+            first.exception.retry()
+        self.assertIsNone(second.exception.repeat)
+
+    def test_rejections_have_their_codes(self):
+        with socket.socket() as closed, self.assertRaisesRegex(NotExecuted, "value_too_large"):
+            closed.bind(("127.0.0.1", 0))
+            Client([f"127.0.0.1:{closed.getsockname()[1]}", NODE]).put(self.key, bytes(8 << 20))
+        # An unanswered attempt hides a later rejection only if it was a write.
+        lease = self.db.grant(10)
+        self.db.revoke(lease)
+        with self.assertRaisesRegex(NotExecuted, "lease_not_found"):
+            Client([Relay("hang").address, NODE]).renew(lease)
+        with self.assertRaises(Unknown):
+            Client([Relay("drop").address, NODE]).put(self.key, b"", lease=lease)
+        for address in ("", [], "http://a:1", "a:port", "a:1 b:2", "a:1,"):
+            self.assertRaises(ValueError, Client, address)
+        self.assertRaisesRegex(ValueError, "another header", History, os.environ["HISTORY"], "bank")
+
+    def test_mirror_resumes_at_another_node_and_after_lost_events(self):
+        relay, db = Relay(), Client(NODE)
+        values, key = Client([relay.address, NODE]).mirror(self.key), self.key.encode()
+        self.assertEqual(next(values), {})
+        relay.mode = "hang"
+        for _ in range(18):
+            db.put(key, bytes(1_000_000))
+        db.put(key, b"last")
+        with self.assertLogs("eraft") as logs:
+            self.assertEqual(next(values), {key: b"last"})
+        self.assertIn("events_gone", logs.output[0])
+        db.delete(key)
+        self.assertEqual(next(values), {})
+
+    def test_lock_tells_its_holder_of_each_kind_of_loss(self):
+        relay = Relay()
+        for lose in [
+            lambda lock: self.db.revoke(lock.lease.id),
+            lambda lock: self.db.delete(self.key),
+            lambda lock: setattr(relay, "mode", "hang"),
+        ]:
+            with self.client(relay.address).lock(self.key, b"a", ttl=3) as lock:
+                lose(lock)
+                self.assertTrue(lock.lost.wait(60))
+        with self.db.lock(self.key, b"b", ttl=600) as successor:
+            with self.assertRaises(TimeoutError), self.db.lock(self.key, timeout=0.1):
+                pass
+            self.assertFalse(successor.lost.is_set())
+            self.assertEqual((successor.token > lock.token, self.db.get(self.key)), (True, b"b"))
+        self.assertIsNone(self.db.get(self.key))
+
+    def test_tls_needs_the_right_certificates(self):
+        node, own = os.environ["TLS_NODE"], [f"{CERTS}/{name}" for name in ("ca.crt", "app.crt", "app.key")]
+        db = Client(node, tls=tls_context(*own))
+        for _ in range(2):
+            db.append(self.key, b"x")
+        self.assertEqual(db.get(self.key), b"xx")
+        for address, files in [(node, [f"{CERTS}/other/ca.crt", *own[1:]]), (node, own[:1]), (NODE, own), (node, None)]:
+            with self.subTest(address=address, files=files), self.assertRaises(NotExecuted) as rejected:
+                Client(address, 5, tls=files and tls_context(*files)).put(self.key, b"")
+            self.assertFalse(rejected.exception.temporary)
+
+
+unittest.main(warnings="ignore")
