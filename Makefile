@@ -18,7 +18,7 @@ demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:a
 
 .PHONY: help help-more setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench release deb deploy-check mutants torture soak
 .PHONY: advisories cross-check manual adapters compatibility fuzz-production fuzz-scenarios programs
-.PHONY: crash-states branches coverage mutations dist dist-check etcd-suites etcd-differential
+.PHONY: crash-states branches coverage mutations dist dist-check etcd-suites etcd-differential clients
 
 # Lists the targets of a file whose descriptions start with a given mark.
 describe = sed -nE 's/^([a-z-]+):.* $(2) /\1\t/p' $(1) | expand -t 20
@@ -56,6 +56,10 @@ ifneq ($(WITH_SIMULATOR),)
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
 	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
 endif
+# These cases need the programs of three parts. Seed 3 has an outage of 12 s.
+ifeq ($(PART),)
+	@scripts/timed "clients" tests/clients/run target/debug --seeds 3..4 --case writes --case lock-kept
+endif
 	@scripts/timed "remaining targets" scripts/cargo-tests rest
 
 ifneq ($(and $(PART),$(filter test-all,$(MAKECMDGOALS))),)
@@ -71,6 +75,7 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
 	@PATH=$$PWD/target/debug:$$PATH scripts/timed "eraft as a program" testbed-programs fuzz examples/programs/eraft/cluster.toml --seeds 0..6
+	@scripts/timed "clients, all cases" tests/clients/run target/debug --seeds 0..8
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 
@@ -120,6 +125,10 @@ adapters: ### find, shrink and draw known bugs of published crates, and run thei
 programs: ### find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
 	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md docs/testbed/TUTORIAL_COMPOSE.md
+
+clients: setup ### run the Python and Go clients under the testbed, with 200 seeds of each case; needs go
+	@scripts/cargo-tests quick --no-run
+	@tests/clients/run target/debug
 
 crash-states: ### check the disk model against forced shutdowns of ext4 and XFS images (needs root)
 	@scripts/compare-crash-states
