@@ -264,3 +264,8 @@ func TestTLSNeedsTheRightCertificates(t *testing.T) {
 	hasCode(t, put(node, own), "tls_failed")
 	hasCode(t, put(secure), "tls_required")
 }
+
+// Without the option, protoc-gen-go needs a flag.
+func TestProtoFileNamesItsGoPackage(t *testing.T) {
+	equal(t, bytes.Contains(must(os.ReadFile("../../proto/api.proto")), []byte("\noption go_package = ")), true)
+}
