@@ -147,7 +147,7 @@ impl Scheduler {
                 let counterexample = match self {
                     Self::Raft => Counterexample::of_raft_seed(found.seed, mutants, scope),
                     Self::Shard => Counterexample::of_shard_seed(found.seed, mutants, scope),
-                    Self::Transactions => Counterexample::of_transaction_seed(found.seed),
+                    Self::Transactions => Counterexample::of_transaction_seed(found.seed, mutants),
                 };
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok((path, _)) => line.artifact = Some(path),

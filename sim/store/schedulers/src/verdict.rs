@@ -101,7 +101,7 @@ impl Scheduler {
         match self {
             Self::Raft => Counterexample::of_raft_seed(seed, mutants, scope),
             Self::Shard => Counterexample::of_shard_seed(seed, mutants, scope),
-            Self::Transactions => Counterexample::of_transaction_seed(seed),
+            Self::Transactions => Counterexample::of_transaction_seed(seed, mutants),
         }
     }
 }

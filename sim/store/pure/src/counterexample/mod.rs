@@ -1,4 +1,4 @@
-//! The explicit steps that lead to a violation in the Raft scheduler, the sharding scheduler or a model.
+//! The explicit steps that lead to a violation in a scheduler or a model.
 //!
 //! A campaign records nothing. After a failure the seed is run again with a recorder, and the recorded steps can then
 //! be replayed, shrunk and described without the seed. A replay skips any step that the scheduler could not have
@@ -19,6 +19,7 @@ use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
 use crate::scope::Scope;
 use crate::shards::steps as shard;
+use crate::transactions;
 pub use shrink::Shrunk;
 
 /// The maximum number of steps in a counterexample. The longest runs of the schedulers have about 5,000.
@@ -39,6 +40,10 @@ enum Plan {
     Shard {
         setup: shard::Setup,
         steps: Vec<Step<shard::Action>>,
+    },
+    Transactions {
+        setup: transactions::Setup,
+        steps: Vec<Step<transactions::Step>>,
     },
     Model {
         name: String,
@@ -141,9 +146,10 @@ impl Counterexample {
         Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Shard { setup, steps }))
     }
 
-    /// Refers to a seed of the transaction scheduler, whose violations list their own minimized steps.
-    pub fn of_transaction_seed(seed: u64) -> Self {
-        Self(Plan::Seed { scheduler: Scheduler::Transactions, seed, scope: Scope::ALL })
+    /// Records a seed of the transaction scheduler.
+    pub fn of_transaction_seed(seed: u64, mutants: Mutants) -> Self {
+        let (setup, steps) = transactions::record(seed, mutants);
+        Self(Plan::Transactions { setup, steps })
     }
 
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
@@ -165,7 +171,9 @@ impl Counterexample {
         match &self.0 {
             Plan::Raft { .. } | Plan::Seed { scheduler: Scheduler::Raft, .. } => "core raft".to_owned(),
             Plan::Shard { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => "core shard".to_owned(),
-            Plan::Seed { scheduler: Scheduler::Transactions, .. } => "core transactions".to_owned(),
+            Plan::Transactions { .. } | Plan::Seed { scheduler: Scheduler::Transactions, .. } => {
+                "core transactions".to_owned()
+            }
             Plan::Model { name, .. } => format!("model {name}"),
         }
     }
@@ -176,6 +184,7 @@ impl Counterexample {
         let scheduler = match &self.0 {
             Plan::Raft { .. } => Scheduler::Raft,
             Plan::Shard { .. } => Scheduler::Shard,
+            Plan::Transactions { .. } => Scheduler::Transactions,
             Plan::Seed { scheduler, .. } => *scheduler,
             Plan::Model { .. } => return None,
         };
@@ -189,6 +198,7 @@ impl Counterexample {
             Plan::Raft { setup, .. } => setup.scope,
             Plan::Shard { setup, .. } => setup.scope,
             Plan::Model { scope, .. } | Plan::Seed { scope, .. } => *scope,
+            Plan::Transactions { .. } => Scope::ALL,
         }
     }
 
@@ -197,6 +207,7 @@ impl Counterexample {
         match &self.0 {
             Plan::Raft { steps, .. } => steps.len(),
             Plan::Shard { steps, .. } => steps.len(),
+            Plan::Transactions { steps, .. } => steps.len(),
             Plan::Model { steps, .. } => steps.len(),
             Plan::Seed { .. } => 0,
         }
@@ -216,6 +227,10 @@ impl Counterexample {
             Plan::Shard { setup, steps } => {
                 setup.check().map_err(at("setup"))?;
                 check_steps(steps, |step, is_last| setup.check_step(step, is_last))
+            }
+            Plan::Transactions { setup, steps } => {
+                setup.check().map_err(at("setup"))?;
+                check_steps(steps, |step, is_last| step.check_message(false).and(step.action.check(is_last)))
             }
             Plan::Model { name, bounds, steps, .. } => {
                 if specs::all().iter().all(|check| check.name != name) {
@@ -239,6 +254,13 @@ impl Counterexample {
 
     fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {
         match &self.0 {
+            Plan::Seed { scheduler: Scheduler::Transactions, seed, .. } => {
+                Self::of_transaction_seed(*seed, mutants).execute(mutants, matching, narrates)
+            }
+            Plan::Transactions { setup, steps } => {
+                let replayed = transactions::replay(*setup, steps, mutants, narrates);
+                Replay::new(replayed, |steps| Plan::Transactions { setup: *setup, steps })
+            }
             Plan::Seed { scheduler, seed, scope } => {
                 let setup =
                     format!("seed {seed} runs as a whole, because the violation has no recorded steps");

@@ -56,6 +56,7 @@ impl Counterexample {
         match &mut copy.0 {
             Plan::Raft { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Shard { steps, .. } => steps.retain(|_| is_kept()),
+            Plan::Transactions { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Model { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Seed { .. } => {}
         }
@@ -67,6 +68,7 @@ impl Counterexample {
         let complexity = match &self.0 {
             Plan::Raft { setup, steps } => setup.complexity(steps),
             Plan::Shard { setup, steps } => setup.complexity(steps),
+            Plan::Transactions { steps, .. } => steps.iter().map(|step| step.action.complexity()).sum(),
             Plan::Model { .. } | Plan::Seed { .. } => 0,
         };
         (self.steps(), complexity)
@@ -91,7 +93,7 @@ impl Counterexample {
                     Self(Plan::Shard { steps: steps.cloned().collect(), setup })
                 })
                 .collect(),
-            Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
+            Plan::Transactions { .. } | Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
         }
     }
 
@@ -110,6 +112,12 @@ impl Counterexample {
             Plan::Shard { setup, steps } => shard::simpler_actions(&steps[at].action)
                 .into_iter()
                 .map(|action| Self(Plan::Shard { setup: setup.clone(), steps: replaced(steps, at, action) }))
+                .collect(),
+            Plan::Transactions { setup, steps } => steps[at]
+                .action
+                .simpler()
+                .into_iter()
+                .map(|action| Self(Plan::Transactions { setup: *setup, steps: replaced(steps, at, action) }))
                 .collect(),
             Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
         }

@@ -15,8 +15,9 @@ use prost::Message as _;
 use super::Counts;
 use super::rules::{Applied, Branch, uses_lease, writes};
 use super::stored::Stored;
-use super::words;
 use super::workload::{KEYS, REMOTE_LEASES, Setup, Step, Targets};
+use super::{story, words};
+use crate::core::story::Story;
 use crate::diagnosis::words::count;
 use crate::diagnosis::{Key, Value};
 use crate::reference::words::reply as reply_words;
@@ -36,7 +37,7 @@ struct Prepared {
 }
 
 struct Watch {
-    prefix: &'static str,
+    prefix: String,
     cursor: pb::Cursor,
     /// The changes under the prefix since the cursor, each as a key and its new value.
     missed: Vec<(Bytes, Option<Bytes>)>,
@@ -44,6 +45,8 @@ struct Watch {
 
 pub(super) struct Shard {
     pub counts: Counts,
+    /// Present if the run is being described.
+    pub story: Option<Story>,
     machine: KvMachine,
     mutants: Mutants,
     map: Map,
@@ -76,6 +79,7 @@ impl Shard {
     ) -> Result<Self, Broken> {
         let mut shard = Self {
             counts: Counts { schedules: 1, ..Counts::default() },
+            story: None,
             machine: KvMachine::new(KvLimits::default(), mutants).expect("the default limits are valid"),
             mutants,
             map: Map::new(),
@@ -105,7 +109,14 @@ impl Shard {
         }
     }
 
+    fn narrate(&mut self, describe: impl FnOnce(&mut Story)) {
+        if let Some(story) = &mut self.story {
+            describe(story);
+        }
+    }
+
     pub fn take(&mut self, step: &Step) -> Result<(), Broken> {
+        self.narrate(|story| story::step(story, step));
         let kind = match step.clone() {
             // The lease's own shard would have made the transaction fail.
             Step::Execute(part) | Step::Prepare { part, .. }
@@ -152,6 +163,7 @@ impl Shard {
             }
             Step::Watch(prefix) => return self.watch(prefix),
             Step::Poll => return self.poll(),
+            Step::Settle => return self.settle(),
             Step::Untrack(slot) => {
                 self.may_lose_events = true;
                 Kind::Untrack(slot)
@@ -161,12 +173,14 @@ impl Shard {
     }
 
     /// Finishes all transactions and lets time pass. Everything with a lease or a deadline must then disappear.
-    pub fn settle(&mut self) -> Result<(), Broken> {
+    fn settle(&mut self) -> Result<(), Broken> {
         for id in Vec::from_iter(self.prepared.keys().copied()) {
-            self.decide(id, Decision::Then)?;
+            self.take(&Step::Decide { id, decision: Decision::Then })?;
         }
         for _ in 0..SETTLING_ROUNDS_MAX {
-            self.poll()?;
+            if !self.watches.is_empty() {
+                self.take(&Step::Poll)?;
+            }
             let pb::State { leases, leased_keys, expiring_keys, waiters, .. } = self.stored.state;
             if leases + leased_keys + expiring_keys + waiters == 0 && self.stored.pending.overdue.is_empty() {
                 return Ok(());
@@ -175,7 +189,7 @@ impl Shard {
             self.take(&Step::Wait(1_500))?;
             let of_keys = self.stored.records.values().map(|record| record.lease);
             for lease in BTreeSet::from_iter(of_keys.chain(self.stored.leases.keys().copied())) {
-                self.release(lease)?;
+                self.take(&Step::Release(lease))?;
             }
         }
         let Stored { records, leases, pending, .. } = &self.stored;
@@ -249,8 +263,8 @@ impl Shard {
         self.enter(Kind::Remove(list(lease))).map(drop)
     }
 
-    fn watch(&mut self, prefix: &'static str) -> Result<(), Broken> {
-        self.enter(Kind::Track(pb::Track { prefix: Some(prefix.into()), ..Default::default() }))?;
+    fn watch(&mut self, prefix: String) -> Result<(), Broken> {
+        self.enter(Kind::Track(pb::Track { prefix: Some(prefix.clone().into()), ..Default::default() }))?;
         let cursor = history_for(&self.stored.state, prefix.as_bytes(), self.mutants)
             .and_then(|history| history.next_event);
         let cursor = cursor.ok_or_else(|| {
@@ -265,8 +279,10 @@ impl Shard {
         for Watch { prefix, mut cursor, mut missed } in std::mem::take(&mut self.watches) {
             loop {
                 let page = events_after(&self.map, &self.stored.state, cursor, self.mutants);
-                let pb::Events { events, next } =
+                let page =
                     page.map_err(|error| ("watch.events", statement!("cannot read its events: {error}")))?;
+                self.narrate(|story| story::polled(story, &prefix, &page));
+                let pb::Events { events, next } = page;
                 let Some(next) = next else {
                     require!(
                         self.may_lose_events,
@@ -327,6 +343,7 @@ impl Shard {
             KvReply::Refused { reason: RefusedReason::RefusedLocked, .. }
                 if batch.is_empty() && !self.prepared.is_empty() =>
             {
+                self.narrate(|story| story.effect(story::SHARD, "it has to wait for a lock".to_owned()));
                 return Ok(pb::StepResult::default());
             }
             other => {
@@ -340,6 +357,9 @@ impl Shard {
         };
         write(&mut self.map, batch);
         let before = std::mem::replace(&mut self.stored, Stored::of(&self.map));
+        if let Some(story) = &mut self.story {
+            story::applied(story, &result, &self.map, &self.stored);
+        }
 
         let from_ms = before.state.clock_ms;
         let to_ms = self.stored.state.clock_ms;
@@ -356,7 +376,7 @@ impl Shard {
         for key in KEYS {
             let value = self.stored.key(key.as_bytes()).state.value;
             if value != before.key(key.as_bytes()).state.value {
-                let watches = self.watches.iter_mut().filter(|watch| key.starts_with(watch.prefix));
+                let watches = self.watches.iter_mut().filter(|watch| key.starts_with(&watch.prefix));
                 watches.for_each(|watch| watch.missed.push((key.into(), value.clone())));
             }
         }

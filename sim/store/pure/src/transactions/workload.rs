@@ -3,9 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
+use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES, keys_of, operations_of};
 use eraft_messages::txn::{Action, Compare, Decision, Operation, Transaction, compare::Expected};
+use serde::{Deserialize, Serialize};
 
+use super::recorded::{self, DecisionName, with_attachment};
 use super::words;
 use crate::core::dice::Dice;
 
@@ -13,12 +15,15 @@ pub(super) const KEYS: [&str; 3] = ["a", "ab", "b"];
 const PREFIXES: [&str; 4] = ["", "a", "ab", "b"];
 const TTLS_MS: [u64; 4] = [100, 100, 600, 3_000];
 const WAITS_MS: [u64; 6] = [1, 99, 100, 101, 600, 1_500];
+/// The longest duration in an artifact. The rounds in which a run settles must outlast it.
+const TIME_MS_MAX: u64 = 10_000;
 /// Leases with this ID or a higher one belong to another shard. This shard has only their keys.
 pub(super) const REMOTE_LEASES: u64 = 1_000;
 
 /// The settings of one run. A size of 0 selects that of production.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Setup {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Setup {
     pub log_version: u32,
     pub events_max: u64,
     pub expired_max: u64,
@@ -27,7 +32,16 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub fn sample(dice: &mut Dice) -> Self {
+    /// Checks a deserialized setup.
+    pub fn check(&self) -> Result<(), String> {
+        let versions = [LOG_VERSION_QUEUES, LOG_VERSION_OPEN_TURNS];
+        match versions.contains(&self.log_version) {
+            true => Ok(()),
+            false => Err(format!("`log_version` must be one of {versions:?}")),
+        }
+    }
+
+    pub(super) fn sample(dice: &mut Dice) -> Self {
         Self {
             log_version: dice.pick(&[LOG_VERSION_QUEUES, LOG_VERSION_OPEN_TURNS, LOG_VERSION_OPEN_TURNS]),
             events_max: dice.pick(&[0, 2, 3, 4, 8]),
@@ -51,23 +65,92 @@ impl fmt::Display for Setup {
 }
 
 /// One step of a run. It is skipped if no correct client or leader would take it in the current state.
-#[derive(Clone, Debug)]
-pub(super) enum Step {
-    Execute(Transaction),
-    Prepare { id: u64, is_primary: bool, part: Transaction },
-    Decide { id: u64, decision: Decision },
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Step {
+    Execute(#[serde(with = "recorded")] Transaction),
+    Prepare {
+        id: u64,
+        is_primary: bool,
+        #[serde(with = "recorded")]
+        part: Transaction,
+    },
+    Decide {
+        id: u64,
+        #[serde(with = "DecisionName")]
+        decision: Decision,
+    },
     Forget(u64),
-    Grant { lease: u64, ttl_ms: u64 },
+    Grant {
+        lease: u64,
+        ttl_ms: u64,
+    },
     Renew(u64),
     Revoke(u64),
     Release(u64),
-    Acquire { key: &'static str, lease: u64 },
+    Acquire {
+        key: String,
+        lease: u64,
+    },
     Wait(u64),
     Tick,
     Failover,
-    Watch(&'static str),
+    Watch(String),
     Poll,
     Untrack(u32),
+    /// The last step of a run: all transactions finish, and all deadlines pass.
+    Settle,
+}
+
+// The generated types lack `Eq`, although these have no floating-point field.
+impl Eq for Step {}
+
+impl Step {
+    /// Checks a deserialized step. The oracles know only the generator's keys, and add times without saturating.
+    pub fn check(&self, is_last: bool) -> Result<(), String> {
+        let (keys, times_ms): (Vec<&[u8]>, Vec<u64>) = match self {
+            Self::Settle if !is_last => return Err("`settle` must be the last step".to_owned()),
+            Self::Execute(part) | Self::Prepare { part, .. } => (
+                keys_of(part).collect(),
+                operations_of(part).map(|it| it.ttl_ms).collect(),
+            ),
+            Self::Acquire { key, .. } => (vec![key.as_bytes()], Vec::new()),
+            Self::Grant { ttl_ms: ms, .. } | Self::Wait(ms) => (Vec::new(), vec![*ms]),
+            _ => return Ok(()),
+        };
+        if !keys.iter().all(|key| KEYS.iter().any(|known| known.as_bytes() == *key)) {
+            return Err(format!("a key must be one of {KEYS:?}"));
+        }
+        if times_ms.iter().any(|ms| *ms > TIME_MS_MAX) {
+            return Err(format!("a duration must not exceed {TIME_MS_MAX} ms"));
+        }
+        Ok(())
+    }
+
+    /// Variants of a transaction that lack one of its parts.
+    pub fn simpler(&self) -> Vec<Self> {
+        let (Self::Execute(whole) | Self::Prepare { part: whole, .. }) = self else { return Vec::new() };
+        let mut parts = vec![Transaction { then: whole.then.clone(), ..Transaction::default() }];
+        let operations = || whole.then.iter().filter(|it| it.action() != Action::Attach).cloned();
+        for removed in (0..operations().count()).filter(|_| operations().count() > 1) {
+            let kept = operations().enumerate().filter(|(at, _)| *at != removed);
+            parts.push(Transaction {
+                then: kept.flat_map(|(_, it)| with_attachment(it)).collect(),
+                ..whole.clone()
+            });
+        }
+        let with = |part| match *self {
+            Self::Prepare { id, is_primary, .. } => Self::Prepare { id, is_primary, part },
+            _ => Self::Execute(part),
+        };
+        parts.into_iter().filter(|part| part != whole).map(with).collect()
+    }
+
+    /// The number of comparisons and operations.
+    pub fn complexity(&self) -> usize {
+        let (Self::Execute(part) | Self::Prepare { part, .. }) = self else { return 0 };
+        part.compares.len() + operations_of(part).count()
+    }
 }
 
 impl fmt::Display for Step {
@@ -107,6 +190,9 @@ impl fmt::Display for Step {
             Self::Watch(prefix) => write!(f, "a client starts to watch the prefix {prefix:?}"),
             Self::Poll => write!(f, "all watches read their new events"),
             Self::Untrack(slot) => write!(f, "the leader deletes event history {slot}"),
+            Self::Settle => {
+                write!(f, "the run ends: prepared transactions finish, watches read, and all deadlines pass")
+            }
         }
     }
 }
@@ -153,11 +239,11 @@ const KINDS: [(usize, Kind); 15] = [
     (1, |it| Step::Renew(it.local_lease())),
     (2, |it| Step::Revoke(target(it.dice, &it.targets.owners, it.leases))),
     (2, |it| Step::Release(target(it.dice, &it.targets.owners, it.leases))),
-    (3, |it| Step::Acquire { key: it.dice.pick(it.keys), lease: it.local_lease() }),
+    (3, |it| Step::Acquire { key: it.dice.pick(it.keys).to_owned(), lease: it.local_lease() }),
     (2, |it| Step::Wait(it.dice.pick(&WAITS_MS))),
     (3, |_| Step::Tick),
     (1, |_| Step::Failover),
-    (1, |it| Step::Watch(it.dice.pick(&PREFIXES))),
+    (1, |it| Step::Watch(it.dice.pick(&PREFIXES).to_owned())),
     (1, |_| Step::Poll),
     (1, |it| Step::Untrack(it.dice.pick(&[0, 0, 1, 2]))),
 ];
@@ -241,12 +327,7 @@ impl<'a> Generator<'a> {
                 4 | 5 => operation.ttl_ms = self.dice.pick(&TTLS_MS),
                 _ => operation.lease = self.lease(),
             }
-            let lease = operation.lease;
-            branch.push(operation);
-            // The coordinator sends the attachment to the lease's own shard.
-            if (1..REMOTE_LEASES).contains(&lease) {
-                branch.push(Operation { action: Action::Attach.into(), lease, ..Operation::default() });
-            }
+            branch.extend(with_attachment(operation));
         }
         branch
     }
