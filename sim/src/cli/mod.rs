@@ -191,14 +191,21 @@ fn jobs(asked: Option<u16>) -> usize {
     asked.map_or_else(crate::parallel::processors, usize::from)
 }
 
-/// Reads a scenario file. Those of the default campaign are built in, so its commands also work outside a checkout.
+/// Reads a scenario file. Those of the default campaign and the demo are built in, so their commands also work outside a checkout.
 fn read_scenario(path: &Path) -> Result<Source, Failure> {
     if !path.exists()
-        && let Some(source) = layers::sources().find(|source| Path::new(&source.file) == path)
+        && let Some(source) =
+            layers::sources().chain([demo_scenario()]).find(|source| Path::new(&source.file) == path)
     {
         return Ok(source);
     }
     Source::read(path).map_err(Failure::usage)
+}
+
+fn demo_scenario() -> Source {
+    let (file, text) = ("scenarios/demo.toml", include_str!("../../../scenarios/demo.toml"));
+    let scenario = crate::scenario::Scenario::parse(file, text).expect("the tests run this scenario");
+    Source { file: file.to_owned(), text: text.to_owned(), scenario }
 }
 
 /// Rejects an unknown mutant id.

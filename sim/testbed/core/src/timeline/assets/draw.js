@@ -2,6 +2,9 @@
 
 const GUTTER_MIN = 74;
 const HEAD = 26;
+// The numbers of the evidence have a strip of their own below the axis, where they cover no message.
+const NUMBER_STRIP = 20;
+const NUMBER_WIDTH = 18;
 const NODE_LANE = 92;
 // Lanes are lower where the state at the cursor needs the room.
 const LANES_HIGH_MAX = 340;
@@ -39,6 +42,7 @@ function makePainter(data, canvas) {
   const isLow = Boolean(scene.replicas) && data.isNode.reduce((height, isNode) => height + (isNode ? NODE_LANE : CLIENT_LANE), 0) > LANES_HIGH_MAX;
   const [nodeLane, clientLane] = isLow ? [NODE_LANE_LOW, CLIENT_LANE_LOW] : [NODE_LANE, CLIENT_LANE];
   const middle = nodeLane / 2;
+  const head = HEAD + (data.evidence.length ? NUMBER_STRIP : 0);
   // The distance of disk writes from the top of a node's lane.
   const disk = Math.round(nodeLane * 0.72);
   const isNewBand = ([, state], number, samples) => number === 0 || [data.role, ...data.band].some((column) => state[column] !== samples[number - 1][1][column]);
@@ -46,7 +50,7 @@ function makePainter(data, canvas) {
   // What the filter lets through, and what is drawn in spite of it.
   let [passed, downs, ends] = [[], [], []];
   const context = canvas.getContext('2d');
-  const painter = { selected: null, hover: null, hits: [], visible: 0, bands: 0, gutter: GUTTER_MIN };
+  const painter = { selected: null, hover: null, hits: [], visible: 0, bands: 0, gutter: GUTTER_MIN, head };
   let colours = {};
   painter.readColours = () => {
     const style = getComputedStyle(document.documentElement);
@@ -64,7 +68,7 @@ function makePainter(data, canvas) {
     const threads = new Set(things.filter((thing) => thing.form === 'event' && ['switch', 'meanwhile'].includes(thing.kind)).map((thing) => thing.lane));
     const rows = new Map();
     things.filter((thing) => thing.form === 'operation').forEach((thing) => rows.set(thing.lane, Math.max(rows.get(thing.lane) ?? 1, thing.row + 1)));
-    let top = HEAD;
+    let top = head;
     // A lane whose name begins with that of a node, such as one of its threads, lies below that node.
     const owner = (lane) => scene.lanes.findIndex((name, other) => other === lane || (data.isNode[other] && scene.lanes[lane].startsWith(`${name} `)));
     const ordered = [...scene.lanes.keys()].sort((left, right) => owner(left) - owner(right));
@@ -127,10 +131,11 @@ function makePainter(data, canvas) {
     for (const thing of ends) if (inView(thing)) drawEnd(thing, height, x);
     if (cursor >= view.left && cursor <= view.right) drawCursor(x(cursor), height);
     for (const thing of shown) if (thing.form === 'event') drawEvent(thing, view, x);
-    const marks = new Map();
-    for (const thing of shown) if (thing.form === 'event' && numbers.has(thing.number)) drawNumber(thing, numbers.get(thing.number), view, x, marks);
+    const numbered = shown.filter((thing) => thing.form === 'event' && numbers.has(thing.number) && painter.byLane.has(thing.lane));
+    numbered.forEach((thing) => drawStem(thing, view, x));
     drawSelected(view, x);
     drawAxis(width, height, view, x);
+    drawNumbers(numbered, numbers, width, x);
     drawNames(height, view);
   };
 
@@ -156,7 +161,7 @@ function makePainter(data, canvas) {
     context.fillStyle = colours.ink;
     for (const place of painter.lanes) {
       const y = place.top - view.top + (place.isNode ? middle : 14);
-      if (y > HEAD) context.fillText(place.name, painter.gutter - 14, y);
+      if (y > head) context.fillText(place.name, painter.gutter - 14, y);
     }
     context.textAlign = 'left';
     context.font = '12px system-ui, "DejaVu Sans", sans-serif';
@@ -164,7 +169,7 @@ function makePainter(data, canvas) {
 
   function drawAxis(width, height, view, x) {
     context.fillStyle = colours.panel;
-    context.fillRect(0, 0, width, HEAD);
+    context.fillRect(0, 0, width, head);
     const span = view.right - view.left;
     const about = span / Math.max(2, (width - painter.gutter) / 110);
     const power = 10 ** Math.floor(Math.log10(about));
@@ -183,10 +188,10 @@ function makePainter(data, canvas) {
     context.textAlign = 'left';
     if (scene.whole_from > Math.max(0, view.left)) {
       context.fillStyle = colours.soft;
-      context.fillText('← earlier messages and events are omitted', Math.max(painter.gutter, Math.min(x(scene.whole_from) - 290, width - 300)), HEAD + 8);
+      context.fillText('← earlier messages and events are omitted', Math.max(painter.gutter, Math.min(x(scene.whole_from) - 290, width - 300)), head + 8);
     }
     if (scene.whole_until !== null && scene.whole_until < view.right) {
-      context.fillText('later ones are omitted →', Math.max(painter.gutter, Math.min(x(scene.whole_until) + 6, width - 220)), HEAD + 8);
+      context.fillText('later ones are omitted →', Math.max(painter.gutter, Math.min(x(scene.whole_until) + 6, width - 220)), head + 8);
     }
   }
 
@@ -260,9 +265,11 @@ function makePainter(data, canvas) {
         context.beginPath();
         context.rect(...area);
         context.clip();
-        const width = Math.min(area[2], context.measureText(thing.kind).width + 12);
+        // The kind of a planned fault is its name.
+        const label = thing.form === 'down' || thing.kind === 'injected' ? thing.text : thing.kind;
+        const width = Math.min(area[2], context.measureText(label).width + 12);
         const row = thing.form === 'down' ? 0 : rowFor(rows, lane, area[0], area[0] + width, isLow ? 2 : 3);
-        context.fillText(thing.form === 'down' ? thing.text : thing.kind, area[0] + 5, area[1] + (thing.form === 'down' ? area[3] - 9 : 9 + 13 * row));
+        context.fillText(label, area[0] + 5, area[1] + (thing.form === 'down' ? area[3] - 9 : 9 + 13 * row));
         context.restore();
       }
       painter.hits.push({ thing, weight: 40, area });
@@ -427,20 +434,45 @@ function makePainter(data, canvas) {
     painter.visible += 1;
   }
 
-  function drawNumber(thing, number, view, x, rows) {
-    const place = painter.byLane.get(thing.lane);
-    if (!place) return;
-    const left = x(thing.begin);
-    const offsets = place.isThread ? [64, 47] : isLow && place.isNode ? [middle - 18, middle + 18] : [28, 11];
-    const y = place.top - view.top + offsets[rowFor(rows, thing.lane, left - 8, left + 8, 2)];
-    context.fillStyle = thing.kind === 'violation' ? colours.bad : colours.focus;
+  const numberColour = (thing) => (thing.kind === 'violation' ? colours.bad : colours.focus);
+
+  // A ring around a numbered event, and a dotted line up to its number.
+  function drawStem(thing, view, x) {
+    const [left, y] = [x(thing.begin), lineOf(painter.byLane.get(thing.lane), view)];
+    context.strokeStyle = numberColour(thing);
+    context.lineWidth = 1;
+    context.setLineDash([1, 3]);
     context.beginPath();
-    context.arc(left, y, 8, 0, 7);
-    context.fill();
-    context.fillStyle = colours.panel;
+    context.moveTo(left, head);
+    context.lineTo(left, y - 6);
+    context.stroke();
+    context.setLineDash([]);
+    context.lineWidth = 2;
+    context.beginPath();
+    context.arc(left, y, 6, 0, 7);
+    context.stroke();
+    context.lineWidth = 1;
+  }
+
+  function drawNumbers(things, numbers, width, x) {
+    const lefts = spread(things.map((thing) => x(thing.begin)), NUMBER_WIDTH, painter.gutter, width - NUMBER_WIDTH / 2);
+    const y = HEAD + 6;
     context.textAlign = 'center';
     context.font = '600 10px system-ui, "DejaVu Sans", sans-serif';
-    context.fillText(String(number), left, y + 0.5);
+    things.forEach((thing, place) => {
+      context.fillStyle = numberColour(thing);
+      context.strokeStyle = context.fillStyle;
+      context.beginPath();
+      context.moveTo(lefts[place], y + 7);
+      context.lineTo(x(thing.begin), head);
+      context.stroke();
+      context.beginPath();
+      context.arc(lefts[place], y, 8, 0, 7);
+      context.fill();
+      context.fillStyle = colours.panel;
+      context.fillText(String(numbers.get(thing.number)), lefts[place], y + 0.5);
+      painter.hits.push({ thing, weight: 0, point: [lefts[place], y] });
+    });
     context.textAlign = 'left';
     context.font = '12px system-ui, "DejaVu Sans", sans-serif';
   }
@@ -461,9 +493,9 @@ function makePainter(data, canvas) {
     context.fillStyle = colours.focus;
     context.fillRect(left - 0.75, HEAD, 1.5, height);
     context.beginPath();
-    context.moveTo(left - 6, HEAD);
-    context.lineTo(left + 6, HEAD);
-    context.lineTo(left, HEAD + 9);
+    context.moveTo(left - 6, head);
+    context.lineTo(left + 6, head);
+    context.lineTo(left, head + 9);
     context.fill();
   }
 

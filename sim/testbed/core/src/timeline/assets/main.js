@@ -3,6 +3,7 @@
 const SPAN_MIN = 200;
 const FIRST_SPAN = 2.5e6;
 const NEAR_MIN = 0.1e6;
+const BUSY_MIN = 0.02e6;
 // The first view is narrower where more messages than this are sent.
 const FIRST_MESSAGES = 150;
 
@@ -86,7 +87,7 @@ async function start() {
     const bottom = Math.max(...places.map((place) => place.top + place.height));
     const top = Math.min(...places.map((place) => place.top));
     if (bottom - view.top > canvas.clientHeight) view.top = bottom - canvas.clientHeight;
-    if (top - HEAD < view.top) view.top = top - HEAD;
+    if (top - painter.head < view.top) view.top = top - painter.head;
   }
 
   function revealMoment(at) {
@@ -130,6 +131,19 @@ async function start() {
     return Math.min(half, Math.max(NEAR_MIN, times[FIRST_MESSAGES] ?? half));
   }
 
+  // Narrows a period to the `wanted` things in it. If those are too brief to show their messages, it only loses its idle start.
+  function showBusy(left, right, wanted) {
+    const isInside = (thing) => thing.end >= left && thing.begin <= right;
+    const inside = wanted.filter(isInside);
+    let from = Math.max(left, Math.min(...inside.map((thing) => thing.begin)));
+    let to = Math.min(right, Math.max(...inside.map((thing) => thing.end)));
+    if (!(to - from >= BUSY_MIN)) {
+      const first = things.find((thing) => ['message', 'event'].includes(thing.form) && thing.kind !== 'up' && isInside(thing));
+      [from, to] = [Math.max(left, first?.begin ?? left), right];
+    }
+    show(from - 0.06 * (to - from), to + 0.06 * (to - from));
+  }
+
   // A violation found during the run is its last event. The history is checked after the run, so for that
   // kind this is the non-linearizable operation, with any nearby operations that contradict it. A liveness
   // violation is reported long after progress stopped, so the view shows that earlier moment.
@@ -155,11 +169,11 @@ async function start() {
       const [left, right] = [Math.min(...near.map((thing) => thing.begin)), Math.max(...near.map((thing) => thing.end))];
       const middle = (guilty.begin + guilty.end) / 2;
       const half = readable(middle, Math.min(span / 2, Math.max(NEAR_MIN, guilty.end - left, right - guilty.begin) * 1.2));
-      show(middle - half, middle + half);
+      showBusy(middle - half, middle + half, near);
     } else {
       const end = last?.begin ?? scene.end;
       const part = readable(end, span);
-      show(end - part * 0.9, end + part * 0.1);
+      showBusy(end - part * 0.9, end + part * 0.1, last ? things.filter((thing) => thing === last || data.evidence.includes(thing.number)) : []);
     }
     if (guilty) select(guilty, true);
   }

@@ -13,6 +13,15 @@ function rowFor(rows, lane, left, right, count) {
   return count - 1;
 }
 
+// Moves ascending positions apart by `gap`, and keeps them between `low` and `high`. Too many for that get a smaller gap.
+function spread(positions, gap, low, high) {
+  const step = Math.min(gap, (high - low) / Math.max(1, positions.length - 1));
+  const moved = [];
+  positions.forEach((position, place) => moved.push(Math.max(position, place ? moved[place - 1] + step : low)));
+  for (let place = moved.length - 1; place >= 0; place -= 1) moved[place] = Math.min(moved[place], (moved[place + 1] ?? high + step) - step);
+  return moved;
+}
+
 // How far a point is from what was drawn as a line, a point or an area.
 function distance({ line, point, area }, left, top) {
   if (point) return Math.hypot(left - point[0], top - point[1]) - 2;
