@@ -18,6 +18,8 @@ pub mod explain;
 mod failed_write;
 pub mod forever;
 pub mod fuzz;
+#[cfg(madsim)]
+mod log_lines;
 pub mod mutants;
 mod recorded;
 #[cfg(madsim)]

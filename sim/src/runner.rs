@@ -66,7 +66,9 @@ pub fn peak_memory_bytes() -> Option<u64> {
 
 /// Runs `request` in a new thread.
 pub fn run(simulate: Simulate, request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
-    in_thread(request.seed, || simulate(request, options))
+    // The caller may collect the run's log.
+    let dispatch = tracing::dispatcher::get_default(Clone::clone);
+    in_thread(request.seed, || tracing::dispatcher::with_default(&dispatch, || simulate(request, options)))
 }
 
 /// Runs a simulation in a new thread, because hash maps take their seed from the thread.

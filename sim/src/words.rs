@@ -86,9 +86,9 @@ pub(crate) fn of_run(
         let at_ms = at_us / 1_000;
         faults.push((at_ms, format!("At {}, {text}.", seconds(at_ms))));
     }
+    faults.extend(hits.iter().filter_map(|hit| Some((hit.at_ms, of_rest(hit)?))));
     faults.sort_by_key(|(at_ms, _)| *at_ms);
     sentences.extend(faults.into_iter().map(|(_, sentence)| sentence));
-    sentences.extend(hits.iter().filter_map(of_rest));
     if plan.steps.is_empty() && sentences.len() == without_faults {
         sentences.push("No faults.".to_owned());
     }

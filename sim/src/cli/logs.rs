@@ -1,24 +1,17 @@
 //! Prints the logs of simulated nodes to standard error, with the run's time and the names that reports use.
 
-use std::fmt::{Debug, Write as _};
+use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use madsim::time::TimeHandle;
-use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber, span};
-use tracing_subscriber::layer::{Context, SubscriberExt as _};
-use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer};
 
 use super::{Failure, output};
-use crate::observer::logs::SUBJECT;
+use crate::log_lines::{LogLine, LogLines, WORLD};
 use crate::scenario::places::{self, Place};
-
-/// The name of the simulator itself, as in traces.
-const WORLD: &str = "world";
 
 static IS_MUTED: AtomicBool = AtomicBool::new(false);
 /// Set while logs have been requested, but none of their lines has been printed.
@@ -53,7 +46,9 @@ impl Logs {
             ))
         })?;
         AWAITS_LINE.store(!level.eq_ignore_ascii_case("off"), Ordering::Relaxed);
-        let subscriber = tracing_subscriber::registry().with(filter).with(Printer { only: self.log_node });
+        let printer = Printer { only: self.log_node };
+        let subscriber =
+            tracing_subscriber::registry().with(filter).with(LogLines(move |line| printer.print(line)));
         subscriber.try_init().map_err(|error| Failure::usage(format!("--log-level {level}: {error}")))
     }
 }
@@ -84,9 +79,6 @@ fn directives(filter: &str) -> String {
     all
 }
 
-/// The name of a simulated machine, kept in the span that encloses all of its tasks.
-struct Machine(String);
-
 struct Printer {
     /// The values of `--log-node`.
     only: Vec<String>,
@@ -98,40 +90,13 @@ impl Printer {
         let selects = |wanted: &String| wanted == name || group.is_some() && Place::parse(wanted) == group;
         !IS_MUTED.load(Ordering::Relaxed) && (self.only.is_empty() || self.only.iter().any(selects))
     }
-}
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Printer {
-    fn on_new_span(&self, attributes: &span::Attributes<'_>, id: &span::Id, context: Context<'_, S>) {
-        let Some(span) = context.span(id).filter(|span| span.name() == "node") else { return };
-        attributes.record(&mut |field: &Field, value: &dyn Debug| {
-            if field.name() == "name" && unquoted(value) != "madsim-main" {
-                span.extensions_mut().replace(Machine(unquoted(value)));
-            }
-        });
-    }
-
-    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let mut spans = context.event_scope(event).into_iter().flatten();
-        let machine = spans.find_map(|span| span.extensions().get::<Machine>().map(|it| it.0.clone()));
-        let mut name = machine.unwrap_or_else(|| WORLD.to_owned());
-        let mut words = Vec::new();
-        event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
-            SUBJECT => name = unquoted(value),
-            "message" => words.insert(0, format!("{value:?}")),
-            "node" if places::renamed(&unquoted(value)) == name => {}
-            field => words.push(format!("{field}={value:?}")),
-        });
-        if self.shows(&name) {
+    fn print(&self, LogLine { at, subject, metadata, text, .. }: LogLine) {
+        if self.shows(&subject) {
             AWAITS_LINE.store(false, Ordering::Relaxed);
-            let seconds = TimeHandle::try_current().map_or(0.0, |time| time.elapsed().as_secs_f64());
-            let (level, target) = (event.metadata().level(), event.metadata().target());
-            let text = places::renamed(words.join(" ").trim_end());
-            let line = format!("{seconds:10.6} {name:<6} {level:<5} {target}: {text}");
+            let (seconds, level, target) = (at.as_secs_f64(), metadata.level(), metadata.target());
+            let line = format!("{seconds:10.6} {subject:<6} {level:<5} {target}: {text}");
             let _ = output::line(&mut std::io::stderr().lock(), line);
         }
     }
-}
-
-fn unquoted(value: &dyn Debug) -> String {
-    format!("{value:?}").trim_matches('"').to_owned()
 }

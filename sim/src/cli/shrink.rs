@@ -195,7 +195,7 @@ pub(super) fn execute(
             ended_early: shrunk.is_ended,
             wall_seconds: begun.elapsed().as_secs_f64(),
         },
-        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, account.events, found),
+        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, Some(account.events), found),
     };
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &report)?,

@@ -1,104 +1,272 @@
-//! The account of a shrunk run: what its clients and nodes did before the violation.
+//! The account of a shrunk run: what its clients and nodes did around the first wrong event.
+//!
+//! That event is the violation itself, the operation with an impossible result, or the start of a stall. Each kind of event has
+//! its own limit, so that a frequent kind cannot displace a rare one.
 
 use std::collections::BTreeSet;
 
-use tempfile::NamedTempFile;
+use eraft_checker::Role;
 
 use super::evidence::{self, Subjects};
+use super::excerpt::{around, latest};
+use super::logs::{self, Log};
 use super::operations::{self, Asked};
-use super::stall::{LEADER, ROLE};
+use super::stall::{LEADER, ROLE, Stall};
 use super::{calls, stage_for};
 use crate::artifact::RunRequest;
 use crate::diagnosis::{self, Diagnosis};
-use crate::outcome::Violation;
+use crate::outcome::Hit;
 use crate::runner::{RunError, RunOptions, Simulate};
-use crate::scenario::places;
+use crate::scenario::fault::seconds;
+use crate::scenario::places::{self, Place};
+use crate::scene::label::INJECTED_FAULT;
 use crate::scene::{Happening, Scene};
 use crate::words::Occurrence;
 
-/// How many of each kind of event are listed. The last ones are the closest to the violation.
-const CALLS_MAX: usize = 24;
-const ATTEMPTS_MAX: usize = 20;
+/// How many of each kind of event are listed.
+const CALLS_MAX: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 const NODE_EVENTS_MAX: usize = 24;
 const EVIDENCE_MAX: usize = 16;
+const ACTIONS_MAX: usize = 24;
+const LOG_LINES_MAX: usize = 20;
+const DEBUG_LINES_MAX: usize = 10;
+const CHANGES_MAX: usize = 12;
+const MESSAGES_MAX: usize = 14;
+/// The limit for calls if the violation names neither a client nor a key.
+const UNRELATED_CALLS_MAX: usize = 6;
+/// A client's messages from this long before a disputed operation are listed, because their replies may arrive during it.
+const LEAD_IN_US: u64 = 100_000;
+
+/// The kinds of messages between nodes that are frequent in any healthy run, and those that are not.
+const RAFT_KINDS: [&str; 3] = ["append", "vote", "pre-vote"];
+const TRANSFER_KINDS: [&str; 3] = ["snapshot", "request", "reply"];
 
 /// The position of the term in a node's state, and the role's value for a candidate.
 const TERM: usize = 0;
 const CANDIDATE: u64 = 2;
 
 /// The events of a run in the order of time, and the data of its violation.
-#[derive(Default)]
 pub(crate) struct Account {
-    /// `None` if the trace could not be stored. A plan can also be described without its events.
-    pub events: Option<Vec<Occurrence>>,
+    pub events: Vec<Occurrence>,
     #[cfg_attr(not(madsim), allow(dead_code, reason = "only the commands of the simulation build print it"))]
     pub diagnosis: Option<Diagnosis>,
 }
 
 /// Runs `request` again to observe it.
 pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Account, RunError> {
-    let Ok(trace) = NamedTempFile::new() else { return Ok(Account::default()) };
     let stage = stage_for(request);
-    let options = RunOptions {
-        trace: Some(trace.path().to_owned()),
-        stage: Some(stage.clone()),
-        ..RunOptions::default()
-    };
-    let (outcome, diagnosis) = match diagnosis::run(simulate, request, &options) {
-        Err(RunError::Trace { .. }) => return Ok(Account::default()),
-        ran => ran?,
-    };
+    let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
+    let (ran, log) = logs::of(|| diagnosis::run(simulate, request, &options));
+    let (outcome, diagnosis) = ran?;
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
-    let events =
-        calls::in_trace(trace).map(|calls| match outcome.violation.as_ref().zip(diagnosis.as_ref()) {
-            Some((violation, diagnosis)) => {
-                before_violation(&scene, violation, diagnosis, &operations, calls)
-            }
-            None => latest(calls, u64::MAX, CALLS_MAX, "calls and results"),
-        });
+    let events = match outcome.violation.as_ref().zip(diagnosis.as_ref()) {
+        Some((violation, diagnosis)) => {
+            let subjects = Subjects::of(&scene, violation, diagnosis, &operations);
+            let phases = &request.plan.configuration.phases;
+            let stall = Stall::find(&scene, violation, &subjects, phases, &outcome.history);
+            Failure::new(&scene, subjects, stall, &operations).events(log, &outcome.hits)
+        }
+        None => latest(log.calls.into_iter().map(|(_, call)| call).collect(), CALLS_MAX, "calls and results"),
+    };
     Ok(Account { events, diagnosis })
 }
 
-fn before_violation(
-    scene: &Scene,
-    violation: &Violation,
-    diagnosis: &Diagnosis,
-    operations: &[Asked],
-    calls: Vec<Occurrence>,
-) -> Vec<Occurrence> {
-    let subjects = Subjects::of(scene, violation, diagnosis, operations);
-    let until = subjects.until();
-    let mut events = [
-        latest(calls, until, CALLS_MAX, "calls and results"),
-        latest(calls::attempts(scene, diagnosis), until, ATTEMPTS_MAX, "requests and replies"),
-        latest(node_events(scene, &subjects), until, NODE_EVENTS_MAX, "events of nodes"),
-        latest(entries(scene, &subjects), until, EVIDENCE_MAX, "log entries"),
-    ]
-    .concat();
-    events.sort_by_key(|event| event.at_us);
+/// A run with a violation.
+struct Failure<'a> {
+    scene: &'a Scene,
+    subjects: Subjects<'a>,
+    stall: Option<Occurrence>,
+    /// The operation with an impossible result, and a failed write whose value it has read.
+    disputed: Vec<&'a Asked>,
+    /// The time of the first wrong event.
+    focus: u64,
+    /// Later events cannot have caused the violation.
+    until: u64,
+}
+
+impl<'a> Failure<'a> {
+    fn new(scene: &'a Scene, subjects: Subjects<'a>, stall: Option<Stall>, operations: &'a [Asked]) -> Self {
+        let is_disputed =
+            |it: &&Asked| it.role == Some(Role::Unplaceable) || (it.role.is_some() && !it.is_judged);
+        let disputed: Vec<&Asked> = operations.iter().filter(is_disputed).collect();
+        // A conflicting operation may never return, but the history is wrong once the disputed ones have.
+        let ends = disputed.iter().filter_map(|operation| operation.end).max();
+        let until = subjects.until().min(scene.end).min(ends.unwrap_or(u64::MAX));
+        let stall = stall.map(Stall::occurrence);
+        let focus = stall.as_ref().map_or(until.saturating_add(1), |stall| stall.at_us);
+        Self { scene, subjects, stall, disputed, focus, until }
+    }
+
+    fn events(&self, Log { calls, actions, lines, details }: Log, hits: &[Hit]) -> Vec<Occurrence> {
+        let Self { scene, subjects, .. } = self;
+        // Events at the same moment stay in this order, which puts most causes before their effects.
+        let mut events = [
+            self.around(actions, ACTIONS_MAX, "actions of operators and of the simulator"),
+            self.around(injected_faults(scene), ACTIONS_MAX, "faults that workloads inject"),
+            self.around(node_events(scene, subjects, hits), NODE_EVENTS_MAX, "events of nodes"),
+            self.latest(changes(scene), CHANGES_MAX, "changes of members and shards"),
+            self.latest(entries(scene, subjects), EVIDENCE_MAX, "log entries"),
+            self.around(lines, LOG_LINES_MAX, "log lines"),
+            self.around(details, DEBUG_LINES_MAX, "debug log lines"),
+            self.messages_between_nodes(),
+            self.stall.iter().cloned().collect(),
+            self.attempts(),
+            self.calls(calls),
+        ]
+        .concat();
+        events.sort_by_key(|event| event.at_us);
+        // An event can be in several lists.
+        let mut listed = BTreeSet::new();
+        events.retain(|event| listed.insert((event.at_us, event.text.clone())));
+        events
+    }
+
+    fn around(&self, mut events: Vec<Occurrence>, count_max: usize, kind: &str) -> Vec<Occurrence> {
+        events.retain(|event| event.at_us <= self.until);
+        around(events, self.focus, count_max, kind)
+    }
+
+    fn latest(&self, mut events: Vec<Occurrence>, count_max: usize, kind: &str) -> Vec<Occurrence> {
+        events.retain(|event| event.at_us <= self.until);
+        latest(events, count_max, kind)
+    }
+
+    /// The start of a stall, or else every one of the last events.
+    fn nearest(&self, events: Vec<Occurrence>, count_max: usize, kind: &str) -> Vec<Occurrence> {
+        match self.stall {
+            Some(_) => self.around(events, count_max, kind),
+            None => self.latest(events, count_max, kind),
+        }
+    }
+
+    /// The calls that concern the named keys and leases, and the last ones of the named clients.
+    fn calls(&self, calls: Vec<(String, Occurrence)>) -> Vec<Occurrence> {
+        let clients = &self.subjects.diagnosis.clients;
+        let (related, others): (Vec<_>, Vec<_>) =
+            calls.into_iter().partition(|(_, call)| self.subjects.is_named_in(&call.text));
+        let related: Vec<Occurrence> = related.into_iter().map(|(_, call)| call).collect();
+        let others = others.into_iter().filter(|(client, _)| clients.is_empty() || clients.contains(client));
+        let others = others.map(|(_, call)| call).collect();
+        let others_max =
+            if related.is_empty() && !clients.is_empty() { CALLS_MAX } else { UNRELATED_CALLS_MAX };
+        let others = if self.disputed.is_empty() {
+            self.nearest(others, others_max, "calls and results")
+        } else {
+            Vec::new()
+        };
+        [self.nearest(related, CALLS_MAX, "related calls and results"), others].concat()
+    }
+
+    /// The messages of the disputed operations, or else of the named clients. If only keys are named, any client may have used them.
+    fn attempts(&self) -> Vec<Occurrence> {
+        let Diagnosis { clients, keys, .. } = self.subjects.diagnosis;
+        if self.disputed.is_empty() {
+            let is_involved = |name: &str| match clients.as_slice() {
+                [] => !keys.is_empty() && calls::is_client(name),
+                named => named.iter().any(|client| client == name),
+            };
+            return self.nearest(
+                calls::attempts(self.scene, 0..=self.until, is_involved),
+                ATTEMPTS_MAX,
+                "requests and replies",
+            );
+        }
+        let of_operation = |operation: &&Asked| {
+            let (client, end) = (self.scene.lanes.word(operation.lane), operation.end.unwrap_or(self.until));
+            let attempts =
+                calls::attempts(self.scene, operation.begin.saturating_sub(LEAD_IN_US)..=end, |name| {
+                    name == client
+                });
+            let mut events =
+                self.latest(attempts, ATTEMPTS_MAX, &format!("requests and replies of {client}"));
+            let text = format!(
+                "{client} has the disputed result of a call from {}: {}",
+                seconds(operation.begin / 1_000),
+                operation.text
+            );
+            events.push(Occurrence { at_us: end, text });
+            events
+        };
+        self.disputed.iter().flat_map(of_operation).collect()
+    }
+
+    /// Snapshot transfers and the requests of nodes. Raft's messages are listed during a stall, or if a node has broken a rule.
+    fn messages_between_nodes(&self) -> Vec<Occurrence> {
+        let Self { scene, subjects, until, .. } = self;
+        let Diagnosis { nodes, terms, entries, .. } = subjects.diagnosis;
+        let is_in_group = |node: &str| subjects.includes_group_of(node);
+        let transfers = calls::between_nodes(scene, 0..=*until, &TRANSFER_KINDS, is_in_group);
+        let raft = match self.stall {
+            Some(_) => calls::between_nodes(scene, self.focus..=*until, &RAFT_KINDS, is_in_group),
+            None if terms.is_empty() && entries.is_empty() => Vec::new(),
+            None => calls::between_nodes(scene, 0..=*until, &RAFT_KINDS, |node| {
+                nodes.iter().any(|named| named == node)
+            }),
+        };
+        [
+            self.around(transfers, MESSAGES_MAX, "snapshot messages and requests between nodes"),
+            self.nearest(raft, MESSAGES_MAX, "Raft messages"),
+        ]
+        .concat()
+    }
+}
+
+fn describe(scene: &Scene, happening: &Happening) -> Occurrence {
+    let text = format!("{} {}", scene.lanes.word(happening.lane), scene.texts.word(happening.text));
+    Occurrence { at_us: happening.at, text }
+}
+
+/// The faults that are not in the plan, worded like those that are.
+fn injected_faults(scene: &Scene) -> Vec<Occurrence> {
+    let spans = scene.spans.iter().filter(|span| scene.kinds.word(span.kind) == INJECTED_FAULT);
+    let faults = spans.map(|span| {
+        let duration = span.end.map(|end| format!(", for {}", seconds((end - span.begin) / 1_000)));
+        let text = format!(
+            "{}{} (injected by the workload)",
+            scene.texts.word(span.text),
+            duration.unwrap_or_default()
+        );
+        Occurrence { at_us: span.begin, text }
+    });
+    faults.collect()
+}
+
+/// The first application, in each group, of each entry that changes the members, the config or the state of a shard.
+fn changes(scene: &Scene) -> Vec<Occurrence> {
+    let mut listed = BTreeSet::new();
+    let changes = scene.happenings.iter().filter(|it| match scene.kinds.word(it.kind) {
+        "members" => true,
+        "applied" => !it.about.shards.is_empty() || it.about.config.is_some(),
+        _ => false,
+    });
+    let firsts = changes
+        .filter(|it| listed.insert((places::node_of(scene.lanes.word(it.lane)).map(Place::of), it.text)));
+    firsts.map(|happening| describe(scene, happening)).collect()
+}
+
+/// Elections, truncations, snapshots, disk errors, exits and restarts in the groups that the violation concerns.
+fn node_events(scene: &Scene, subjects: &Subjects<'_>, hits: &[Hit]) -> Vec<Occurrence> {
+    let mut events = Vec::new();
+    let mut started = BTreeSet::new();
+    for happening in &scene.happenings {
+        let node = scene.lanes.word(happening.lane);
+        let is_hit = |hit: &Hit| hit.at_ms == happening.at / 1_000 && hit.parties == [node];
+        let is_major = match scene.kinds.word(happening.kind) {
+            // A node's first start is not news, and neither is an exit that the sentence of a fault announces.
+            "opened" => !started.insert(happening.lane),
+            "down" => !hits.iter().any(is_hit),
+            kind => matches!(kind, "truncated" | "snapshot" | "disk error"),
+        };
+        if is_major && subjects.includes_group_of(node) {
+            events.push(describe(scene, happening));
+        }
+    }
     // Both a node and the simulator report its exit.
     events.dedup_by(|later, earlier| {
         (later.at_us / 1_000, &later.text) == (earlier.at_us / 1_000, &earlier.text)
     });
-    events
-}
-
-/// The last `count_max` of `events` up to `until`, after a note on how many earlier ones of this `kind` there are.
-fn latest(mut events: Vec<Occurrence>, until: u64, count_max: usize, kind: &str) -> Vec<Occurrence> {
-    events.retain(|event| event.at_us <= until);
-    events.sort_by_key(|event| event.at_us);
-    let omitted = events.len().saturating_sub(count_max);
-    if omitted > 0 {
-        let text = format!("this list of {kind} begins (the timeline has {omitted} more)");
-        events.splice(..omitted, [Occurrence { at_us: events[omitted].at_us, text }]);
-    }
-    events
-}
-
-/// Elections, truncations, snapshots, disk errors, exits and restarts in the groups that the violation concerns.
-fn node_events(scene: &Scene, subjects: &Subjects<'_>) -> Vec<Occurrence> {
-    let mut events = Vec::new();
     for (lane, samples) in &scene.states {
         let node = scene.lanes.word(*lane);
         let is_start = |it: &&Happening| it.lane == *lane && scene.kinds.word(it.kind) == "opened";
@@ -111,21 +279,6 @@ fn node_events(scene: &Scene, subjects: &Subjects<'_>) -> Vec<Occurrence> {
             let change = role_change(before.replace(now), now).filter(|_| subjects.includes_group_of(node));
             events
                 .extend(change.map(|change| Occurrence { at_us: *at_us, text: format!("{node} {change}") }));
-        }
-    }
-    let mut started = BTreeSet::new();
-    for happening in &scene.happenings {
-        let node = scene.lanes.word(happening.lane);
-        let is_major = match scene.kinds.word(happening.kind) {
-            // A node's first start is not news.
-            "opened" => !started.insert(happening.lane),
-            kind => matches!(kind, "truncated" | "snapshot" | "down" | "disk error"),
-        };
-        if is_major && places::node_of(node).is_some() && subjects.includes_group_of(node) {
-            events.push(Occurrence {
-                at_us: happening.at,
-                text: format!("{node} {}", scene.texts.word(happening.text)),
-            });
         }
     }
     events
@@ -150,10 +303,7 @@ fn entries(scene: &Scene, subjects: &Subjects<'_>) -> Vec<Occurrence> {
         .filter(|happening| {
             matches!(scene.kinds.word(happening.kind), "log" | "commit" | "applied" | "votes")
         })
-        .map(|happening| {
-            let text = format!("{} {}", scene.lanes.word(happening.lane), scene.texts.word(happening.text));
-            Occurrence { at_us: happening.at, text }
-        })
+        .map(|happening| describe(scene, happening))
         .collect()
 }
 
@@ -164,11 +314,13 @@ mod tests {
     use eraft_sim_pure::statement;
 
     use super::*;
+    use crate::outcome::Violation;
     use crate::scene::STATE_NUMBERS;
 
     fn account(scene: &Scene, stated: &Statement) -> Vec<String> {
         let violation = Violation::new("raft.log_matching", stated.text());
-        let events = before_violation(scene, &violation, stated.diagnosis(), &[], Vec::new());
+        let subjects = Subjects::of(scene, &violation, stated.diagnosis(), &[]);
+        let events = Failure::new(scene, subjects, None, &[]).events(Log::default(), &[]);
         events.into_iter().map(|event| event.text).collect()
     }
 
@@ -242,9 +394,39 @@ mod tests {
     }
 
     #[test]
-    fn latest_counts_what_it_omits_and_ends_at_the_violation() {
-        let events = (0..10).map(|at_us| Occurrence { at_us, text: at_us.to_string() }).collect();
-        let texts: Vec<String> = latest(events, 7, 2, "calls").into_iter().map(|event| event.text).collect();
-        assert_eq!(texts, ["this list of calls begins (the timeline has 6 more)", "6", "7"]);
+    fn account_lists_injected_faults_and_each_change_of_members_once() {
+        let mut scene = Scene::new(["n1", "n2", "c1"].map(str::to_owned));
+        scene.begin(1_000, &["c1"], INJECTED_FAULT, "pause", "c1 is paused");
+        scene.finish(251_000, "pause", "");
+        for (at, lane) in [(2_000, "n1"), (3_000, "n2")] {
+            scene.happened(at, lane, "members", "has the members: voters n2", 1, (0, 0));
+        }
+        assert_eq!(
+            account(&scene, &statement!("{node}", node = NodeId(1))),
+            ["c1 is paused, for 0.250 s (injected by the workload)", "n1 has the members: voters n2"]
+        );
+    }
+
+    #[test]
+    fn account_lists_the_messages_of_an_impossible_result_and_not_later_ones() {
+        let mut scene = Scene::new(["n1", "c1"].map(str::to_owned));
+        scene.message((1_000, 2_000), "n1", "c1", "reply", "delivered", "wrong");
+        (3..50).for_each(|ms| {
+            scene.message((ms * 1_000, ms * 1_000), "c1", "n1", "request", "delivered", "later")
+        });
+        let read = Asked {
+            lane: 1,
+            end: Some(2_000),
+            text: "get".to_owned(),
+            role: Some(Role::Unplaceable),
+            ..Asked::default()
+        };
+        let write = Asked { lane: 1, role: Some(Role::Conflict), is_judged: true, ..Asked::default() };
+        let (operations, diagnosis) = ([read, write], Diagnosis::default());
+        let subjects =
+            Subjects::of(&scene, &Violation::new("kv.linearizable", "it"), &diagnosis, &operations);
+        let events = Failure::new(&scene, subjects, None, &operations).events(Log::default(), &[]);
+        let texts: Vec<String> = events.into_iter().map(|event| event.text).collect();
+        assert_eq!(texts, ["n1 answers c1: wrong", "c1 has the disputed result of a call from 0.000 s: get"]);
     }
 }

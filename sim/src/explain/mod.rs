@@ -5,6 +5,8 @@
 
 pub(crate) mod account;
 mod calls;
+mod excerpt;
+mod logs;
 pub mod operations;
 mod page;
 mod stall;
@@ -63,7 +65,7 @@ pub(crate) fn draw_run(
         artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     // A run that has not been shrunk has too many events to list.
-    let events = if shrunk_from.is_some() { account::of(simulate, request)?.events } else { None };
+    let events = if shrunk_from.is_some() { Some(account::of(simulate, request)?.events) } else { None };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
     // A violation during the run is its last event, so the timeline keeps the end. The history is checked

@@ -11,6 +11,7 @@ use crate::recorded::Line;
 use crate::scenario::oracles::GATEWAY_WATCH_LIVENESS;
 use crate::scenario::{Phases, places};
 use crate::scene::{Sample, Scene};
+use crate::words::Occurrence;
 
 /// The kind of the event that marks the stall.
 pub(super) const KIND: &str = eraft_sim_pure::timeline::STALL;
@@ -55,6 +56,11 @@ impl Stall {
             let lane = scene.lanes.word(report.lane).to_owned();
             Some(Self { at: latest, lane, why: "the wait that timed out starts here".to_owned() })
         })
+    }
+
+    /// The stall as a line of an account.
+    pub(super) fn occurrence(self) -> Occurrence {
+        Occurrence { at_us: self.at, text: format!("progress stops at {}: {}", self.lane, self.why) }
     }
 
     /// Marks the stall in `scene`, and trims the scene around it. The report of the violation is always kept.

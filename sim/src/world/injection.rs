@@ -436,6 +436,8 @@ impl Run {
         let mut others = self.world.nodes_of(Place::of(target));
         others.retain(|node| *node != target);
         let Some(other) = self.world.leader_of(&others).or(others.first().copied()) else { return false };
+        let refusal = format!("and {} cannot connect to each other", places::name(other));
+        self.world.watcher.remark(&places::name(target), refusal);
         self.world.net.refuse(&fired.fault.id, Party::Node(target), Party::Node(other));
         true
     }

@@ -14,6 +14,7 @@ use crate::artifact::RunRequest;
 use crate::diagnosis;
 use crate::digest::Digest;
 use crate::failed_write::FailedWrite;
+use crate::observer::remarks::RealCall;
 use crate::outcome::{Outcome, Verdict};
 use crate::recorded::Line;
 use crate::runner::{RunError, RunOptions, thread_core_seconds};
@@ -72,8 +73,9 @@ pub(crate) fn judge(
     }
     if violation.is_none() && is_complete {
         let mut searched = None;
+        let callers = Callers { clients: &clients, real_calls: &watcher.real_calls() };
         if checks("kv.linearizable") {
-            let (count, found) = all_linearizable(&mut histories, &clients, options.check_steps_max)?;
+            let (count, found) = all_linearizable(&mut histories, &callers, options.check_steps_max)?;
             judged.insert("kv.linearizable".to_owned(), count);
             searched = found;
         }
@@ -169,15 +171,15 @@ fn vacuous(
 /// show the violation.
 fn all_linearizable(
     histories: &mut Histories,
-    clients: &[u64],
+    callers: &Callers<'_>,
     steps_max: Option<u64>,
 ) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
-    let (count, found) = linearizable(&histories.whole, clients, steps_max)?;
+    let (count, found) = linearizable(&histories.whole, callers, steps_max)?;
     if found.is_some() {
         return Ok((count, found));
     }
     for history in std::mem::take(&mut histories.before_losses) {
-        if let (_, Some(found)) = linearizable(&history, clients, steps_max)? {
+        if let (_, Some(found)) = linearizable(&history, callers, steps_max)? {
             histories.whole = history;
             return Ok((count, Some(found)));
         }
@@ -185,10 +187,10 @@ fn all_linearizable(
     Ok((count, None))
 }
 
-/// Checks the history for linearizability. `clients` has the number of the client for each process of the history.
+/// Checks the history for linearizability.
 fn linearizable(
     history: &[u8],
-    clients: &[u64],
+    callers: &Callers<'_>,
     steps_max: Option<u64>,
 ) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
     let options = eraft_checker::Options {
@@ -209,11 +211,34 @@ fn linearizable(
             Some((Verdict::Undecided, Breach::of_kind("kv.linearizable", "undecided", message)))
         }
         Linearizable::Violation => {
-            let message = not_linearizable(history, &report, clients);
+            let message = not_linearizable(history, &report, callers);
             Some((Verdict::Fail, Breach::of_kind("kv.linearizable", "violation", message)))
         }
     };
     Ok((report.operations as u64, found))
+}
+
+/// The clients and the calls behind the processes and the operations of a history.
+#[derive(Default)]
+struct Callers<'a> {
+    /// The number of the client for each process.
+    clients: &'a [u64],
+    real_calls: &'a [RealCall],
+}
+
+impl Callers<'_> {
+    /// Describes the `operation` that `history` invokes in this `line` as the call that its client has made.
+    fn call(&self, history: &[u8], line: usize, operation: &str) -> String {
+        let real_call = || {
+            let line = history.split(|byte| *byte == b'\n').nth(line.checked_sub(1)?)?;
+            let line: Line<String> = serde_json::from_slice(line).ok()?;
+            let client = self.clients.get(usize::try_from(line.process?).ok()?)?;
+            self.real_calls
+                .iter()
+                .find(|it| it.client == *client && Some(it.time_ns) == line.time && it.key == line.key)
+        };
+        real_call().map_or_else(|| operation.to_owned(), |real| format!("{} {operation}", real.call))
+    }
 }
 
 /// The name of the client behind a process, which is only a number in the history.
@@ -223,14 +248,16 @@ fn client_of(process: u64, clients: &[u64]) -> String {
 }
 
 /// Describes the violation in `report`, with the operations that contradict its result as evidence.
-fn not_linearizable(history: &[u8], report: &Report, clients: &[u64]) -> Statement {
+fn not_linearizable(history: &[u8], report: &Report, callers: &Callers<'_>) -> Statement {
+    let clients = callers.clients;
+    let call = |operation: &Evidence| callers.call(history, operation.invoked_line, &operation.operation);
     let key = Key(report.partition.as_deref().unwrap_or_default().trim_matches('"'));
     let client = |operation: &Evidence| Client(client_of(operation.process, clients));
     let mut message = match report.core.iter().find(|operation| operation.role == Role::Unplaceable) {
         Some(operation) => statement!(
             "the result of {client}'s {actual} is impossible in every order of the operations on {key} that respects real time",
             client = client(operation),
-            actual = operation.operation,
+            actual = call(operation),
             key
         ),
         None => statement!(
@@ -243,7 +270,7 @@ fn not_linearizable(history: &[u8], report: &Report, clients: &[u64]) -> Stateme
             "{message}. Only a write that was reported as failed had this value: {writer}'s {write}",
             message,
             writer = Client(client_of(write.process, clients)),
-            write = write.text
+            write = callers.call(history, write.lines.0, &write.text)
         );
     }
     for operation in report.core.iter().take(EVIDENCE_MAX) {
@@ -258,8 +285,7 @@ fn not_linearizable(history: &[u8], report: &Report, clients: &[u64]) -> Stateme
             Some(returned) => format!("lines {invoked}-{returned}"),
             None => format!("line {invoked}, never returned"),
         };
-        let sentence =
-            format!("{relation}: {}'s {} (history {lines})", client(operation).0, operation.operation);
+        let sentence = format!("{relation}: {}'s {} (history {lines})", client(operation).0, call(operation));
         message = message.about(client(operation)).evidence([sentence]);
     }
     message
@@ -357,11 +383,23 @@ mod tests {
     fn a_lost_append_is_seen_by_both_oracles() {
         let lost = history(&[APPEND, READS_NOTHING].concat());
         assert_eq!(durable(&lost, &[4, 2]).unwrap().1.unwrap().violation.oracle, "kv.durability");
-        let (verdict, found) = linearizable(&lost, &[4, 2], None).unwrap().1.unwrap();
+        let (verdict, found) =
+            linearizable(&lost, &Callers { clients: &[4, 2], real_calls: &[] }, None).unwrap().1.unwrap();
         assert_eq!(verdict, Verdict::Fail);
         assert!(found.violation.message.starts_with("the result of c2's get \"k1\" -> "), "{found:?}");
         assert_eq!(found.diagnosis.clients, ["c2", "c4"]);
         assert_eq!(found.diagnosis.keys, ["k1"]);
+    }
+
+    #[test]
+    fn verdict_names_the_call_that_an_operation_stands_for() {
+        let call =
+            |client, time_ns| RealCall { client, key: "k1".to_owned(), time_ns, call: "transaction with" };
+        let callers = Callers { clients: &[4, 2], real_calls: &[call(2, 3), call(4, 2)] };
+        let (_, found) =
+            linearizable(&history(&[APPEND, READS_NOTHING].concat()), &callers, None).unwrap().1.unwrap();
+        assert!(found.violation.message.contains("c2's transaction with get \"k1\""), "{found:?}");
+        assert!(found.diagnosis.evidence.iter().any(|it| it.contains("c4's append")), "{found:?}");
     }
 
     /// Regression: a provably lost append was reported as *undecided* if the linearizability search did not
@@ -398,7 +436,7 @@ mod tests {
             vec![READS_NOTHING[0], APPEND[0], APPEND[1], READS_NOTHING[1]],
         ] {
             assert_eq!(durable(&history(&lines), &[]).unwrap(), (0, None));
-            assert_eq!(linearizable(&history(&lines), &[], None).unwrap().1, None);
+            assert_eq!(linearizable(&history(&lines), &Callers::default(), None).unwrap().1, None);
         }
     }
 
@@ -421,7 +459,8 @@ mod tests {
         loss.keys.insert(key.into());
         let mut clients = vec![1, 2];
         let mut histories = Histories::new(history(&lines), &mut clients, &[loss], Duration::ZERO);
-        let (_, found) = all_linearizable(&mut histories, &clients, None).unwrap();
+        let (_, found) =
+            all_linearizable(&mut histories, &Callers { clients: &clients, real_calls: &[] }, None).unwrap();
         found.map(|(verdict, _)| verdict)
     }
 

@@ -60,7 +60,11 @@ async fn check(world: Arc<World>, healthy: Vec<NodeId>) {
         world.leader_of(&members).or(members.first().copied())
     };
     let nodes: Vec<NodeId> = world.places().into_iter().filter_map(member).collect();
+    let mut outage = None;
     if world.is_sharded() && draw.chance(OUTAGE_SHARE) {
+        let first = places::name(Place::Ctrlers.node(1));
+        outage =
+            Some(world.watcher.inject(&first, "and the other controllers are partitioned from the groups"));
         let (ctrlers, others): (Vec<_>, _) =
             world.node_ids().into_iter().partition(|id| Place::of(*id) == Place::Ctrlers);
         let [left, right] = [ctrlers, others].map(|side| side.into_iter().map(Party::Node).collect());
@@ -84,6 +88,7 @@ async fn check(world: Arc<World>, healthy: Vec<NodeId>) {
     };
     join_all(nodes.iter().map(at)).await;
     world.net.heal(OUTAGE);
+    outage.into_iter().for_each(|fault| fault.end());
 }
 
 /// Sends `probes` to `node`, from a caller that has only `role`, or else all roles.

@@ -72,6 +72,10 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
     }
     sleep(Duration::from_millis(idle_ms)).await;
     if is_slow {
+        world.watcher.remark(
+            &places::client_name(number),
+            format_args!("is throttled to {SLOW_BYTES_PER_SECOND} bytes per second"),
+        );
         let link = LinkConfig { bytes_per_second: Some(SLOW_BYTES_PER_SECOND), ..world.quiet_link() };
         for node in world.node_parties() {
             world.net.set_link(Party::Client(number), node, Some(link));

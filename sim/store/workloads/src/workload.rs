@@ -18,6 +18,7 @@ use super::gateway::Switch;
 use crate::net::SimNet;
 use crate::observer::Via;
 use crate::observer::Watcher;
+use crate::observer::logs::activity;
 use crate::observer::wording;
 use crate::schedule::{Leak, Memory, Operation, OperationKind};
 use crate::world::{AGAIN, Outstanding};
@@ -131,7 +132,11 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
     if let Some(arrivals) = &work.progress.arrivals {
         open_loop(&work, arrivals).await;
     }
-    let workers: Vec<_> = (0..pipeline).map(|_| tokio::spawn(worker(work.clone()))).collect();
+    let spawn = |number| match pipeline {
+        1 => tokio::spawn(worker(work.clone())),
+        _ => tokio::spawn(activity(format_args!("worker {number}"), worker(work.clone()))),
+    };
+    let workers: Vec<_> = (1..=pipeline).map(spawn).collect();
     for worker in workers {
         let _ = worker.await;
     }

@@ -233,6 +233,7 @@ impl World {
             let others = others(identity);
             if !others.is_empty() {
                 identity.nodes.remove(&others[draw.below(others.len() as u64) as usize]);
+                self.remark_list(identity);
             }
         }
     }
@@ -244,6 +245,14 @@ impl World {
         let strange: Vec<SocketAddr> =
             known.filter(|address| !identity.nodes.values().any(|listed| listed == address)).collect();
         confuse(identity, &strange, &mut draw);
+        self.remark_list(identity);
+    }
+
+    fn remark_list(&self, identity: &Identity) {
+        let nodes = identity.nodes.iter().map(|(id, address)| format!("{}={address}", places::name(*id)));
+        let list = nodes.collect::<Vec<_>>().join(",");
+        self.watcher
+            .remark(&places::name(identity.id), format_args!("starts with the wrong node list {list}"));
     }
 
     /// Returns the role of `id` if it is not part of the cluster's history.

@@ -35,6 +35,7 @@ use super::recovery::RECOVERED_NAME;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::observer::logs::with_node_log;
+use crate::observer::wording;
 use crate::scenario::places::{self, Place};
 
 /// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and
@@ -331,11 +332,18 @@ impl World {
         leader: NodeId,
         change: Change,
     ) -> Option<Result<Option<NodeId>, ChangeError>> {
-        Some(match self.reached(leader)? {
+        let wish = wording::membership_change(&change);
+        let result = match self.reached(leader)? {
             Reached::Kv(handle) => handle.change_members(change).await,
             Reached::Ctrler(handle) => handle.change_members(change).await,
             Reached::Shard(handle) => handle.change_members(change).await,
-        })
+        };
+        let answer = match &result {
+            Ok(_) => format!("accepts an operator's request to {wish}"),
+            Err(error) => format!("rejects an operator's request to {wish}: {error}"),
+        };
+        self.watcher.remark(&places::name(leader), answer);
+        Some(result)
     }
 
     /// The status of a node's replica, if it runs; see `expect_replica`.

@@ -58,6 +58,7 @@ impl World {
                 return;
             }
             if leads && recovers && self.stop(id, End::Process, None) {
+                self.watcher.remark(&places::name(id), "is force-recovered in its foreign cluster");
                 self.set_mistake(id, Some(Mistake::OtherCluster { is_recovered: true }));
                 self.start(id);
                 return;

@@ -8,6 +8,7 @@ use eraft_node::replica::Decision;
 
 use super::nodes::Reached;
 use super::{World, lock};
+use crate::scenario::places;
 
 impl World {
     /// Tells a replica whether its disk is low on space, as its process would. Returns false if the replica is down.
@@ -59,6 +60,10 @@ impl World {
         drop(content);
         let is_turned = key.is_some_and(|key| self.disk.turn_bit(id, &store, &key));
         if is_turned {
+            self.watcher.remark(
+                &places::name(id),
+                format_args!("has a bit flipped on its disk, in the value of {name:?}"),
+            );
             lock(&self.rotten).insert(id);
             self.watcher.state_is_bad(id);
         }

@@ -146,6 +146,7 @@ impl Admin {
         let mut scaler =
             Scaler::new(options).expect("the options are valid").with_mutants(self.world.mutants);
         let (admin, name) = (self.clone(), format!("scaler {number}"));
+        self.world.watcher.remark(&name, "starts or restarts");
         let task = self.as_operator(Box::pin(async move {
             loop {
                 let (connection, checked) = admin.connect_operator();
@@ -172,6 +173,7 @@ impl Admin {
     fn start_rebalancer(self: &Arc<Self>) {
         let (admin, mut options) = (self.clone(), RebalanceOptions::default());
         options.metric = Metric::Requests;
+        self.world.watcher.remark("rebalancer", "starts or restarts");
         let task = self.as_operator(Box::pin(async move {
             loop {
                 let (connection, checked) = admin.connect_operator();

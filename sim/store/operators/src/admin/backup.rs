@@ -145,6 +145,7 @@ impl Admin {
         let corrupted = latest.take_if(|_| draw.chance(CORRUPTED_FRACTION));
         if let Some(file) = &corrupted {
             corrupt(file, draw)?;
+            self.world.watcher.remark("operator", "corrupts the latest file of its series of backups");
             *lock(&self.backups.begun) = Duration::ZERO;
         }
         // This backup may record the epoch from before a recent recovery, and the next one then needs `--new-cluster` too.

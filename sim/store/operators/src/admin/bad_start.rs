@@ -99,6 +99,9 @@ impl Admin {
         if last == 0 || self.introduce(defect, &mut identity, &mut copy, &mut order.draw).is_none() {
             return false;
         }
+        self.world
+            .watcher
+            .remark(&places::name(id), format_args!("has its disk copied, with {}", defect.description()));
         let disk = NodeId(FIRST_SEPARATE_DISK + self.serial());
         self.world.disk.restore(disk, copy);
         let node = self.start_isolated(

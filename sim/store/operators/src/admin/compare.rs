@@ -112,6 +112,9 @@ impl Admin {
         self.world.disk.turn_bit(id, &name, &key).then(|| {
             let stored = self.world.disk.durable(id, &name).unwrap_or_default();
             let user_key = &DataKey::of(&key).map_or(&key[..], |data| data.key)[b"k/".len()..];
+            let flipped =
+                format!("has a bit flipped on its disk, in the value of {}", user_key.escape_ascii());
+            self.world.watcher.remark(&crate::scenario::places::name(id), flipped);
             self.world.watcher.value_is_corrupt(user_key, &stored[&key]);
             lock(&self.world.rotten).insert(id);
             self.world.watcher.state_is_bad(id);

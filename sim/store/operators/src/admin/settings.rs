@@ -19,7 +19,7 @@ use super::process::Process;
 use super::{CLUSTER_NAME, Order, ensure};
 use crate::observer::wording;
 use crate::scenario::oracles::ADMIN_SETTINGS;
-use crate::scenario::places::Place;
+use crate::scenario::places::{self, Place};
 use crate::world::{Phase, lock};
 
 const HEARTBEAT: &str = "heartbeat-ms";
@@ -114,10 +114,15 @@ impl Admin {
     /// Raises the disk reserve of a whole group for the order's duration, so that it accepts only deletes, as at its quota.
     async fn fill_group(&self, order: Order) {
         let nodes = self.world.nodes_of(Place::of(order.node));
+        let fault = self
+            .world
+            .watcher
+            .inject(&places::name(order.node), "and its whole group are at their disk reserve");
         self.world.watcher.set_low_on_space(true);
         nodes.iter().for_each(|id| _ = self.world.tell_of_room(*id, true));
         self.sleep_during_faults(order.duration).await;
         nodes.iter().for_each(|id| _ = self.world.tell_of_room(*id, false));
+        fault.end();
         // A leader learns this from its followers, which faults can delay.
         self.world.phases.reached(Phase::Final).await;
         self.world.watcher.set_low_on_space(false);
@@ -161,6 +166,8 @@ impl Admin {
         let reply = reply.map_err(|status| {
             statement!("the request to change {name} on {id} failed: {why}", id, why = status.message())
         })?;
+        let answer = if reply.refused.is_empty() { "accepts" } else { "rejects" };
+        self.world.watcher.remark(&places::name(id), format_args!("{answer} the setting {name}={value}"));
         let is_reported = |setting: &Setting| setting.name == name && setting.value.as_deref() == Some(value);
         Ok((reply.refused.is_empty(), reply.settings.iter().any(is_reported)))
     }

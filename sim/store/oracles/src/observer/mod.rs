@@ -25,6 +25,8 @@ pub mod records;
 #[doc(hidden)]
 pub mod reference;
 #[doc(hidden)]
+pub mod remarks;
+#[doc(hidden)]
 pub mod scene;
 mod seen;
 mod spelled;
@@ -94,6 +96,7 @@ struct State {
     configs: Configs,
     /// For each shard, the config of the latest handover whose end the controllers have recorded.
     ended_handovers: BTreeMap<u64, u64>,
+    real_calls: Vec<remarks::RealCall>,
     shards: Shards,
     /// The state of `shard.premises`; only in a run that it checks.
     mirror: Option<Mirror>,
@@ -163,6 +166,7 @@ impl Watcher {
             groups: places.iter().map(|(place, _)| (*place, Group::new(&ids))).collect(),
             configs: Configs::default(),
             ended_handovers: BTreeMap::new(),
+            real_calls: Vec::new(),
             shards: Shards::default(),
             mirror: None,
             boundaries: ids.contains(&BOUNDARY_PREMISES).then(Box::default),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use eraft_base::types::NodeId;
 use eraft_client::Outcome;
 use eraft_client::history::{Operation as Call, OperationResult};
+use eraft_node::replica::members::Change;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{done, reply};
 use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
@@ -54,6 +55,20 @@ pub fn node_state(node: NodeId, view: &NodeView) -> String {
     };
     let NodeView { term, last, applied, .. } = view;
     format!("{node} {role} in term {term}; its log ends at entry {last}, and it has applied entry {applied}.")
+}
+
+/// `promote n4 and remove n1`.
+pub fn membership_change(change: &Change) -> String {
+    let added = change.add.iter().map(|address| {
+        let node = address.parse().ok().and_then(places::at);
+        format!("add {} as a learner", node.map_or_else(|| address.clone(), places::name))
+    });
+    let promoted = change.promote.iter().map(|node| format!("promote {} to a voter", places::name(*node)));
+    let removed = change.remove.iter().map(|node| format!("remove {}", places::name(*node)));
+    let emptied =
+        change.disk_gone.iter().map(|node| format!("declare the disk of {} lost", places::name(*node)));
+    let parts: Vec<String> = added.chain(promoted).chain(removed).chain(emptied).collect();
+    if parts.is_empty() { "change nothing".to_owned() } else { parts.join(" and ") }
 }
 
 /// `the get of "k1"`.

@@ -11,6 +11,8 @@ use crate::scenario::places::Place;
 
 /// Entries of one append that are named.
 const ENTRIES_MAX: usize = 4;
+/// Bytes of a value that are shown.
+const VALUE_BYTES_MAX: usize = 24;
 
 /// The frames of gateway clients consist of one of these prefixes and their label.
 #[doc(hidden)]
@@ -20,6 +22,12 @@ pub const GATEWAY_REPLY: &str = "gateway reply: ";
 
 #[doc(hidden)]
 pub use eraft_sim_pure::timeline::OPERATOR_ACTION;
+/// The kind of the events that record a choice which the plan leaves to the run.
+#[doc(hidden)]
+pub const REMARK: &str = "remark";
+/// The kind of the faults that a workload injects by itself.
+#[doc(hidden)]
+pub const INJECTED_FAULT: &str = "injected";
 
 /// Kind and words of what one frame on `channel` to or from a group at `place` says; `is_reply`: it comes from a node.
 pub fn frame(place: Place, channel: Channel, is_reply: bool, frame: &Bytes) -> (&'static str, String) {
@@ -30,13 +38,42 @@ pub fn frame(place: Place, channel: Channel, is_reply: bool, frame: &Bytes) -> (
     }
     let joined = Joiner::default().join(frame.clone()).ok().flatten();
     match channel {
-        Channel::Snapshot => ("snapshot", format!("a part of a snapshot, {} bytes", frame.len())),
+        Channel::Snapshot => {
+            let part = || format!("a part of a snapshot, {} bytes", frame.len());
+            ("snapshot", joined.and_then(|bytes| of_snapshot(&bytes)).unwrap_or_else(part))
+        }
         Channel::Peer => joined.and_then(|bytes| raft::Batch::decode(bytes).ok()).map_or_else(
             || ("part", format!("a part of a message, {} bytes", frame.len())),
             |batch| of_batch(place, &batch),
         ),
         Channel::Client => of_client(joined, is_reply, frame),
     }
+}
+
+/// The two directions of a snapshot stream have different types. No answer is also a valid hello or offer, because a hello has a
+/// format version and an offer has a state.
+fn of_snapshot(bytes: &Bytes) -> Option<String> {
+    use raft::snapshot_answer::Content as Answer;
+    use raft::snapshot_frame::Content;
+    let sent = || match raft::SnapshotFrame::decode(bytes.clone()).ok()?.content? {
+        Content::Hello(hello) => (hello.format_version != 0).then(|| "opens a snapshot stream".to_owned()),
+        Content::Offer(raft::SnapshotOffer { term, state }) => {
+            let applied = state?.applied?;
+            Some(format!("offers a snapshot of {}@{} in term {term}", applied.index, applied.term))
+        }
+        Content::Chunk(chunk) => {
+            Some(format!("a snapshot chunk of {} pairs, after {}", chunk.pairs.len(), chunk.before))
+        }
+        Content::End(end) => Some(format!("the snapshot ends after {} pairs", end.pairs)),
+    };
+    let answered = || {
+        Some(match raft::SnapshotAnswer::decode(bytes.clone()).ok()?.content? {
+            Answer::Wanted(wanted) => format!("wants the snapshot, of which it has {} pairs", wanted.pairs),
+            Answer::Result(result) if result.installed => "has installed the snapshot".to_owned(),
+            Answer::Result(result) => format!("declines the snapshot: {}", result.reason),
+        })
+    };
+    sent().or_else(answered)
 }
 
 fn of_client(joined: Option<Bytes>, is_reply: bool, frame: &Bytes) -> (&'static str, String) {
@@ -48,24 +85,54 @@ fn of_client(joined: Option<Bytes>, is_reply: bool, frame: &Bytes) -> (&'static 
     let words = match request {
         Some(request) => {
             let shard = request.shard.map(|shard| format!("shard {shard}: ")).unwrap_or_default();
-            Some(("request", shard + &of_request(&request)))
+            Some(("request", format!("#{} {shard}{}", request.id, of_request(&request))))
         }
-        None => kv::Reply::decode(bytes).ok().filter(|_| is_reply).map(|reply| ("reply", of_reply(&reply))),
+        None => kv::Reply::decode(bytes.clone())
+            .ok()
+            .filter(|_| is_reply)
+            .map(|reply| ("reply", format!("#{} {}", reply.id, of_reply(&reply)))),
     };
-    words.unwrap_or_else(|| ("client", format!("{} bytes", frame.len())))
+    let hello = || kv::ClientHello::decode(bytes).ok().map(|_| ("client", "opens a connection".to_owned()));
+    words.or_else(hello).unwrap_or_else(|| ("client", format!("a part of a message, {} bytes", frame.len())))
 }
 
 /// All messages of a batch; the kind is that of the weightiest.
 fn of_batch(place: Place, batch: &raft::Batch) -> (&'static str, String) {
-    let Some(raft::batch::Content::Messages(list)) = &batch.content else {
-        return ("hello", "opens a stream".to_owned());
+    use raft::batch::Content;
+    let list = match &batch.content {
+        Some(Content::Messages(list)) => list,
+        Some(Content::Newcomer(newcomer)) => {
+            let nodes = command::members(&newcomer.list, &[], &[]);
+            return ("hello", format!("has no group yet, and was started with the {nodes}"));
+        }
+        Some(Content::Belongs(belongs)) => {
+            let raft::Membership { voters, outgoing, learners, .. } =
+                belongs.membership.clone().unwrap_or_default();
+            let members = command::members(&voters, &outgoing, &learners);
+            return ("hello", format!("belongs to a group in term {} with the {members}", belongs.term));
+        }
+        Some(Content::Hello(_)) | None => return ("hello", "opens a stream".to_owned()),
     };
     let mut labels: Vec<(u8, &'static str, String)> =
         list.messages.iter().map(|message| of_message(place, message)).collect();
     labels.sort_by_key(|(weight, _, _)| std::cmp::Reverse(*weight));
     let kind = labels.first().map_or("heartbeat", |(_, kind, _)| *kind);
-    let words: Vec<String> = labels.into_iter().map(|(_, _, words)| words).collect();
+    let mut words: Vec<String> = labels.into_iter().map(|(_, _, words)| words).collect();
+    words.extend(list.condition.iter().flat_map(of_condition).map(str::to_owned));
     (kind, words.join("; "))
+}
+
+/// The troubles that the sender of a batch reports.
+fn of_condition(condition: &raft::Condition) -> impl Iterator<Item = &'static str> {
+    let troubles = [
+        (!condition.no_room.is_empty(), "low on disk space"),
+        (condition.disk_exhausted, "half of its disk reserve is used"),
+        (condition.log_full, "its log is full"),
+        (condition.closed, "closed to clients"),
+        (condition.differs_at != 0, "its state differs from the leader's"),
+        (!condition.slow_members.is_empty(), "has slow members"),
+    ];
+    troubles.into_iter().filter_map(|(is_reported, words)| is_reported.then_some(words))
 }
 
 fn of_message(place: Place, message: &raft::Message) -> (u8, &'static str, String) {
@@ -106,7 +173,10 @@ fn of_message(place: Place, message: &raft::Message) -> (u8, &'static str, Strin
         Some(Body::Heartbeat(heartbeat)) => {
             (1, "heartbeat", format!("heartbeat of term {term}, commit {}", heartbeat.commit))
         }
-        Some(Body::HeartbeatReply(_)) => (0, "heartbeat", format!("heartbeat answered in term {term}")),
+        Some(Body::HeartbeatReply(reply)) => {
+            let lack = if reply.lacks_state { ", but it has no state" } else { "" };
+            (0, "heartbeat", format!("heartbeat answered in term {term}{lack}"))
+        }
         None => (0, "part", "a message of a later version".to_owned()),
     }
 }
@@ -146,7 +216,7 @@ fn of_request(request: &kv::Request) -> String {
         Some(Operation::Get(get)) => format!("get {}", String::from_utf8_lossy(&get.key)),
         Some(Operation::CloseSession(_)) => "close session".to_owned(),
         Some(Operation::Scan(scan)) => format!("scan {}", String::from_utf8_lossy(&scan.prefix)),
-        Some(Operation::Step(step)) => eraft_machine::txn::words_of(step).to_owned(),
+        Some(Operation::Step(step)) => command::of_step(step),
         Some(Operation::Lookup(_)) => "read versions or keys".to_owned(),
         Some(Operation::Poll(_)) => "poll for events".to_owned(),
         Some(Operation::Members(_)) => "poll for the members".to_owned(),
@@ -184,6 +254,9 @@ fn of_reply(reply: &kv::Reply) -> String {
             kv::RefusedReason::RefusedNotArrived => {
                 format!("refused: the shard has not arrived in config {}", refused.config)
             }
+            _ if !refused.leader_address.is_empty() => {
+                format!("refused: {}; the leader is at {}", refused.detail, refused.leader_address)
+            }
             _ => format!("refused: {}", refused.detail),
         },
         Some(Outcome::Unknown(unknown)) => format!("outcome unknown: {}", unknown.detail),
@@ -212,17 +285,38 @@ fn of_done(done: &kv::Done) -> String {
         }
         Some(Did::SessionOpened(_)) => "session opened",
         Some(Did::SessionClosed(_)) => "session closed",
-        Some(Did::Mutation(_)) => "write done",
-        Some(Did::Get(_)) => "get done",
-        Some(Did::Scan(_)) => "scan done",
-        Some(Did::Changes(_)) => "changed keys",
-        Some(Did::Events(_)) => "events",
+        Some(Did::Mutation(mutation)) => &of_mutation(mutation),
+        Some(Did::Get(get)) => &format!("get returns {}", of_value(get.value.as_deref())),
+        Some(Did::Scan(scan)) => &format!("scan returns {} pairs", scan.pairs.len()),
+        Some(Did::Changes(changes)) if changes.reset => "reset, so any key may have changed,",
+        Some(Did::Changes(changes)) => &format!("{} changed keys", changes.keys.len()),
+        Some(Did::Events(events)) if events.next.is_none() => "the events are gone",
+        Some(Did::Events(events)) => &format!("{} events", events.events.len()),
         Some(Did::Reported(_)) => "report recorded",
         Some(Did::Confirmed(_)) => "handover confirmed",
         Some(Did::Read(_)) => "query done",
         None => "done",
     };
     format!("{what} at index {}", done.index)
+}
+
+fn of_mutation(mutation: &kv::MutationResult) -> String {
+    use kv::mutation_result::Result as Did;
+    match &mutation.result {
+        Some(Did::CasMismatch(_)) => "the condition does not hold".to_owned(),
+        Some(Did::DeleteMissing(_)) => "nothing to delete".to_owned(),
+        Some(Did::Refused(why)) => format!("nothing written ({why})"),
+        Some(Did::IdempotencyKeyReused(_)) => "the idempotency key belongs to another request".to_owned(),
+        _ => "write done".to_owned(),
+    }
+}
+
+fn of_value(value: Option<&[u8]>) -> String {
+    match value {
+        None => "no value".to_owned(),
+        Some(value) if value.len() <= VALUE_BYTES_MAX => format!("\"{}\"", value.escape_ascii()),
+        Some(value) => format!("\"{}\"… ({} bytes)", value[..VALUE_BYTES_MAX].escape_ascii(), value.len()),
+    }
 }
 
 fn of_answer(answer: &ctrler::Answer) -> String {
@@ -272,7 +366,7 @@ mod tests {
         let request = kv::Request { id: 1, deadline_ms: 2, operation, shard: None };
         assert_eq!(
             of_node(Splitter::default().split(&request)),
-            ("request", "query the config after 3".to_owned())
+            ("request", "#1 query the config after 3".to_owned())
         );
 
         let config = Some(ctrler::Config { num: 4, ..Default::default() });
@@ -287,8 +381,46 @@ mod tests {
             ),
         ] {
             let reply = kv::Reply { id: 1, outcome: Some(outcome), cluster: 0 };
-            assert_eq!(of_node(Splitter::default().split(&reply)), ("reply", words.to_owned()));
+            assert_eq!(of_node(Splitter::default().split(&reply)), ("reply", format!("#1 {words}")));
         }
+    }
+
+    #[test]
+    fn frame_tells_the_two_directions_of_a_snapshot_stream_apart() {
+        use raft::snapshot_answer::Content as Answer;
+        use raft::snapshot_frame::Content;
+        let words = |parts: Vec<Bytes>| frame(Place::Alone, Channel::Snapshot, false, &parts[0]).1;
+        let sent =
+            |content| words(Splitter::default().split(&raft::SnapshotFrame { content: Some(content) }));
+        let answered =
+            |content| words(Splitter::default().split(&raft::SnapshotAnswer { content: Some(content) }));
+        let state = Some(raft::AppliedState {
+            applied: Some(raft::Position { index: 7, term: 2 }),
+            ..Default::default()
+        });
+        let result = |installed, reason: &str| {
+            Answer::Result(raft::SnapshotResult { installed, reason: reason.to_owned() })
+        };
+        assert_eq!(
+            [
+                sent(Content::Hello(raft::Hello { format_version: 1, ..Default::default() })),
+                sent(Content::Offer(raft::SnapshotOffer { term: 3, state })),
+                answered(Answer::Wanted(raft::SnapshotWanted::default())),
+                sent(Content::Chunk(raft::SnapshotChunk::default())),
+                sent(Content::End(raft::SnapshotEnd { pairs: 4 })),
+                answered(result(true, "")),
+                answered(result(false, "busy")),
+            ],
+            [
+                "opens a snapshot stream",
+                "offers a snapshot of 7@2 in term 3",
+                "wants the snapshot, of which it has 0 pairs",
+                "a snapshot chunk of 0 pairs, after 0",
+                "the snapshot ends after 4 pairs",
+                "has installed the snapshot",
+                "declines the snapshot: busy",
+            ]
+        );
     }
 
     #[test]
@@ -314,7 +446,7 @@ mod tests {
         let bytes = Splitter::default().split(&request).remove(0);
         assert_eq!(
             frame(Place::Alone, Channel::Client, false, &bytes),
-            ("request", "put k7 (number 9)".to_owned())
+            ("request", "#1 put k7 (number 9)".to_owned())
         );
     }
 }

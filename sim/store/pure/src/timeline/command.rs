@@ -174,7 +174,9 @@ pub fn mutation(mutation: Option<&kv::Mutation>) -> String {
     }
 }
 
-fn of_step(step: &txn::Step) -> String {
+/// What a step of a transaction, a lease or a watch does.
+#[doc(hidden)]
+pub fn of_step(step: &txn::Step) -> String {
     use txn::step::Kind;
     let name =
         |id: Option<txn::TransactionId>| format!("transaction {:04x}", id.unwrap_or_default().high >> 48);

@@ -36,8 +36,13 @@ pub fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
             let what = payload_words(&entry.payload, |bytes| command::words(place, bytes));
             let text = format!("applied {}@{} {what}", entry.index.0, entry.term.0);
             scene.happened(at, lane, "applied", &text, entry.term.0, (entry.index.0, entry.index.0));
-            if let Payload::Command(bytes) = &entry.payload {
-                scene.is_about(command::about(place, bytes));
+            match &entry.payload {
+                Payload::Command(bytes) => scene.is_about(command::about(place, bytes)),
+                Payload::Membership(_) => {
+                    let text = format!("applies the membership of entry {}: {what}", entry.index.0);
+                    scene.happened(at, lane, "members", &text, entry.term.0, (0, 0));
+                }
+                Payload::Noop => {}
             }
         }
         Event::Flushed { applied } => {

@@ -33,6 +33,8 @@ pub struct Subjects<'a> {
     period: RangeInclusive<u64>,
     /// The words that name its keys in the timeline, and the leases and transactions that have written them.
     names: BTreeSet<String>,
+    /// The shards of its keys. Their migrations during the period are evidence too.
+    shards_of_keys: BTreeSet<u64>,
 }
 
 impl<'a> Subjects<'a> {
@@ -43,8 +45,9 @@ impl<'a> Subjects<'a> {
         let disputed = disputed(operations).filter(|_| violation.oracle == "kv.linearizable");
         let mut subjects = Self {
             diagnosis,
-            names: diagnosis.keys.iter().cloned().collect(),
+            names: diagnosis.keys.iter().cloned().chain(writers_in(&violation.message)).collect(),
             places: of_nodes.chain(groups).collect(),
+            shards_of_keys: BTreeSet::new(),
             is_own: violation.oracle == "sim.exit",
             period: disputed.unwrap_or(0..=diagnosis.at_us.unwrap_or(u64::MAX)),
         };
@@ -53,8 +56,9 @@ impl<'a> Subjects<'a> {
             .happenings
             .iter()
             .filter(|it| scene.kinds.word(it.kind) == "applied" && subjects.is_of_key(scene, it));
-        let writers: Vec<String> = writes.flat_map(|it| writers_in(scene.texts.word(it.text))).collect();
-        subjects.names.extend(writers);
+        let writes: Vec<&str> = writes.map(|it| scene.texts.word(it.text)).collect();
+        subjects.names.extend(writes.iter().flat_map(|text| writers_in(text)));
+        subjects.shards_of_keys.extend(writes.into_iter().filter_map(shard_in));
         subjects
     }
 
@@ -94,20 +98,29 @@ impl<'a> Subjects<'a> {
     /// matter.
     fn is_of_shards(&self, happening: &Happening) -> bool {
         let about = &happening.about;
-        about.shards.iter().any(|shard| self.diagnosis.shards.contains(shard))
+        let is_of_key = |shard| self.shards_of_keys.contains(shard) && self.period.contains(&happening.at);
+        about.shards.iter().any(|shard| self.diagnosis.shards.contains(shard) || is_of_key(shard))
             || about.config.is_some_and(|config| self.diagnosis.configs.contains(&config))
     }
 
     fn is_of_key(&self, scene: &Scene, happening: &Happening) -> bool {
-        let text = scene.texts.word(happening.text);
-        let names_key = words_of(text).any(|word| self.names.contains(word));
-        self.period.contains(&happening.at)
-            && (names_key || writers_in(text).any(|it| self.names.contains(&it)))
+        self.period.contains(&happening.at) && self.is_named_in(scene.texts.word(happening.text))
+    }
+
+    /// Whether `text` names one of the keys, or a lease or transaction that concerns them.
+    pub fn is_named_in(&self, text: &str) -> bool {
+        words_of(text).any(|word| self.names.contains(word.trim_end_matches(':')))
+            || writers_in(text).any(|it| self.names.contains(&it))
     }
 }
 
 fn words_of(text: &str) -> impl Iterator<Item = &str> {
     text.split([' ', ',', ';', '(', ')'])
+}
+
+/// The shard in the description of a client's entry, such as `shard 3: put k1`.
+fn shard_in(text: &str) -> Option<u64> {
+    words_of(text).skip_while(|word| *word != "shard").nth(1)?.strip_suffix(':')?.parse().ok()
 }
 
 /// The leases and transactions in the description of an entry, such as `transaction 1a2b`.
@@ -219,6 +232,17 @@ mod tests {
             scene.happened(index, "n1", "applied", text, 1, (index, index));
         }
         assert_eq!(evidence(&scene, "lease.not_early", &about(Key("k4")), &[]), [0, 3, 5]);
+    }
+
+    #[test]
+    fn evidence_has_the_migration_of_the_shard_of_a_key() {
+        let mut scene = Scene::new(["g100n1".to_owned()]);
+        scene.happened(1, "g100n1", "applied", "shard 3: put k4", 1, (1, 1));
+        for shard in [2, 3] {
+            scene.happened(shard, "g100n1", "applied", "freeze", 1, (shard, shard));
+            scene.is_about(About { shards: vec![shard], config: None });
+        }
+        assert_eq!(evidence(&scene, "kv.linearizable", &about(Key("k4")), &[]), [0, 2]);
     }
 
     #[test]

@@ -110,10 +110,9 @@ impl Step {
     pub fn check(&self, is_last: bool) -> Result<(), String> {
         let (keys, times_ms): (Vec<&[u8]>, Vec<u64>) = match self {
             Self::Settle if !is_last => return Err("`settle` must be the last step".to_owned()),
-            Self::Execute(part) | Self::Prepare { part, .. } => (
-                keys_of(part).collect(),
-                operations_of(part).map(|it| it.ttl_ms).collect(),
-            ),
+            Self::Execute(part) | Self::Prepare { part, .. } => {
+                (keys_of(part).collect(), operations_of(part).map(|it| it.ttl_ms).collect())
+            }
             Self::Acquire { key, .. } => (vec![key.as_bytes()], Vec::new()),
             Self::Grant { ttl_ms: ms, .. } | Self::Wait(ms) => (Vec::new(), vec![*ms]),
             _ => return Ok(()),

@@ -68,7 +68,11 @@ impl Application {
     pub async fn execute(&self, operation: Operation, deadline: Duration) -> Outcome<OperationResult> {
         let (world, clock) = (self.world(), Clock::default());
         world.net.gate_of(Party::Client(self.number)).await;
-        let handle = world.history.invoke(self.number, &operation, clock.wall_ns());
+        let now_ns = clock.wall_ns();
+        let handle = world.history.invoke(self.number, &operation, now_ns);
+        let is_cas = matches!(operation, Operation::Cas { .. });
+        let call = if is_cas { "conditional Put at a gateway, checked as" } else { "gateway request" };
+        world.watcher.stands_for(self.number, operation.key(), now_ns, call);
         let outcome = self.retry(&world, &operation, deadline).await;
         let recorded = match &outcome {
             Outcome::Ok(result) => Recorded::Ok { result: result.clone(), index: None },

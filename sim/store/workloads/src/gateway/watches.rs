@@ -27,6 +27,7 @@ use super::Application;
 use super::application::check_code;
 use super::transport::{self, Call, Failure, Reply};
 use crate::observer::Watcher as Observer;
+use crate::observer::logs::activity;
 use crate::observer::transactions::SHARED;
 use crate::observer::wording;
 use crate::scenario::oracles::{GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER};
@@ -134,14 +135,15 @@ pub async fn run(progress: Arc<Progress>) {
             let lifetime =
                 (watcher > 0 && draw.chance(0.3)).then(|| Duration::from_millis(draw.below(safety_ms)));
             let (world, registry, key) = (world.clone(), application.watchers.clone(), key.clone());
-            tokio::spawn(async move {
+            let name = format!("watcher {} of {}", watcher + 1, key.escape_ascii());
+            tokio::spawn(activity(name, async move {
                 sleep(start.saturating_sub(world.time.elapsed())).await;
                 let watching = Watcher::register(world, registry, client, key).run(turn, wait);
                 match lifetime {
                     Some(lifetime) => drop(madsim::time::timeout(lifetime, watching).await),
                     None => watching.await,
                 }
-            });
+            }));
         }
     }
 }

@@ -109,9 +109,12 @@ impl Caller {
                 sleep(POLL_EVERY).await;
             }
             for pause in pauses.into_iter().filter(|_| world.phases.now() == Phase::Safety) {
+                let fault =
+                    world.watcher.inject(&places::client_name(number), "is paused while it holds a lock");
                 world.net.pause(party);
                 sleep(pause).await;
                 world.net.resume(party);
+                fault.end();
                 sleep(HOLDER_TTL / 20).await;
             }
         });
@@ -138,11 +141,13 @@ async fn interrupt(world: &World, number: u64, machine: NodeId, call: usize, mut
         return;
     }
     if is_killed {
+        world.watcher.remark(&name, "is killed by the workload while it coordinates a transaction");
         world.watcher.note(&name, "node.end", "process");
         world.net.process_death(party);
         return world.handle.kill(machine);
     }
     world.watcher.note(&name, "client.call", "stall");
+    let fault = world.watcher.inject(&name, "is paused while it coordinates a transaction");
     world.net.pause(party);
     // Most continue just when a leader has given up on them, and so race with its recovery.
     match draw.chance(0.7) {
@@ -150,4 +155,5 @@ async fn interrupt(world: &World, number: u64, machine: NodeId, call: usize, mut
         false => sleep(Duration::from_millis(draw.between(PAUSE_MS.0, PAUSE_MS.1))).await,
     }
     world.net.resume(party);
+    fault.end();
 }

@@ -377,6 +377,7 @@ impl Caller {
         if start(&mut watches).await.is_err() {
             return;
         }
+        let fault = self.world.watcher.inject(self.name().text(), "is partitioned from the nodes");
         self.world.net.partition("watches", Partition::Isolate(Party::Client(self.number)));
         let end = async |Watch { name, mut values, .. }: Watch| {
             let ended = timeout(SILENCE_MAX, values.try_next()).await.ok();
@@ -398,5 +399,6 @@ impl Caller {
         };
         join_all(watches.into_iter().map(end)).await;
         self.world.net.heal("watches");
+        fault.end();
     }
 }

@@ -48,6 +48,7 @@ use madsim::time::sleep;
 use tokio::sync::Notify;
 
 use crate::Clients;
+use crate::observer::logs::activity;
 use crate::observer::wording;
 
 use crate::reference::transaction::KeyState;
@@ -180,18 +181,18 @@ impl Clients {
             }
             let deadline_ms = world.plan.configuration.workload.deadline_ms;
             let caller = Caller::new(world, shared, number, start, deadline_ms);
-            for _ in 0..WORKERS {
-                tokio::spawn(caller.clone().work());
+            for worker in 1..=WORKERS {
+                tokio::spawn(activity(format_args!("transaction worker {worker}"), caller.clone().work()));
             }
-            tokio::spawn(caller.clone().lower_limits());
+            tokio::spawn(activity("limits", caller.clone().lower_limits()));
             if number == 1 && caller.lock_contenders() > 0 {
-                tokio::spawn(caller.clone().mix_lock_clients());
+                tokio::spawn(activity("lock contenders", caller.clone().mix_lock_clients()));
             }
             if caller.has_overlapping_uses() {
-                tokio::spawn(caller.clone().queue_for_lock(start));
-                tokio::spawn(caller.clone().watch_together(start));
+                tokio::spawn(activity("lock queue", caller.clone().queue_for_lock(start)));
+                tokio::spawn(activity("overlapping watches", caller.clone().watch_together(start)));
             }
-            caller.keep_watching(start).await;
+            activity("prefix watch", caller.keep_watching(start)).await;
         }
     }
 }

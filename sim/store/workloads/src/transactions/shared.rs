@@ -29,7 +29,9 @@ impl Caller {
             _ => ("append", Op::append(key.clone(), value.clone()), Operation::Append { key, value }),
         };
         self.note("client.call", &format!("transaction with {verb} {name}"));
-        let handle = self.world.history.invoke(self.number, &operation, Clock::default().wall_ns());
+        let now_ns = Clock::default().wall_ns();
+        let handle = self.world.history.invoke(self.number, &operation, now_ns);
+        self.world.watcher.stands_for(self.number, operation.key(), now_ns, "transaction with");
         // The other key is often in another shard.
         let transaction = Transaction::new().then(Op::get(inputs::key(draw, 0.5))).then(op);
         let outcome = match (self.store.transact(transaction).await, operation) {

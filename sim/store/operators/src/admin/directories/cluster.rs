@@ -121,8 +121,16 @@ impl Cluster {
         self.nodes.iter().filter(|node| node.service == service).map(|node| (node.id, node.address)).collect()
     }
 
+    /// Describes an action on the node at `place` for the account of the run.
+    fn remark(&self, place: usize, verb: &str) {
+        let Node { service, id, address, .. } = self.nodes[place];
+        let text = format!("{verb} {id} ({service}, {address}) of the separate cluster");
+        self.admin.world.watcher.remark("operator", text);
+    }
+
     /// Starts the node at `place` with the present addresses. A node that exits stays down.
     pub fn start_node(&self, place: usize) {
+        self.remark(place, "starts");
         let (node, world) = (self.nodes[place], &self.admin.world);
         let Node { service, id, .. } = node;
         let identity = Identity { cluster_id: self.name.clone(), service, id, nodes: self.list(service) };
@@ -180,6 +188,7 @@ impl Cluster {
     }
 
     pub fn stop(&self, place: usize) {
+        self.remark(place, "stops");
         self.admin.world.handle.kill(self.nodes[place].machine);
     }
 
@@ -194,13 +203,18 @@ impl Cluster {
     }
 
     pub fn snapshot(&self, place: usize) -> DirectoryCopy {
+        self.remark(place, "copies the disk of");
         self.admin.world.disk.copy(self.nodes[place].disk)
     }
 
     /// Stops a node, and replaces its directory with a `snapshot` or an empty one.
     pub fn restore(&self, place: usize, snapshot: Option<DirectoryCopy>) {
         let (disks, disk) = (&self.admin.world.disk, self.nodes[place].disk);
-        self.stop(place);
+        self.admin.world.handle.kill(self.nodes[place].machine);
+        self.remark(
+            place,
+            if snapshot.is_some() { "puts an earlier copy on the disk of" } else { "empties the disk of" },
+        );
         match snapshot {
             Some(snapshot) => disks.restore(disk, snapshot),
             None => disks.replace(disk),

@@ -114,6 +114,12 @@ const STORES: Choice<Stores> = Choice {
     default: Some(Stores::Both),
 };
 
+/// Limits a fault on the links among some nodes to the `direction`, which refers to the first of them.
+fn one_way(direction: &str) -> String {
+    let is_both = direction == Direction::Both.preposition();
+    if is_both { String::new() } else { format!(", only {direction} the first of them") }
+}
+
 catalogue! {
     0: "net.loss" NetLoss {
         about: "drop messages on the target's links",
@@ -139,7 +145,7 @@ catalogue! {
         ends: Ends::ByUndo(Required),
         rules: MESSAGES,
         describe: |target, direction| {
-            format!("{} of the messages {direction} {target} are reordered", percent(rate))
+            format!("{} of the messages {direction} {target} are reordered, by about {delay_ms} ms", percent(rate))
         },
     }
     3: "net.duplicate" NetDuplicate {
@@ -199,7 +205,7 @@ catalogue! {
         about: "cut the links among the targets, such as n1+n2, and no others",
         ends: Ends::ByUndo(Required),
         rules: NAMED_LINKS,
-        describe: |target| format!("links among {target} are cut"),
+        describe: |target, direction| format!("links among {target} are cut{}", one_way(direction)),
     }
     146: "net.bad_link" NetBadLink {
         about: "add a fixed latency to the links among the targets, such as n1+n2, and drop some of their messages",
@@ -214,7 +220,9 @@ catalogue! {
         },
         ends: Ends::ByUndo(Required),
         rules: NAMED_LINKS,
-        describe: |target| format!("the links among {target} take {latency_ms} ms longer, and lose {} of their messages", percent(loss)),
+        describe: |target, direction| format!(
+            "the links among {target} take {latency_ms} ms longer, and lose {} of their messages{}", percent(loss), one_way(direction)
+        ),
     }
     160: "net.degraded" NetDegraded {
         about: "add a latency to every message on the target's links, which stays after the other faults have ended",
@@ -550,9 +558,13 @@ catalogue! {
         },
         ends: Ends::Immediately,
         rules: API_CLIENTS,
-        describe: |target| format!(
-            "the whole API is used by {target}, with keys of up to {key_bytes_max} and values of up to {value_bytes_max} bytes"
-        ),
+        describe: |target| {
+            let rate = if requests_per_second == 0 { "no".to_owned() } else { format!("{requests_per_second} requests per second as the") };
+            format!(
+                "the whole API is used by {target}, with keys of up to {key_bytes_max} and values of up to {value_bytes_max} bytes, \
+                 a session window of {session_window}, and {rate} rate limit"
+            )
+        },
         simpler: [Action::ClientApi { key_bytes_max, value_bytes_max, session_window, requests_per_second: 0 }],
     }
     71: "client.application" ClientApplication {
@@ -580,10 +592,10 @@ catalogue! {
         },
         ends: Ends::Immediately,
         rules: Rules { is_opt_in: true, oracles: |_| &TRANSACTION_ORACLES, ..CLIENTS },
-        describe: |target| match events_max {
-            _ if lock_contenders > 0 => format!("transactions, leases and prefix watches are used by {target}, and locks as in release 0.1.3"),
-            0 => format!("transactions, leases and prefix watches are used by {target}"),
-            _ => format!("transactions, leases and prefix watches are used by {target}, and shards keep {events_max} events"),
+        describe: |target| {
+            let locks = (lock_contenders > 0).then(|| format!(", and locks as in release 0.1.3 against {lock_contenders} contenders"));
+            let events = (events_max > 0).then(|| format!(", and shards keep {events_max} events"));
+            format!("transactions, leases and prefix watches are used by {target}{}{}", locks.unwrap_or_default(), events.unwrap_or_default())
         },
         simpler: [
             Action::ClientTransactions { events_max: 0, lock_contenders },
@@ -635,7 +647,7 @@ catalogue! {
         about: "change membership: add a spare node, remove a member, or do both in one step",
         ends: Ends::Immediately,
         rules: Rules { requires: &[SpareNodes], ..NODES },
-        describe: |_| "an operator changes the group's membership".to_owned(),
+        describe: |_| "an operator starts a membership change".to_owned(),
     }
     24: "ops.join" OpsJoin {
         about: "add a group to the sharded store",

@@ -37,3 +37,37 @@ fn simpler_partition_changes_one_parameter_at_a_time() {
         [action("net.partition", "shape = \"bridge\""), action("net.partition", "clients = true")]
     );
 }
+
+#[test]
+fn describe_names_every_parameter_and_the_direction() {
+    let numbers = |number: u64, rot, stores, shape| Numbers {
+        rate: 0.1 * number as f64,
+        delay_ms: number,
+        bytes_per_second: number,
+        factor: number,
+        speed: number as f64,
+        jump_ms: number,
+        rot,
+        stores,
+        shape,
+        clients: number == 1,
+    };
+    let one = numbers(1, RotStore::Log, Stores::Log, Shape::Symmetric);
+    let other = numbers(2, RotStore::State, Stores::State, Shape::Inbound);
+    for kind in FaultKind::ALL {
+        let sentence = kind.action(one).describe("n1", Direction::To);
+        let [fields, others] =
+            [one, other].map(|numbers| serde_json::to_value(kind.action(numbers)).unwrap());
+        for (name, value) in others.as_object().unwrap().iter().filter(|(name, _)| *name != "action") {
+            let mut changed = fields.clone();
+            changed[name] = value.clone();
+            let changed: Action = serde_json::from_value(changed).unwrap();
+            assert_ne!(changed.describe("n1", Direction::To), sentence, "{kind} omits {name}");
+        }
+        assert_eq!(
+            kind.action(one).describe("n1", Direction::From) != sentence,
+            kind.has_direction(),
+            "{kind}"
+        );
+    }
+}
