@@ -244,3 +244,59 @@ fn of_a_sharded_store_every_node_has_its_state_and_the_shards_are_evidence() {
     assert!(selected.contains("<th>role</th>") && !selected.contains(">n10"), "nodes have names there");
     assert!(["adopt config", "insert", "confirm that g"].iter().any(|words| selected.contains(words)));
 }
+
+/// The account of the first failure of `mutant`, after a brief search for a smaller plan, and the path of that plan's artifact.
+fn account_of(directory: &Path, scenario: &str, mutant: &str, runs_max: &str) -> (String, PathBuf) {
+    let (found, small) = (directory.join("found"), directory.join("small.json"));
+    eraft_sim(&["fuzz", scenario, "--seeds", "0..60", "--mutant", mutant, "--out", found.to_str().unwrap()]);
+    let files = std::fs::read_dir(&found).unwrap().map(|entry| entry.unwrap().path());
+    let artifact =
+        files.filter(|path| path.extension().is_some_and(|end| end == "json")).min().expect("a finding");
+    let mut shrink = Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
+    shrink.arg("shrink").arg(artifact).arg("-o").arg(&small).args(["--runs-max", runs_max]);
+    (String::from_utf8(shrink.output().unwrap().stdout).unwrap(), small)
+}
+
+#[test]
+fn account_of_a_stall_starts_where_progress_stopped_and_names_the_new_members() {
+    let directory = tempfile::tempdir().unwrap();
+    let (account, _) =
+        account_of(directory.path(), "scenarios/dense/growth.toml", "members.client_keeps_list", "1");
+    let (_, stalled) = account.split_once("progress stops at c").expect(&account);
+    assert!(stalled.contains(" times with varying numbers, until "), "{account}");
+    for line in ["accepts an operator's request to add n", "applies the membership of entry ", " warns: "] {
+        assert!(account.contains(line), "{line}: {account}");
+    }
+}
+
+#[test]
+fn account_names_the_concurrent_activities_of_a_client() {
+    let directory = tempfile::tempdir().unwrap();
+    let (account, _) =
+        account_of(directory.path(), "scenarios/dense/transactions.toml", "version.rewinds", "1");
+    assert!(account.contains(" (transaction worker "), "{account}");
+}
+
+#[test]
+fn demo_failure_is_a_missed_write_on_which_the_timeline_opens() {
+    let directory = tempfile::tempdir().unwrap();
+    let (account, small) =
+        account_of(directory.path(), "scenarios/demo.toml", "shardkv.live_write_lost", "200");
+    let (before, _) = account.split_once("has the disputed result").expect(&account);
+    assert!(before.contains("in conflict: c1's put") && before.contains("freeze shard 0"), "{account}");
+
+    let Some(browser) = browser() else { return };
+    let page = directory.path().join("page.html");
+    eraft_sim(&["explain", small.to_str().unwrap(), "--html", page.to_str().unwrap()]);
+    let millis = |clause: &str| {
+        let line = account.lines().find(|line| line.contains(clause)).expect(clause);
+        (line.split(' ').nth(1).unwrap().parse::<f64>().unwrap() * 1e3) as i64
+    };
+    let (written, read) = (millis("starts: put"), millis("has the disputed result"));
+    let (left, right) = view(&document(&browser, &page, ""));
+    let (left, right) = (left / 1_000, right / 1_000);
+    assert!(
+        left <= written && read <= right && right - left < 2 * (read - written),
+        "{left}..{right}: {account}"
+    );
+}
