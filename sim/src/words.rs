@@ -5,7 +5,7 @@ use crate::plural::{count, count_of};
 use crate::scenario::OF_PARKING;
 use crate::scenario::fault::{Decision, seconds};
 use crate::scenario::places::{self, OPERATORS, SURVIVORS};
-use crate::scenario::{Command, FaultKind, Network, Target, Trigger};
+use crate::scenario::{Command, FaultKind, Network, Target, Trigger, buggify_catalogue};
 use crate::schedule::{FaultEvent, Operation, Plan};
 use eraft_base::limits::Limit;
 
@@ -79,6 +79,12 @@ pub(crate) fn of_run(
             true => format!("Buggify point {point} fires with probability {}%.", chance * 100.0),
             false => format!("Buggify point {point} always fires."),
         });
+        if let Some((_, about)) = buggify_catalogue().find(|(id, _)| id == point).filter(|_| !lists_plan) {
+            sentences
+                .last_mut()
+                .into_iter()
+                .for_each(|sentence| *sentence += &format!(" Its effect: {}.", about.trim_end_matches('.')));
+        }
     }
     let events = events.unwrap_or_default();
     let without_faults = before_faults + events.len();

@@ -39,7 +39,7 @@ const UNRELATED_CALLS_MAX: usize = 6;
 const LEAD_IN_US: u64 = 100_000;
 
 /// The kinds of messages between nodes that are frequent in any healthy run, and those that are not.
-const RAFT_KINDS: [&str; 3] = ["append", "vote", "pre-vote"];
+const RAFT_KINDS: [&str; 4] = ["append", "vote", "pre-vote", "hello"];
 const TRANSFER_KINDS: [&str; 3] = ["snapshot", "request", "reply"];
 
 /// The position of the term in a node's state, and the role's value for a candidate.
@@ -66,7 +66,7 @@ pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Account, Ru
             let subjects = Subjects::of(&scene, violation, diagnosis, &operations);
             let phases = &request.plan.configuration.phases;
             let stall = Stall::find(&scene, violation, &subjects, phases, &outcome.history);
-            Failure::new(&scene, subjects, stall, &operations).events(log, &outcome.hits)
+            Failure::new(&scene, &violation.oracle, subjects, stall, &operations).events(log, &outcome.hits)
         }
         None => latest(log.calls.into_iter().map(|(_, call)| call).collect(), CALLS_MAX, "calls and results"),
     };
@@ -76,6 +76,7 @@ pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Account, Ru
 /// A run with a violation.
 struct Failure<'a> {
     scene: &'a Scene,
+    oracle: &'a str,
     subjects: Subjects<'a>,
     stall: Option<Occurrence>,
     /// The operation with an impossible result, and a failed write whose value it has read.
@@ -87,7 +88,13 @@ struct Failure<'a> {
 }
 
 impl<'a> Failure<'a> {
-    fn new(scene: &'a Scene, subjects: Subjects<'a>, stall: Option<Stall>, operations: &'a [Asked]) -> Self {
+    fn new(
+        scene: &'a Scene,
+        oracle: &'a str,
+        subjects: Subjects<'a>,
+        stall: Option<Stall>,
+        operations: &'a [Asked],
+    ) -> Self {
         let is_disputed =
             |it: &&Asked| it.role == Some(Role::Unplaceable) || (it.role.is_some() && !it.is_judged);
         let disputed: Vec<&Asked> = operations.iter().filter(is_disputed).collect();
@@ -96,7 +103,7 @@ impl<'a> Failure<'a> {
         let until = subjects.until().min(scene.end).min(ends.unwrap_or(u64::MAX));
         let stall = stall.map(Stall::occurrence);
         let focus = stall.as_ref().map_or(until.saturating_add(1), |stall| stall.at_us);
-        Self { scene, subjects, stall, disputed, focus, until }
+        Self { scene, oracle, subjects, stall, disputed, focus, until }
     }
 
     fn events(&self, Log { calls, actions, lines, details }: Log, hits: &[Hit]) -> Vec<Occurrence> {
@@ -107,7 +114,7 @@ impl<'a> Failure<'a> {
             self.around(injected_faults(scene), ACTIONS_MAX, "faults that workloads inject"),
             self.around(node_events(scene, subjects, hits), NODE_EVENTS_MAX, "events of nodes"),
             self.latest(changes(scene), CHANGES_MAX, "changes of members and shards"),
-            self.latest(entries(scene, subjects), EVIDENCE_MAX, "log entries"),
+            self.entries(),
             self.around(lines, LOG_LINES_MAX, "log lines"),
             self.around(details, DEBUG_LINES_MAX, "debug log lines"),
             self.messages_between_nodes(),
@@ -141,11 +148,33 @@ impl<'a> Failure<'a> {
         }
     }
 
+    /// Whether the violation is about the data that it names. A client that gets no answer could have used any key.
+    fn is_about_data(&self) -> bool {
+        self.stall.is_none() || self.oracle != "sim.liveness"
+    }
+
+    /// The last entries that concern the violation, and the whole life of its leases and transactions.
+    fn entries(&self) -> Vec<Occurrence> {
+        let Self { scene, subjects, .. } = self;
+        if !self.is_about_data() {
+            return Vec::new();
+        }
+        let mut listed = BTreeSet::new();
+        let applied = scene.happenings.iter().filter(|it| scene.kinds.word(it.kind) == "applied");
+        let of_writers = applied
+            .filter(|it| subjects.names_writer_in(scene.texts.word(it.text)) && listed.insert(it.text));
+        let lives = of_writers.map(|happening| describe(scene, happening)).collect();
+        let lives = self.around(lives, EVIDENCE_MAX, "entries of leases and transactions");
+        let last = if lives.is_empty() { EVIDENCE_MAX } else { EVIDENCE_MAX / 2 };
+        [lives, self.latest(entries(scene, subjects), last, "log entries")].concat()
+    }
+
     /// The calls that concern the named keys and leases, and the last ones of the named clients.
     fn calls(&self, calls: Vec<(String, Occurrence)>) -> Vec<Occurrence> {
         let clients = &self.subjects.diagnosis.clients;
-        let (related, others): (Vec<_>, Vec<_>) =
-            calls.into_iter().partition(|(_, call)| self.subjects.is_named_in(&call.text));
+        let (related, others): (Vec<_>, Vec<_>) = calls
+            .into_iter()
+            .partition(|(_, call)| self.is_about_data() && self.subjects.is_named_in(&call.text));
         let related: Vec<Occurrence> = related.into_iter().map(|(_, call)| call).collect();
         let others = others.into_iter().filter(|(client, _)| clients.is_empty() || clients.contains(client));
         let others = others.map(|(_, call)| call).collect();
@@ -320,7 +349,7 @@ mod tests {
     fn account(scene: &Scene, stated: &Statement) -> Vec<String> {
         let violation = Violation::new("raft.log_matching", stated.text());
         let subjects = Subjects::of(scene, &violation, stated.diagnosis(), &[]);
-        let events = Failure::new(scene, subjects, None, &[]).events(Log::default(), &[]);
+        let events = Failure::new(scene, &violation.oracle, subjects, None, &[]).events(Log::default(), &[]);
         events.into_iter().map(|event| event.text).collect()
     }
 
@@ -425,7 +454,8 @@ mod tests {
         let (operations, diagnosis) = ([read, write], Diagnosis::default());
         let subjects =
             Subjects::of(&scene, &Violation::new("kv.linearizable", "it"), &diagnosis, &operations);
-        let events = Failure::new(&scene, subjects, None, &operations).events(Log::default(), &[]);
+        let events =
+            Failure::new(&scene, "kv.linearizable", subjects, None, &operations).events(Log::default(), &[]);
         let texts: Vec<String> = events.into_iter().map(|event| event.text).collect();
         assert_eq!(texts, ["n1 answers c1: wrong", "c1 has the disputed result of a call from 0.000 s: get"]);
     }

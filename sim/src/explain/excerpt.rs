@@ -22,6 +22,7 @@ pub(super) fn latest(mut events: Vec<Occurrence>, count_max: usize, kind: &str) 
 }
 
 /// About `count_max` of `events`, as near to `focus_us` as possible. A loop is reduced to its start and its end.
+/// One that lasts from the focus into the second half of the events is what a stall consists of, so it is always near.
 pub(super) fn around(
     mut events: Vec<Occurrence>,
     focus_us: u64,
@@ -29,6 +30,7 @@ pub(super) fn around(
     kind: &str,
 ) -> Vec<Occurrence> {
     events.sort_by_key(|event| event.at_us);
+    let halfway_us = focus_us.midpoint(events.last().map_or(0, |last| last.at_us));
     let is_too_long = events.len() > count_max;
     let mut similar: BTreeMap<(String, bool), Vec<(usize, Occurrence)>> = BTreeMap::new();
     for (place, event) in events.into_iter().enumerate() {
@@ -39,7 +41,9 @@ pub(super) fn around(
     let mut excerpts = Vec::new();
     for mut series in similar.into_values() {
         let (first, last, count) = (series[0].1.clone(), series[series.len() - 1].1.clone(), series.len());
-        let is_identical = series.iter().all(|(_, event)| event.text == first.text);
+        let is_identical = series
+            .iter()
+            .all(|(_, event)| without_request_id(&event.text) == without_request_id(&first.text));
         if count <= SERIES_MAX || !(is_too_long || is_identical) {
             excerpts.extend(series.into_iter().map(|line| (line.1.at_us.abs_diff(focus_us), 1, vec![line])));
             continue;
@@ -48,7 +52,10 @@ pub(super) fn around(
         series[0].1.text += &format!(" [{count} times{manner}, until {}]", seconds(last.at_us / 1_000));
         series[count - 1].1.text += " [the last time]";
         series.drain(1..if is_identical { count } else { count - 1 });
-        excerpts.push((first.at_us.abs_diff(focus_us).min(last.at_us.abs_diff(focus_us)), count, series));
+        let is_stall = first.at_us >= focus_us && last.at_us >= halfway_us;
+        let distance =
+            if is_stall { 0 } else { first.at_us.abs_diff(focus_us).min(last.at_us.abs_diff(focus_us)) };
+        excerpts.push((distance, count, series));
     }
     excerpts.sort_by_key(|(distance, _, lines)| (*distance, lines[0].0));
     let (mut kept, mut omitted) = (Vec::new(), 0);
@@ -63,6 +70,10 @@ pub(super) fn around(
         ),
     });
     note.into_iter().chain(kept.into_iter().map(|(_, event)| event)).collect()
+}
+
+fn without_request_id(text: &str) -> Vec<&str> {
+    text.split(' ').filter(|word| !word.starts_with('#')).collect()
 }
 
 /// `text` without its numbers and random IDs. Names such as `n1` and `k7` stay, and so do addresses.
@@ -120,6 +131,13 @@ mod tests {
                 "n2 offers n1 entry 39 [the last time]",
             ]
         );
+    }
+
+    #[test]
+    fn around_prefers_a_loop_that_starts_late_in_a_stall() {
+        let mut events = vec![at(1, "a"), at(2, "b")];
+        events.extend((5..40).map(|it| at(it, format!("#{it} get"))));
+        assert_eq!(texts(around(events, 0, 1, "events"))[1..], ["#5 get [35 times, until 39.000 s]"]);
     }
 
     #[test]

@@ -37,13 +37,13 @@ mod capture {
     use crate::explain::calls::is_client;
     use crate::log_lines::{LogLine, LogLines, WORLD};
     use crate::observer::logs::TARGET;
-    use crate::scenario::FaultKind;
+    use crate::scenario::{FaultKind, places};
     use crate::scene::label::{INJECTED_FAULT, OPERATOR_ACTION, REMARK};
     use eraft_sim_cluster::world::lock;
 
     /// The scene has the messages, the entries and the requests in more detail than the components that are left out.
     const FILTER: &str = "madsim=error,eraft=debug,eraft::raft=info,eraft::apply=info,eraft::client=info";
-    /// The fields of the lines about starts and roles, which the scene has too.
+    /// The fields of the lines about starts and roles, which the scene has too, except for the nodes of separate clusters.
     const KNOWN_FROM_SCENE: [&str; 2] = ["last", "role"];
 
     /// Returns the result of `run`, and the log of the simulation that it starts.
@@ -73,7 +73,9 @@ mod capture {
                         self.actions.extend(action(&who, kind, text).map(|text| Occurrence { at_us, text }))
                     }
                 }
-            } else if KNOWN_FROM_SCENE.iter().all(|field| metadata.fields().field(field).is_none()) {
+            } else if places::node_of(&subject).is_none()
+                || KNOWN_FROM_SCENE.iter().all(|field| metadata.fields().field(field).is_none())
+            {
                 let (list, verb) = match *metadata.level() {
                     Level::ERROR | Level::WARN => (&mut self.lines, "warns"),
                     Level::INFO => (&mut self.lines, "logs"),

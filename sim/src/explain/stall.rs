@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::evidence::Subjects;
 use crate::outcome::Violation;
 use crate::recorded::Line;
-use crate::scenario::oracles::GATEWAY_WATCH_LIVENESS;
+use crate::scenario::oracles::{AVAILABILITY_PROGRESS, GATEWAY_WATCH_LIVENESS};
 use crate::scenario::{Phases, places};
 use crate::scene::{Sample, Scene};
 use crate::words::Occurrence;
@@ -44,6 +44,7 @@ impl Stall {
             (_, "sim.liveness: not every shard is served") => {
                 (report.at.saturating_sub(phases.settle_ms * 1_000), last_migration_step(scene, named))
             }
+            (AVAILABILITY_PROGRESS, _) => (fault_phase_end(scene)?, None),
             ("shard.no_leak", _) => (fault_phase_end(scene)?, last_migration_step(scene, named)),
             ("sim.no_lost_wakeup", _) => (report.at, unanswered().or_else(|| last_node_event(scene))),
             ("sim.liveness" | GATEWAY_WATCH_LIVENESS, _) => {

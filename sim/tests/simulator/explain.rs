@@ -263,8 +263,10 @@ fn account_of_a_stall_starts_where_progress_stopped_and_names_the_new_members() 
     let (account, _) =
         account_of(directory.path(), "scenarios/dense/growth.toml", "members.client_keeps_list", "1");
     let (_, stalled) = account.split_once("progress stops at c").expect(&account);
-    assert!(stalled.contains(" times with varying numbers, until "), "{account}");
-    for line in ["accepts an operator's request to add n", "applies the membership of entry ", " warns: "] {
+    assert!(stalled.contains(" times, until "), "{account}");
+    for line in
+        ["accepts an operator's request to add a learner at ", "applies the membership of entry ", " warns: "]
+    {
         assert!(account.contains(line), "{line}: {account}");
     }
 }

@@ -23,8 +23,16 @@ use madsim::time::TimeHandle;
 use super::DiskConfig;
 use super::capacity::Capacity;
 use super::fault::{DiskCounters, Failure, Wrong, Wrongs};
+use crate::observer::logs;
 use crate::scenario::places;
 use crate::scene::Stage;
+use crate::scene::label::REMARK;
+
+/// How much of a batch the account of a run shows.
+const KEYS_SHOWN: usize = 3;
+const KEY_BYTES_SHOWN: usize = 12;
+/// How many of the operations before a crash it lists.
+const RECENT_MAX: usize = 2;
 
 /// The keys of a store; shared with its snapshots until the next write.
 pub(super) type Content = BTreeMap<Bytes, Bytes>;
@@ -56,6 +64,23 @@ impl Work {
             Self::Write { batch, .. } => batch.bytes() as u64,
             Self::Replace { content, .. } => content.len() as u64,
             Self::Open { .. } | Self::Remove { .. } => 0,
+        }
+    }
+
+    /// The operation in words, for the account of a run.
+    fn summary(&self) -> String {
+        match self {
+            Self::Write { store, batch } => {
+                let keys =
+                    batch.writes.iter().take(KEYS_SHOWN).map(|(key, _)| {
+                        format!("\"{}\"", key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii())
+                    });
+                let (count, keys) = (batch.writes.len(), keys.collect::<Vec<_>>().join(", "));
+                format!("a batch of {count} records for the store `{store}`, starting with {keys}")
+            }
+            Self::Replace { file, .. } => format!("the replacement of the file `{file}`"),
+            Self::Open { store } => format!("the opening of the store `{store}`"),
+            Self::Remove { store } => format!("the removal of the store `{store}`"),
         }
     }
 
@@ -168,6 +193,8 @@ pub(super) struct State {
     pub(super) counters: DiskCounters,
     pub(super) queue: VecDeque<Operation>,
     operations: u64,
+    /// The last operations that have completed, if the run has a timeline.
+    recent: VecDeque<String>,
     /// The service time of the completed operations, without faults.
     pub(super) busy: Duration,
     reads: u64,
@@ -256,6 +283,10 @@ impl Device {
             self.show(&error);
             return Err(error);
         }
+        if self.stage.is_some() {
+            state.recent.truncate(RECENT_MAX - 1);
+            state.recent.push_front(work.summary());
+        }
         match work {
             Work::Write { store, batch } => {
                 state.counters.writes += 1;
@@ -282,6 +313,24 @@ impl Device {
             let at = u64::try_from(self.time.elapsed().as_micros()).unwrap_or(u64::MAX);
             let text = places::renamed(&format!("has a disk error: {error}"));
             stage.lock().happened(at, &places::name(self.node), "disk error", &text, 0, (0, 0));
+        }
+    }
+
+    /// Logs the last operations that completed before a crash, if others were still in flight.
+    pub(super) fn log_recent(&self, state: &mut State) {
+        for summary in std::mem::take(&mut state.recent).iter().rev().filter(|_| !state.queue.is_empty()) {
+            logs::note(
+                &places::name(self.node),
+                REMARK,
+                &format!("had made durable before it stopped: {summary}"),
+            );
+        }
+    }
+
+    /// Logs the `fate` of an operation that was in flight during a crash.
+    pub(super) fn log_fate(&self, work: &Work, fate: &str) {
+        if self.stage.is_some() {
+            logs::note(&places::name(self.node), REMARK, &format!("{fate}: {}", work.summary()));
         }
     }
 

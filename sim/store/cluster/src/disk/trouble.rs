@@ -32,6 +32,7 @@ impl Device {
             Death::Power => self.config.survives_power_loss,
             Death::Torn => 0.0,
         };
+        self.log_recent(state);
         let mut ended: Vec<String> = Vec::new();
         for (place, operation) in std::mem::take(&mut state.queue).into_iter().enumerate() {
             set_outcome(&operation.slot, Err(StorageError::Closed("the node has stopped".into())));
@@ -45,9 +46,11 @@ impl Device {
             let poisoned = state.stores.get(&target).is_some_and(|stored| stored.poison.is_some());
             if reached && !poisoned && !ended.contains(&target) && draw.chance(survives) {
                 state.counters.survived += 1;
+                self.log_fate(&operation.work, "keeps a disk operation that was in flight");
                 state.finish_without_notice(operation.work);
             } else {
                 ended.push(target);
+                self.log_fate(&operation.work, "loses a disk operation that was in flight");
                 let chance = match death {
                     Death::Process => 0.0,
                     Death::Power => self.config.torn_by_power_loss,

@@ -339,7 +339,10 @@ impl World {
             Reached::Shard(handle) => handle.change_members(change).await,
         };
         let answer = match &result {
-            Ok(_) => format!("accepts an operator's request to {wish}"),
+            Ok(Some(added)) => {
+                format!("accepts an operator's request to {wish}, as {}", places::name(*added))
+            }
+            Ok(None) => format!("accepts an operator's request to {wish}"),
             Err(error) => format!("rejects an operator's request to {wish}: {error}"),
         };
         self.watcher.remark(&places::name(leader), answer);

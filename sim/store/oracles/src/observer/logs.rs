@@ -31,7 +31,7 @@ pub fn with_node_log(service: Service, observer: Arc<dyn Observer>) -> Arc<dyn O
 }
 
 /// Logs an event of the scenario or of a client.
-pub(super) fn note(subject: &str, kind: &str, text: &str) {
+pub fn note(subject: &str, kind: &str, text: &str) {
     if kind.starts_with("client.") || kind == "call" {
         tracing::debug!(target: TARGET, subject, "{kind} {text}");
     } else {

@@ -59,10 +59,7 @@ pub fn node_state(node: NodeId, view: &NodeView) -> String {
 
 /// `promote n4 and remove n1`.
 pub fn membership_change(change: &Change) -> String {
-    let added = change.add.iter().map(|address| {
-        let node = address.parse().ok().and_then(places::at);
-        format!("add {} as a learner", node.map_or_else(|| address.clone(), places::name))
-    });
+    let added = change.add.iter().map(|address| format!("add a learner at {address}"));
     let promoted = change.promote.iter().map(|node| format!("promote {} to a voter", places::name(*node)));
     let removed = change.remove.iter().map(|node| format!("remove {}", places::name(*node)));
     let emptied =

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use eraft_env::frames::Joiner;
 use eraft_env::link::Channel;
-use eraft_proto::{ctrler, kv, raft, shardkv};
+use eraft_proto::{ctrler, kv, raft, shardkv, txn};
 use prost::Message as _;
 
 use super::command;
@@ -307,6 +307,15 @@ fn of_mutation(mutation: &kv::MutationResult) -> String {
         Some(Did::DeleteMissing(_)) => "nothing to delete".to_owned(),
         Some(Did::Refused(why)) => format!("nothing written ({why})"),
         Some(Did::IdempotencyKeyReused(_)) => "the idempotency key belongs to another request".to_owned(),
+        Some(Did::Step(step)) => match (step.decision(), step.outcome.as_ref().map(txn::Outcome::failure)) {
+            (txn::Decision::None, None | Some(txn::Failure::None)) if step.has_more => {
+                "done in part".to_owned()
+            }
+            (txn::Decision::None, None | Some(txn::Failure::None)) => "done".to_owned(),
+            (txn::Decision::None, Some(failure)) => format!("fails with {}", failure.as_str_name()),
+            (txn::Decision::Abort, _) => "aborted".to_owned(),
+            (txn::Decision::Then | txn::Decision::Otherwise, _) => "committed".to_owned(),
+        },
         _ => "write done".to_owned(),
     }
 }

@@ -51,6 +51,11 @@ impl<'a> Subjects<'a> {
             is_own: violation.oracle == "sim.exit",
             period: disputed.unwrap_or(0..=diagnosis.at_us.unwrap_or(u64::MAX)),
         };
+        // The oracle knows only that locks remain. The leaders keep trying to end their transaction, so it is the last one in a log.
+        if violation.oracle == "txn.locks_end" {
+            let applied = scene.happenings.iter().rev().filter(|it| scene.kinds.word(it.kind) == "applied");
+            subjects.names.extend(applied.flat_map(|it| writers_in(scene.texts.word(it.text))).next());
+        }
         // The entry that decides a transaction or ends a lease does not name the keys that it changes.
         let writes = scene
             .happenings
@@ -110,7 +115,12 @@ impl<'a> Subjects<'a> {
     /// Whether `text` names one of the keys, or a lease or transaction that concerns them.
     pub fn is_named_in(&self, text: &str) -> bool {
         words_of(text).any(|word| self.names.contains(word.trim_end_matches(':')))
-            || writers_in(text).any(|it| self.names.contains(&it))
+            || self.names_writer_in(text)
+    }
+
+    /// Whether `text` names a lease or a transaction that concerns the violation.
+    pub fn names_writer_in(&self, text: &str) -> bool {
+        writers_in(text).any(|it| self.names.contains(&it))
     }
 }
 

@@ -26,6 +26,7 @@ use madsim::time::sleep;
 
 use super::super::{Admin, FIRST_SEPARATE_DISK};
 use crate::disk::{DirectoryCopy, DiskSim};
+use crate::observer::logs;
 use crate::world::{faultless, lock};
 
 pub(super) const GROUP: GroupId = GroupId(100);
@@ -130,7 +131,7 @@ impl Cluster {
 
     /// Starts the node at `place` with the present addresses. A node that exits stays down.
     pub fn start_node(&self, place: usize) {
-        self.remark(place, "starts");
+        self.remark(place, "starts or restarts");
         let (node, world) = (self.nodes[place], &self.admin.world);
         let Node { service, id, .. } = node;
         let identity = Identity { cluster_id: self.name.clone(), service, id, nodes: self.list(service) };
@@ -148,8 +149,10 @@ impl Cluster {
             node,
             Box::pin(async move {
                 let volume = Arc::new(DiskSim::current().volume(node.disk));
-                let (observer, never) =
-                    (Arc::new(NoObserver), Box::pin(std::future::pending()) as BoxFuture<()>);
+                let (observer, never) = (
+                    logs::with_node_log(service, Arc::new(NoObserver)),
+                    Box::pin(std::future::pending()) as BoxFuture<()>,
+                );
                 let _ = match service {
                     Service::Kv => {
                         let machine =

@@ -97,6 +97,10 @@ impl Retries {
             time = wording::ms(elapsed),
             expected = allowed
         );
+        let message = match from {
+            Party::Client(number) => message.about(wording::client(number)),
+            Party::Node(node) => message.about(node),
+        };
         Err(Breach::new(RESOURCE_RETRIES, message))
     }
 }
