@@ -209,6 +209,7 @@ impl Counterexample {
             Plan::Shard { steps, .. } => steps.len(),
             Plan::Transactions { steps, .. } => steps.len(),
             Plan::Model { steps, .. } => steps.len(),
+            Plan::Seed { scheduler: Scheduler::Transactions, .. } => transactions::STEPS + 1,
             Plan::Seed { .. } => 0,
         }
     }

@@ -29,7 +29,7 @@ use workload::Generator;
 pub(crate) use workload::{Setup, Step};
 
 /// The number of steps in a run, before it settles.
-const STEPS: usize = 60;
+pub(crate) const STEPS: usize = 60;
 
 /// What some runs have done.
 #[derive(Clone, Copy, Debug, Default)]
