@@ -18,7 +18,7 @@ use crate::invariants::Violation;
 use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
 use crate::scope::Scope;
-use crate::shards::steps as shard;
+use crate::shards::{steps as shard, store};
 use crate::transactions;
 pub use shrink::Shrunk;
 
@@ -40,6 +40,11 @@ enum Plan {
     Shard {
         setup: shard::Setup,
         steps: Vec<Step<shard::Action>>,
+    },
+    /// Some steps of the store's workload of `seed`, which the sharding scheduler runs after its own steps.
+    Store {
+        seed: u64,
+        steps: Vec<Step<String>>,
     },
     Transactions {
         setup: transactions::Setup,
@@ -143,6 +148,11 @@ impl Counterexample {
     /// Records a seed of the sharding scheduler.
     pub fn of_shard_seed(seed: u64, mutants: Mutants, scope: Scope) -> Self {
         let (setup, recorded) = shard::record(seed, mutants, scope);
+        if recorded.violation.is_none()
+            && let Some((seed, steps)) = store::record(seed, mutants)
+        {
+            return Self(Plan::Store { seed, steps });
+        }
         Self::verified(seed, mutants, Replay::new(recorded, |steps| Plan::Shard { setup, steps }))
     }
 
@@ -170,7 +180,9 @@ impl Counterexample {
     pub fn source(&self) -> String {
         match &self.0 {
             Plan::Raft { .. } | Plan::Seed { scheduler: Scheduler::Raft, .. } => "core raft".to_owned(),
-            Plan::Shard { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => "core shard".to_owned(),
+            Plan::Shard { .. } | Plan::Store { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => {
+                "core shard".to_owned()
+            }
             Plan::Transactions { .. } | Plan::Seed { scheduler: Scheduler::Transactions, .. } => {
                 "core transactions".to_owned()
             }
@@ -183,7 +195,7 @@ impl Counterexample {
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
         let scheduler = match &self.0 {
             Plan::Raft { .. } => Scheduler::Raft,
-            Plan::Shard { .. } => Scheduler::Shard,
+            Plan::Shard { .. } | Plan::Store { .. } => Scheduler::Shard,
             Plan::Transactions { .. } => Scheduler::Transactions,
             Plan::Seed { scheduler, .. } => *scheduler,
             Plan::Model { .. } => return None,
@@ -198,7 +210,7 @@ impl Counterexample {
             Plan::Raft { setup, .. } => setup.scope,
             Plan::Shard { setup, .. } => setup.scope,
             Plan::Model { scope, .. } | Plan::Seed { scope, .. } => *scope,
-            Plan::Transactions { .. } => Scope::ALL,
+            Plan::Store { .. } | Plan::Transactions { .. } => Scope::ALL,
         }
     }
 
@@ -208,7 +220,7 @@ impl Counterexample {
             Plan::Raft { steps, .. } => steps.len(),
             Plan::Shard { steps, .. } => steps.len(),
             Plan::Transactions { steps, .. } => steps.len(),
-            Plan::Model { steps, .. } => steps.len(),
+            Plan::Store { steps, .. } | Plan::Model { steps, .. } => steps.len(),
             Plan::Seed { scheduler: Scheduler::Transactions, .. } => transactions::STEPS + 1,
             Plan::Seed { .. } => 0,
         }
@@ -244,6 +256,7 @@ impl Counterexample {
                 }
                 check_steps(steps, |step, _| step.check_message(false))
             }
+            Plan::Store { steps, .. } => check_steps(steps, |step, _| step.check_message(false)),
             Plan::Seed { .. } => Ok(()),
         }
     }
@@ -261,6 +274,12 @@ impl Counterexample {
             Plan::Transactions { setup, steps } => {
                 let replayed = transactions::replay(*setup, steps, mutants, narrates);
                 Replay::new(replayed, |steps| Plan::Transactions { setup: *setup, steps })
+            }
+            Plan::Store { seed, steps } => {
+                Replay::new(store::replay(*seed, steps, mutants, narrates), |steps| Plan::Store {
+                    seed: *seed,
+                    steps,
+                })
             }
             Plan::Seed { scheduler, seed, scope } => {
                 let setup =

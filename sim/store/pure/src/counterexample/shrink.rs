@@ -57,7 +57,7 @@ impl Counterexample {
             Plan::Raft { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Shard { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Transactions { steps, .. } => steps.retain(|_| is_kept()),
-            Plan::Model { steps, .. } => steps.retain(|_| is_kept()),
+            Plan::Store { steps, .. } | Plan::Model { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Seed { .. } => {}
         }
         copy
@@ -69,7 +69,7 @@ impl Counterexample {
             Plan::Raft { setup, steps } => setup.complexity(steps),
             Plan::Shard { setup, steps } => setup.complexity(steps),
             Plan::Transactions { steps, .. } => steps.iter().map(|step| step.action.complexity()).sum(),
-            Plan::Model { .. } | Plan::Seed { .. } => 0,
+            Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => 0,
         };
         (self.steps(), complexity)
     }
@@ -93,7 +93,9 @@ impl Counterexample {
                     Self(Plan::Shard { steps: steps.cloned().collect(), setup })
                 })
                 .collect(),
-            Plan::Transactions { .. } | Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
+            Plan::Transactions { .. } | Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => {
+                Vec::new()
+            }
         }
     }
 
@@ -119,7 +121,7 @@ impl Counterexample {
                 .into_iter()
                 .map(|action| Self(Plan::Transactions { setup: *setup, steps: replaced(steps, at, action) }))
                 .collect(),
-            Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
+            Plan::Store { .. } | Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
         }
     }
 }

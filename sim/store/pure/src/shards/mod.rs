@@ -25,7 +25,7 @@ mod records;
 mod released;
 mod stats;
 pub(crate) mod steps;
-mod store;
+pub(crate) mod store;
 pub(crate) mod story;
 mod swarm;
 pub(crate) mod words;
