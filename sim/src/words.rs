@@ -83,7 +83,7 @@ pub(crate) fn of_run(
             sentences
                 .last_mut()
                 .into_iter()
-                .for_each(|sentence| *sentence += &format!(" Its effect: {}.", about.trim_end_matches('.')));
+                .for_each(|sentence| *sentence += &format!(" {}.", about.trim_end_matches('.')));
         }
     }
     let events = events.unwrap_or_default();

@@ -275,7 +275,7 @@ fn account_of_a_stall_starts_where_progress_stopped_and_names_the_new_members() 
 fn account_names_the_concurrent_activities_of_a_client() {
     let directory = tempfile::tempdir().unwrap();
     let (account, _) =
-        account_of(directory.path(), "scenarios/dense/transactions.toml", "version.rewinds", "1");
+        account_of(directory.path(), "scenarios/dense/transactions.toml", "lease.deletes_new_owner", "1");
     assert!(account.contains(" (transaction worker "), "{account}");
 }
 

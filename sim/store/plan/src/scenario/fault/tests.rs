@@ -43,7 +43,8 @@ fn describe_names_every_parameter_and_the_direction() {
     let numbers = |number: u64, rot, stores, shape| Numbers {
         rate: 0.1 * number as f64,
         delay_ms: number,
-        bytes_per_second: number,
+        // This also selects the kind of a single message. A write and its reply, the kinds 1 and 2, imply their direction.
+        bytes_per_second: number + 2,
         factor: number,
         speed: number as f64,
         jump_ms: number,
