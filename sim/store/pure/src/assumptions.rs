@@ -64,6 +64,12 @@ impl Quorums {
         self.size(Decision::Election, voters).max(self.size(Decision::Commit, voters))
     }
 
+    /// The number of `voters` that may lose their data. A copy of each committed entry remains, and so do enough voters for progress.
+    pub fn losses_tolerated(self, voters: usize) -> usize {
+        let spare_copies = self.size(Decision::Commit, voters).saturating_sub(1);
+        spare_copies.min(voters.saturating_sub(self.for_progress(voters)))
+    }
+
     /// Whether the voters that `agree` suffice for `decision`. A joint membership needs a quorum of both of its sets.
     pub fn suffice(
         self,
@@ -87,6 +93,14 @@ pub fn clock_speed(speed: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn majorities_tolerate_the_loss_of_a_minority() {
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|voters| Quorums::default().losses_tolerated(voters)),
+            [0, 0, 1, 1, 2]
+        );
+    }
 
     #[test]
     fn joint_quorum_needs_both_sets_and_no_learner_counts() {

@@ -1,6 +1,7 @@
 //! The rules for faults that destroy data.
 
 use eraft_base::types::NodeId;
+use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
 use super::{End, Phase, World, lock};
@@ -25,7 +26,8 @@ impl World {
         };
         let rotten = lock(&self.rotten);
         let others = group.iter().filter(|member| **member != id && rotten.contains(member)).count();
-        others < (size - 1) / 2 && !self.is_astray(id) && !self.is_recovered(Place::of(id))
+        let tolerated = Quorums::with_knob(self.mutants.knob()).losses_tolerated(size);
+        others < tolerated && !self.is_astray(id) && !self.is_recovered(Place::of(id))
     }
 
     /// Whether `id` has bootstrapped its group alone, so that its flags list no other member.

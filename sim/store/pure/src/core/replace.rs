@@ -10,6 +10,7 @@ use eraft_raft::{Input, MemberRecord, Raft};
 use super::node::{Disk, Node};
 use super::steps::Event;
 use super::world::{Packet, World};
+use crate::assumptions::Quorums;
 use crate::diagnosis::Breach;
 
 impl Packet {
@@ -36,7 +37,7 @@ impl World {
         let is_voter = |node: usize| members.voters.contains(&NodeId(node as u64 + 1));
         let gone = (0..self.nodes.len())
             .filter(|other| is_voter(*other) && (self.nodes[*other].is_outside || *other == node));
-        let is_minority = 2 * gone.count() < members.voters.len();
+        let is_minority = gone.count() <= Quorums::default().losses_tolerated(members.voters.len());
         if !members.outgoing.is_empty() || !is_minority || !self.others_have_state(node) {
             return false;
         }
