@@ -73,6 +73,7 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 	@scripts/timed "API listing generator" scripts/released-api-test
 	@scripts/timed "no mutants" scripts/no-mutants
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
+	@scripts/timed "protocol tutorial" scripts/protocol-tutorial
 	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
 	@PATH=$$PWD/target/debug:$$PATH scripts/timed "eraft as a program" testbed-programs fuzz examples/programs/eraft/cluster.toml --seeds 0..6
 	@scripts/timed "clients, all cases" tests/clients/run target/debug --seeds 0..8

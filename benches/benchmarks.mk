@@ -31,6 +31,9 @@ bench-cluster: setup ## measure a real cluster with a dead follower, a million k
 bench-coordination: setup ## measure transactions, leases and prefix watches beside etcd, and plain requests beside BASELINE
 	@scripts/bench-coordination
 
+bench-edit: ## measure the time from an edit of Raft to a scheduler's verdict, beside the last release
+	@scripts/bench-edit
+
 bench-etcd: setup ## compare eraft and eraft-etcd with etcd under the same load
 	@scripts/bench-etcd
 	@scripts/bench-etcd server
