@@ -26,6 +26,7 @@ pub(super) use capture::of;
 
 #[cfg(madsim)]
 mod capture {
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::sync::{Arc, Mutex};
 
     use tracing::subscriber::NoSubscriber;
@@ -50,7 +51,14 @@ mod capture {
     pub fn of<T>(run: impl FnOnce() -> T) -> (T, Log) {
         let log = Arc::<Mutex<Log>>::default();
         let shared = log.clone();
-        let layer = LogLines(move |line| lock(&shared).add(line));
+        let is_over = AtomicBool::new(false);
+        // After the run, the simulator tears the nodes down. Their disks would report that as a crash.
+        let layer = LogLines(move |line: LogLine| {
+            let is_end = line.text.starts_with("violation ") || line.text == "phase over";
+            if !is_over.fetch_or(is_end && line.metadata.target() == TARGET, Ordering::Relaxed) {
+                lock(&shared).add(line);
+            }
+        });
         // With a single subscriber, tracing lets any thread decide that a line is never wanted, even one that has none.
         let _second = Dispatch::new(NoSubscriber::new());
         let subscriber = tracing_subscriber::registry().with(EnvFilter::new(FILTER)).with(layer);
