@@ -56,7 +56,7 @@ ifneq ($(WITH_SIMULATOR),)
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
 	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
 endif
-# These cases need the programs of three parts. Seed 3 has an outage of 12 s.
+# These cases need the programs of three parts.
 ifeq ($(PART),)
 	@scripts/timed "clients" tests/clients/run target/debug --seeds 3..4 --case writes --case lock-kept
 endif
