@@ -57,8 +57,13 @@ pub fn judge(raft: &Raft) -> Result<(), (&'static str, String)> {
 /// [`judge`], with the nodes that the sentence mentions.
 pub(crate) fn diagnose(raft: &Raft) -> Result<(), (&'static str, Statement)> {
     let memberships: Vec<&Membership> = raft.log().memberships_from(raft.commit()).collect();
+    let quorums = Quorums::of(raft);
+    // Assumed quorums that need not intersect even without a change are no fault of the change. Other oracles show their damage.
+    let is_sound = |membership: &Membership| share(quorums, membership, membership);
     match memberships[..] {
-        [committed, newest] if !share(Quorums::of(raft), committed, newest) => {
+        [committed, newest]
+            if !share(quorums, committed, newest) && is_sound(committed) && is_sound(newest) =>
+        {
             let message = statement!(
                 "leader {node} changes the voters from {committed} to {newest} in one step, although majorities of the two need not intersect",
                 node = raft.id(),
