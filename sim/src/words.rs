@@ -6,7 +6,7 @@ use crate::scenario::OF_PARKING;
 use crate::scenario::fault::{Decision, seconds};
 use crate::scenario::places::{self, OPERATORS, SURVIVORS};
 use crate::scenario::{Command, FaultKind, Network, Target, Trigger, buggify_catalogue};
-use crate::schedule::{FaultEvent, Operation, Plan};
+use crate::schedule::{FaultEvent, LASTING_LOSS_MAX, Operation, Plan};
 use eraft_base::limits::Limit;
 
 /// The maximum number of operations listed per client. Longer lists are shown as a count.
@@ -126,7 +126,11 @@ fn of_network(network: &Network, nodes: usize, has_clients: bool) -> Option<Stri
     let fates = [(network.loss, "lost"), (duplicate, "duplicated"), (network.reorder, "reordered")];
     let fates = fates.into_iter().filter(|(rate, _)| *rate > 0.0);
     let fates: Vec<String> = fates.map(|(rate, fate)| format!("{:.1}% {fate}", rate * 100.0)).collect();
-    (!fates.is_empty()).then(|| format!("{messages}, throughout the run: {}.", fates.join(", ")))
+    let later = match network.loss > LASTING_LOSS_MAX {
+        true => format!(" After the faults, {:.1}% are lost.", LASTING_LOSS_MAX * 100.0),
+        false => String::new(),
+    };
+    (!fates.is_empty()).then(|| format!("{messages}, throughout the run: {}.{later}", fates.join(", ")))
 }
 
 /// Names the members that a forced recovery has kept.
@@ -257,6 +261,8 @@ mod tests {
         );
         plan.configuration.network.loss = 0.005;
         assert_eq!(faults(&plan, &[]), ["Messages between nodes, throughout the run: 0.5% lost."]);
+        plan.configuration.network.loss = 0.3;
+        assert!(faults(&plan, &[])[0].ends_with("30.0% lost. After the faults, 2.0% are lost."));
         plan.configuration.network.loss = 0.0;
         plan.configuration.buggify = [("log.short_write".to_owned(), 0.25)].into();
         assert_eq!(faults(&plan, &[]), ["Buggify point log.short_write fires with probability 25%."]);

@@ -14,10 +14,6 @@ use crate::timing::Spread;
 /// A write without any latency would complete before its caller has yielded.
 const WRITE_MIN: Duration = Duration::from_micros(50);
 
-/// The highest rate of lost messages after the fault phase. Liveness has no bound under heavy loss, and the project's campaigns check the
-/// bounds at up to this rate.
-pub(super) const LASTING_LOSS_MAX: f64 = 0.02;
-
 fn spread(min: Duration, jitter: Duration) -> Spread {
     Spread { min, mean: min + jitter / 2, max: min + 10 * jitter }
 }

@@ -367,13 +367,13 @@ impl World {
     fn link_with(&self, latency: Option<Duration>) -> LinkConfig {
         let link = latencies::link(&self.plan.configuration.network, &self.model, latency);
         let is_limited = self.is_loss_limited.load(Ordering::Relaxed);
-        LinkConfig { loss: if is_limited { latencies::LASTING_LOSS_MAX } else { link.loss }, ..link }
+        LinkConfig { loss: if is_limited { crate::schedule::LASTING_LOSS_MAX } else { link.loss }, ..link }
     }
 
     /// Whether `network.loss` is too high for the bounds of liveness.
     #[doc(hidden)]
     pub fn has_heavy_loss(&self) -> bool {
-        self.plan.configuration.network.loss > latencies::LASTING_LOSS_MAX
+        self.plan.configuration.network.loss > crate::schedule::LASTING_LOSS_MAX
     }
 
     /// Lowers `network.loss` to a rate at which the bounds of liveness hold. Returns whether the links have changed.

@@ -32,6 +32,10 @@ use crate::scenario::{
 /// The longest time until the peers of a killed process see their connections reset.
 #[doc(hidden)]
 pub const DEATH_NOTICE_MS_MAX: u64 = 50;
+/// The highest rate of lost messages after the fault phase. Liveness has no bound under heavy loss, and the project's campaigns check the
+/// bounds at up to this rate.
+#[doc(hidden)]
+pub const LASTING_LOSS_MAX: f64 = 0.02;
 
 /// The sampled settings of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
