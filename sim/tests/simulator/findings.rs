@@ -172,6 +172,15 @@ fn default_campaign_tolerates_another_placement_policy_but_no_lost_write() {
 }
 
 #[test]
+fn autoscaler_fault_has_no_effect_without_a_standby_group() {
+    let directory = tempfile::tempdir().unwrap();
+    let scenario = "[cluster]\nctrlers = 1\ngroups = 1\nnodes = 1\n[phases]\nsafety_ms = 3000\n\
+                    [[faults]]\nat_ms = 2000\naction = \"ops.autoscale\"\n";
+    std::fs::write(directory.path().join("one.toml"), scenario).unwrap();
+    assert_eq!(row(&sim(directory.path(), "run one.toml", 0), "faults"), "ops.autoscale 0");
+}
+
+#[test]
 fn default_campaign_applies_set_to_its_scenarios() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

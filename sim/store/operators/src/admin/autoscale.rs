@@ -66,6 +66,9 @@ type Checked = Arc<Mutex<Option<(ConfigNum, Result<(), Statement>)>>>;
 impl Admin {
     /// Kills one of the scalers or the rebalancer if it is running, and starts it.
     pub(super) async fn restart_a_scaler(self: Arc<Self>, mut order: Order) -> bool {
+        if !self.has_standby() {
+            return false;
+        }
         match order.draw.below(2 * SCALERS + 1) / 2 {
             SCALERS if !lock(&self.autoscaling).scalers.is_empty() => self.start_rebalancer(),
             number => self.start_scaler(number % SCALERS),
@@ -119,6 +122,11 @@ impl Admin {
     /// Whether the scenario itself starts the scalers, and not just its random faults.
     fn is_about_autoscaling(&self) -> bool {
         self.world.plan.faults.iter().any(|fault| fault.kind() == OpsAutoscale && !fault.is_random())
+    }
+
+    /// Whether a scaler can run. A scenario or the shrinker may have left only one group.
+    fn has_standby(&self) -> bool {
+        self.world.plan.configuration.cluster.groups > 1
     }
 
     fn start_scaler(self: &Arc<Self>, number: u64) {
@@ -418,7 +426,7 @@ impl Admin {
             return;
         }
         // The other clients of a combined scenario would make the load unsteady.
-        if self.is_about_autoscaling() && healthy.len() == self.world.node_ids().len() {
+        if self.is_about_autoscaling() && self.has_standby() && healthy.len() == self.world.node_ids().len() {
             self.verify_scaling(self.scale_steadily().await.err());
             self.pause_autoscaling();
             for (_, members) in self.world.places() {
