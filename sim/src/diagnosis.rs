@@ -6,9 +6,9 @@
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use eraft_sim_pure::diagnosis::Diagnosis;
-use eraft_sim_pure::diagnosis::report::with_rule;
 #[cfg(madsim)]
-pub(crate) use eraft_sim_pure::diagnosis::report::{lines, of_replay};
+pub(crate) use eraft_sim_pure::diagnosis::report::lines;
+use eraft_sim_pure::diagnosis::report::with_rule;
 
 use crate::artifact::RunRequest;
 #[cfg(madsim)]

@@ -116,11 +116,12 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
-    &["digest", "trace", "cpu", "coverage", "outcome", "exemptions"],
+    &["digest", "trace", "cpu", "coverage", "outcome", "exemptions", "allowances"],
+    &["assumptions", "invocation", "spelling", "places", "oracles", "oracle_classes"],
     &["statement", "diagnosis", "scope"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
-    &["counterexample"],
+    &["counterexample", "timeline"],
 ];
 
 /// The layers of `sim/src/`: the re-exports of `sim/store/pure`, utilities, the description of a run, its execution and storage,
@@ -130,7 +131,7 @@ const SIM_LAYERS: Layers = &[
     &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded", "failed_write"],
     &["scene", "artifact", "runner", "diagnosis", "drills"],
-    &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
+    &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world", "log_lines"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence", "sweep"],
     &["cli", "main"],
 ];

@@ -73,7 +73,7 @@ pub(super) fn replay(
             .as_ref()
             .is_some_and(|it| it.fingerprint == finding.violation.fingerprint),
         built_otherwise: finding.versions.differences(&Versions::current()),
-        diagnosis: diagnosis::of_replay(&replay),
+        diagnosis: replay.full_diagnosis(),
         run: Run {
             source: finding.counterexample.source(),
             seed: finding.seed,

@@ -5,7 +5,6 @@ use std::path::Path;
 use eraft_base::types::Index;
 use eraft_raft::Effect;
 use eraft_sim_pure::counterexample::{Event, Line, Replay, Story};
-use eraft_sim_pure::diagnosis::report;
 use eraft_sim_pure::invocation::{replay_command, shrink_command};
 use eraft_sim_pure::timeline::events;
 use eraft_sim_pure::timeline::page::Content;
@@ -57,7 +56,7 @@ pub fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (String, usi
         sentences(replay, |number| number.map(|number| format!("Step {number}: ")).unwrap_or_default());
     story.insert(1, "This run has no clock, so step N is drawn at N milliseconds.".to_owned());
     let shrink = finding.shrunk_from.is_none().then(|| shrink_command(file));
-    let diagnosis = report::of_replay(replay).unwrap_or_default();
+    let diagnosis = replay.full_diagnosis().unwrap_or_default();
     let content = Content {
         title: finding.title(),
         violation: replay.violation.as_ref(),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
-use eraft_sim_pure::diagnosis::{Diagnosis, report};
+use eraft_sim_pure::diagnosis::Diagnosis;
 use eraft_sim_pure::digest::hex;
 use eraft_sim_pure::outcome::Violation;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};
@@ -54,7 +54,7 @@ impl Finding {
             seed,
             mutant,
             violation: replay.violation.clone()?,
-            diagnosis: report::of_replay(&replay)?,
+            diagnosis: replay.full_diagnosis()?,
             digest: replay.digest(),
             shrunk_from: None,
             counterexample,

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::core::replay::{Matching, Replayed, Step};
 use crate::core::steps as raft;
 pub use crate::core::story::{Event, Label, Line, Story, Transmission};
+use crate::diagnosis::report::with_rule;
 use crate::diagnosis::{Breach, Diagnosis};
 use crate::invariants::Violation;
 use crate::model::bounds::Bounds;
@@ -124,6 +125,11 @@ impl Replay {
             diagnosis: diagnosis.unwrap_or_default(),
             story: story.unwrap_or_default(),
         }
+    }
+
+    /// The diagnosis with its rule, if there is a violation.
+    pub fn full_diagnosis(&self) -> Option<Diagnosis> {
+        self.violation.as_ref().map(|violation| with_rule(self.diagnosis.clone(), violation))
     }
 
     /// A hash of every step, the state changes that it caused and the messages that it sent.

@@ -1,14 +1,8 @@
 //! Completes a diagnosis and lists it for a reader.
 
 use super::Diagnosis;
-use crate::counterexample::Replay;
 use crate::oracles::ORACLES;
 use crate::outcome::Violation;
-
-/// The diagnosis of a scheduler's or model's replay, if it has a violation.
-pub fn of_replay(replay: &Replay) -> Option<Diagnosis> {
-    replay.violation.as_ref().map(|violation| with_rule(replay.diagnosis.clone(), violation))
-}
 
 /// Gives `diagnosis` the description of its oracle as the rule, unless it has a more specific one.
 pub fn with_rule(mut diagnosis: Diagnosis, violation: &Violation) -> Diagnosis {
