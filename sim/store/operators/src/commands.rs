@@ -109,7 +109,14 @@ impl Operators {
     pub async fn create(&self, operator: &Operator) {
         let shards = self.world.plan.configuration.cluster.shards;
         let create = Change { change: Some(Of::Create(Create { shards })) };
-        while let Answer::Unknown(_) = self.change(operator, create.clone(), "create").await {
+        let mut faults_ended = None;
+        while let Answer::Unknown(why) = self.change(operator, create.clone(), "create").await {
+            if self.world.phases.now() != Phase::Safety {
+                let since = *faults_ended.get_or_insert(self.world.time.elapsed());
+                if self.is_overdue(operator, "create", since, why) {
+                    return;
+                }
+            }
             madsim::time::sleep(AGAIN).await;
         }
     }
@@ -117,24 +124,28 @@ impl Operators {
     /// Repeats a command after the faults until it is answered; too long a wait is a violation.
     async fn until_answered(&self, operator: &Operator, command: &CommandKind) {
         let begun = self.world.time.elapsed();
-        let acknowledge = Duration::from_millis(self.world.plan.configuration.phases.acknowledge_ms);
-        loop {
-            let Answer::Unknown(why) = self.command(operator, command).await else { return };
-            let waited = self.world.time.elapsed() - begun;
-            if waited >= acknowledge {
-                let message = statement!(
-                    "{operator} got no answer to `{command}` from the controllers within {time} after the \
-                     faults had stopped: {why}",
-                    operator = wording::client(operator.party),
-                    time = wording::ms(waited)
-                );
-                if self.world.watcher.checks("sim.liveness") {
-                    self.world.watcher.report(Breach::of_kind("sim.liveness", "not answered", message));
-                }
+        while let Answer::Unknown(why) = self.command(operator, command).await {
+            if self.is_overdue(operator, &command.to_string(), begun, why) {
                 return;
             }
             madsim::time::sleep(AGAIN).await;
         }
+    }
+
+    /// Whether `command` has been unanswered for too long `since` a moment after the faults. That is a violation.
+    fn is_overdue(&self, operator: &Operator, command: &str, since: Duration, why: String) -> bool {
+        let waited = self.world.time.elapsed() - since;
+        let is_overdue = waited >= Duration::from_millis(self.world.plan.configuration.phases.acknowledge_ms);
+        if is_overdue && self.world.watcher.checks("sim.liveness") {
+            let message = statement!(
+                "{operator} got no answer to `{command}` from the controllers within {time} after the \
+                 faults had stopped: {why}",
+                operator = wording::client(operator.party),
+                time = wording::ms(waited)
+            );
+            self.world.watcher.report(Breach::of_kind("sim.liveness", "not answered", message));
+        }
+        is_overdue
     }
 
     /// Runs one command to its end.
