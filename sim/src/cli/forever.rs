@@ -113,7 +113,10 @@ pub(super) fn execute(
     let lines = state.findings.iter().map(|finding| Run::from(finding.line.clone()));
     let statistics = Statistics::default();
     ci.tell(&lines.collect::<Vec<_>>(), &summary, &statistics)?;
-    let facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), ci.details);
+    let mut facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), ci.details);
+    // A continuous campaign does not count them.
+    facts.retain(|(label, _)| *label != "exemptions");
+    facts.extend(summary::scope_fact(campaign.scope()));
     match output {
         Output::Json => output::facts(&mut Stream(std::io::stderr().lock()), &facts)?,
         Output::Table | Output::Plain => {

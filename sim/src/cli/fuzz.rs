@@ -144,14 +144,31 @@ impl Arguments {
 }
 
 impl Arguments {
-    /// The scenarios of the default campaign, with the overrides.
+    /// The scenarios of the default campaign, with the overrides. It is an error if those fit none of them.
     fn default_sources(&self) -> Result<Vec<Source>, Failure> {
         if let Some(skip) = self.overrides.set.iter().find(|it| it.key() == "checks.skip") {
             return Err(Failure::usage(format!(
                 "--set {skip} would not reach the schedulers; use --skip ORACLE"
             )));
         }
-        layers::sources().map(|source| source.with(&self.overrides.set).map_err(Failure::usage)).collect()
+        let (mut sources, mut unfit) = (Vec::new(), Vec::new());
+        for source in layers::sources() {
+            let changed = layers::with_settings(&source, &[], &self.overrides.set);
+            sources.push(changed.unwrap_or_else(|why| {
+                unfit.push((source.scenario.name.clone(), why));
+                source
+            }));
+        }
+        if let Some((_, why)) = unfit.first() {
+            if unfit.len() == sources.len() {
+                return Err(Failure::usage(why));
+            }
+            let names = unfit.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+            let note =
+                format!("eraft-sim: --set does not fit {names}, which run without it; for example, {why}");
+            output::line(&mut Stream(std::io::stderr()), note)?;
+        }
+        Ok(sources)
     }
 
     /// Returns the campaign and the header of its results.
@@ -300,7 +317,8 @@ pub(super) fn execute(
         writer.end()?;
     }
     arguments.ci.tell(&runs, &summary, &statistics)?;
-    let facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), arguments.ci.details);
+    let mut facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), arguments.ci.details);
+    facts.extend(summary::scope_fact(campaign.scope()));
     match output {
         Output::Json => {
             // JSON Lines of results on standard output; the summary is for people.

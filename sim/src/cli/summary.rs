@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_sim_pure::allowances::Usage;
 use eraft_sim_pure::exemptions::Exemption;
+use eraft_sim_pure::scope::Scope;
 use serde::Serialize;
 
 use super::layer_totals::LayerTotals;
@@ -297,6 +298,11 @@ pub(super) fn facts(
 fn unreached(coverage: &Coverage) -> impl Iterator<Item = String> {
     let report = coverage.report();
     [report.states_never, report.placements_never, report.placed_never].into_iter().flatten()
+}
+
+/// The row that says what a pass means, unless every oracle was checked.
+pub(super) fn scope_fact(scope: Scope) -> Option<(&'static str, String)> {
+    (!scope.is_all()).then(|| ("checked", scope.to_string()))
 }
 
 #[cfg(test)]

@@ -148,9 +148,15 @@ pub(super) fn execute(
         let has_value =
             |metric: &usize| rows.iter().any(|row| matches!(row.metrics.get(*metric), Some(Some(_))));
         sweep.metrics.extend(METRICS_OF_FAULTS.into_iter().flat_map(metric_named).filter(has_value));
+        // Latencies cover only acknowledged operations, so a variant that fails the slow ones would look best.
+        let has_failed =
+            |metric: &usize| rows.iter().any(|row| row.metrics.get(*metric).copied().flatten() > Some(0.0));
+        sweep.metrics.extend(metric_named("failed").into_iter().filter(has_failed));
     }
     let planned = sweep.seeds.len() * sweep.variants.len();
     let mut facts = sweep.endings(&rows, planned);
+    facts.extend(arguments.mutant.clone().map(|id| ("mutant", id)));
+    facts.extend(super::summary::scope_fact(arguments.premises.scope()));
     facts.extend(sweep.write_files(&columns, &rows, &facts)?);
     match Output::or_default(arguments.output) {
         Output::Json => {

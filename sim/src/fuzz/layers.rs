@@ -91,12 +91,38 @@ fn varied(source: &Source, index: usize, seed: u64, set: &[Override]) -> Result<
     let others: Vec<&Variable> =
         VARIABLES.iter().filter(|(other, _)| **other != index).map(|(_, it)| it).collect();
     let overrides = VARIABLES.get(&index).map(|own| own.overrides(&others, seed));
-    match source.with(&[&overrides.unwrap_or_default(), set].concat()) {
-        // The settings are valid for the scenario as it is written, but may contradict a variation.
-        Err(_) if !set.is_empty() => source.with(set),
-        result => result,
-    }
-    .map_err(RunError::Internal)
+    let variation = overrides.unwrap_or_default();
+    // The settings may contradict the variation, or not fit this scenario at all. The command has reported the latter.
+    let without_settings = || source.with(&variation);
+    with_settings(source, &variation, set)
+        .or_else(|why| {
+            if set.is_empty() {
+                Err(why)
+            } else {
+                with_settings(source, &[], set).or_else(|_| without_settings())
+            }
+        })
+        .map_err(RunError::Internal)
+}
+
+/// Applies a `variation` and then the user's settings. The oracles of `checks.also` that do not hold with those are dropped, like
+/// the default ones.
+pub(crate) fn with_settings(
+    source: &Source,
+    variation: &[Override],
+    set: &[Override],
+) -> Result<Source, String> {
+    let overrides = [variation, set].concat();
+    source.with(&overrides).or_else(|why| {
+        let with_also = |oracles: Vec<toml::Value>| {
+            let also = Override::parse(&format!("checks.also={}", toml::Value::from(oracles)))?;
+            source.with(&[overrides.as_slice(), &[also]].concat())
+        };
+        let varied: toml::Table = source.with(variation)?.text.parse().map_err(|_| why.clone())?;
+        let also = varied.get("checks").and_then(|checks| checks.get("also")?.as_array()).cloned();
+        let holding = also.into_iter().flatten().filter(|oracle| with_also(vec![oracle.clone()]).is_ok());
+        with_also(holding.collect()).map_err(|_| why)
+    })
 }
 
 /// Returns the index of the layer of each seed in a cycle.

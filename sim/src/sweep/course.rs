@@ -1,6 +1,6 @@
 //! The course of a run over time: its faults, the operations in each interval, and its recovery.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ const BASELINE_MIN: usize = 20;
 const SLOW_FACTOR: u32 = 2;
 /// An interval is disturbed if more than this percentage of the operations that start in it fail or are slow.
 const DISTURBED_PERCENT: usize = 10;
+/// A slow operation that follows this many timely ones is no consequence of the faults.
+const TIMELY_ROW: usize = 10;
 
 /// A fault that has fired.
 pub(super) struct Fired<'a> {
@@ -165,7 +167,17 @@ impl Recovery {
         let disturbed = by_start
             .values()
             .filter(|all| 100 * all.iter().filter(is_bad).count() > DISTURBED_PERCENT * all.len());
-        let last_bad = disturbed.flatten().filter(is_bad).map(|it| it.ended).max().unwrap_or_default();
+        // An interval may have so few operations that one outlier disturbs it. An operation after a row of timely ones is an outlier.
+        let mut after_faults: Vec<&MeasuredOperation> =
+            operations.iter().filter(|it| it.started >= faults.end).collect();
+        after_faults.sort_by_key(|it| it.started);
+        let outliers: BTreeSet<Duration> = after_faults
+            .windows(TIMELY_ROW + 1)
+            .filter(|row| !row[..TIMELY_ROW].iter().any(is_bad))
+            .map(|row| row[TIMELY_ROW].started)
+            .collect();
+        let counts = |it: &&MeasuredOperation| is_bad(it) && !outliers.contains(&it.started);
+        let last_bad = disturbed.flatten().filter(counts).map(|it| it.ended).max().unwrap_or_default();
         // Service has returned only if an operation that started afterwards was served in time.
         let is_good = |it: &MeasuredOperation| it.ending == Some(Ending::Acknowledged) && !is_bad(&it);
         let is_complete = operations.iter().any(|it| it.started >= last_bad.max(faults.end) && is_good(it));
@@ -198,6 +210,20 @@ mod tests {
             Some((600, true))
         );
         assert_eq!(recovery(|start| if start == 3_000 { 100 } else { 5 }), Some((0, true)));
+    }
+
+    #[test]
+    fn recovery_ignores_an_outlier_that_is_alone_in_its_interval() {
+        let ms = Duration::from_millis;
+        let with_slow = |slow: &[u64]| {
+            let operation = |start| {
+                let latency = if slow.contains(&start) { 30 } else { 5 };
+                MeasuredOperation::new(ms(start)..ms(start + latency), false, Some(Ending::Acknowledged))
+            };
+            let operations: Vec<_> = (0..4_000).step_by(40).map(operation).collect();
+            Recovery::after(&operations, ms(1_000)..ms(2_000), ms(4_000), 40).unwrap().time
+        };
+        assert_eq!((with_slow(&[3_000]), with_slow(&[2_000, 2_200])), (ms(0), ms(230)));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use super::Variant;
 use super::row::Row;
 use crate::failure::Failure;
 use crate::fuzz::Build;
+use crate::scenario::Override;
 
 const EXTENSION: &str = "journal";
 
@@ -24,9 +25,11 @@ pub(crate) struct Head {
 
 impl Head {
     pub fn of(variants: &[Variant], mutant: Option<&str>) -> Self {
+        // Comments and [sweep], with its published values, change no run.
+        let settings = |text: &str| Override::apply_all(&[], text).unwrap_or_else(|_| text.to_owned());
         let parts: Vec<_> = variants
             .iter()
-            .map(|it| (&it.name, &it.source.text, &it.source.scenario.checks, mutant))
+            .map(|it| (&it.name, settings(&it.source.text), &it.source.scenario.checks, mutant))
             .collect();
         Self { build: Build::current(), variants: xxh3_64(format!("{parts:?}").as_bytes()) }
     }

@@ -48,12 +48,16 @@ pub(crate) fn comparison(variants: &[Variant], rows: &[Row]) -> Vec<Vec<String>>
             for (statistic, published) in values {
                 let ours = sample.estimate(*statistic);
                 let ratio = ours.as_ref().filter(|_| *published > 0.0).map(|ours| ours.0 / published);
+                let runs = sample.0.len();
+                let is_beyond_runs =
+                    statistic.permille().is_some_and(|it| it < 1_000 && runs * (1_000 - it) < 1_000);
+                let caveat = if is_beyond_runs { format!(" (too few runs: {runs})") } else { String::new() };
                 lines.push(vec![
                     variant.name.clone(),
                     METRICS[*metric].name.to_owned(),
                     statistic.name().to_owned(),
                     rounded(*published),
-                    ours.map_or("-".to_owned(), |ours| ours.to_string()),
+                    ours.map_or("-".to_owned(), |ours| format!("{ours}{caveat}")),
                     ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
                 ]);
             }

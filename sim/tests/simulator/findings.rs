@@ -181,12 +181,27 @@ fn autoscaler_fault_has_no_effect_without_a_standby_group() {
 }
 
 #[test]
+fn run_ends_if_an_operator_can_never_create_the_first_config() {
+    let directory = tempfile::tempdir().unwrap();
+    let scenario = "[cluster]\nctrlers = 1\ngroups = 0\nshards = 3\n[operators]\ndeadline_ms = 100\n\
+                    [network]\nlatency_ms = 75\n[phases]\nsafety_ms = 1000\nacknowledge_ms = 2000\n";
+    std::fs::write(directory.path().join("far.toml"), scenario).unwrap();
+    assert!(row(&sim(directory.path(), "run far.toml", 1), "violation").contains("`create`"));
+}
+
+#[test]
 fn default_campaign_applies_set_to_its_scenarios() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let line = "fuzz --seeds 0..40 --mutant async.drop_is_delivery --set network.latency_ms=7";
     let failed = sim(directory, line, 1);
     assert!(failed.contains("--set 'network.latency_ms=7'"), "{failed}");
+    let plain = sim(directory, "fuzz --seeds 0..8 --no-premises --set protocol.pre_vote=false", 0);
+    assert!(!plain.contains("does not fit") && row(&plain, "checked") == "safety and liveness", "{plain}");
+    assert!(
+        sim(directory, "fuzz --seeds 0..2 --set workload.clients=8", 0)
+            .contains("does not fit dense_controllers")
+    );
     assert!(sim(directory, "fuzz --set network.latancy_ms=7", 2).contains("did you mean `latency_ms`"));
     assert!(sim(directory, "fuzz --set checks.skip=kv.model", 2).contains("use --skip"));
 }

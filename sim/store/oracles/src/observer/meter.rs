@@ -118,6 +118,7 @@ pub(super) struct Meter {
     pending: Vec<Started>,
     /// The time since which clients have waited without an acknowledgement.
     waiting_since: Option<Duration>,
+    acknowledged_at: Duration,
     found: Measurements,
 }
 
@@ -136,6 +137,7 @@ impl Meter {
             leaderless_since: None,
             pending: Vec::new(),
             waiting_since: None,
+            acknowledged_at: Duration::ZERO,
             found: Measurements::default(),
         }
     }
@@ -200,7 +202,9 @@ impl Meter {
         *started += u64::from(!self.is_over);
         self.found.most_started = self.found.most_started.max(*started);
         self.pending.push(operation);
-        self.waiting_since.get_or_insert(operation.0);
+        // Overdue operations of an open-loop client start in any order.
+        let since = operation.0.max(self.acknowledged_at);
+        self.waiting_since = Some(self.waiting_since.map_or(since, |earlier| earlier.min(since)));
     }
 
     /// An operation counts at its end, so that neither edge of the period lowers the throughput, and a fault at its start hides no latency.
@@ -215,6 +219,7 @@ impl Meter {
             Ending::Acknowledged => {
                 self.end_outage(now);
                 self.waiting_since = next_wait;
+                self.acknowledged_at = now;
                 self.found.latencies.extend(is_measured.then(|| now - started));
                 if std::mem::take(&mut self.awaits_clients) {
                     self.found.ready_at = now;
@@ -395,6 +400,18 @@ mod tests {
             measure(&operations, None);
         assert_eq!((duration, failed, longest_outage, is_censored), (at(1_900), 2, at(300), false));
         assert_eq!(latencies, [at(10), at(90)]);
+    }
+
+    #[test]
+    fn outage_starts_with_the_earliest_overdue_operation() {
+        let mut meter = Meter::new(BTreeSet::new(), at(100)..at(2_000), true, Box::new(Traffic::default));
+        meter.operation_started(1, (at(0), true), at(0));
+        meter.operation_ended((at(0), true), at(10), Acknowledged);
+        for intended in [900, 200] {
+            meter.operation_started(1, (at(intended), true), at(1_000));
+        }
+        meter.operation_ended((at(900), true), at(1_010), Acknowledged);
+        assert_eq!(meter.found.longest_outage, at(810));
     }
 
     #[test]
