@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eraft::env::buggify::Point;
 use eraft::env::link::Party;
+use eraft::raft::Membership;
 use eraft::types::{Index, NodeId};
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::diagnosis::{Breach, Statement};
@@ -224,7 +225,11 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
         Heal::Majority if !changes && !Exemption::EarlierRelease.applies(needs_all) => {
-            Quorums::with_knob(world.mutants.knob()).for_progress(nodes.len())
+            let (quorums, group) =
+                (Quorums::with_knob(world.mutants.knob()), Membership::of(nodes.iter().copied()));
+            let suffices =
+                |count: &usize| quorums.allow_progress(&group, |node| nodes[..*count].contains(&node));
+            (1..nodes.len()).find(suffices).unwrap_or(nodes.len())
         }
         Heal::All | Heal::Majority => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),
     };

@@ -190,6 +190,16 @@ fn run_ends_if_an_operator_can_never_create_the_first_config() {
 }
 
 #[test]
+fn liveness_violation_names_the_node_that_was_not_healed() {
+    let directory = tempfile::tempdir().unwrap();
+    let scenario = "[cluster]\nnodes = 3\n[workload]\ndeadline_ms = 20\n[network]\nlatency_ms = 20\n\
+                    [phases]\nsafety_ms = 1000\nacknowledge_ms = 1000\n";
+    std::fs::write(directory.path().join("hasty.toml"), scenario).unwrap();
+    let failed = sim(directory.path(), "run hasty.toml", 1);
+    assert_eq!(failed.matches("was left down, partitioned or slow").count(), 1, "{failed}");
+}
+
+#[test]
 fn default_campaign_applies_set_to_its_scenarios() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

@@ -59,17 +59,6 @@ impl Quorums {
         }
     }
 
-    /// The number of `voters` that must be healthy for a group to make progress.
-    pub fn for_progress(self, voters: usize) -> usize {
-        self.size(Decision::Election, voters).max(self.size(Decision::Commit, voters))
-    }
-
-    /// The number of `voters` that may lose their data. A copy of each committed entry remains, and so do enough voters for progress.
-    pub fn losses_tolerated(self, voters: usize) -> usize {
-        let spare_copies = self.size(Decision::Commit, voters).saturating_sub(1);
-        spare_copies.min(voters.saturating_sub(self.for_progress(voters)))
-    }
-
     /// Whether the voters that `agree` suffice for `decision`. A joint membership needs a quorum of both of its sets.
     pub fn suffice(
         self,
@@ -82,6 +71,20 @@ impl Quorums {
             agreeing > 0 && agreeing >= self.size(decision, voters.len())
         };
         is_quorum(&membership.voters) && (membership.outgoing.is_empty() || is_quorum(&membership.outgoing))
+    }
+
+    /// Whether the voters that are `healthy` can elect a leader and commit entries.
+    pub fn allow_progress(self, membership: &Membership, healthy: impl Fn(NodeId) -> bool) -> bool {
+        [Decision::Election, Decision::Commit]
+            .into_iter()
+            .all(|decision| self.suffice(decision, membership, &healthy))
+    }
+
+    /// Whether a group survives if the voters that are `lost` lose their data: the others can make progress, and one of them has each
+    /// committed entry.
+    pub fn tolerate_loss(self, membership: &Membership, lost: impl Fn(NodeId) -> bool) -> bool {
+        self.allow_progress(membership, |node| !lost(node))
+            && !self.suffice(Decision::Commit, membership, lost)
     }
 }
 
@@ -96,10 +99,11 @@ mod tests {
 
     #[test]
     fn majorities_tolerate_the_loss_of_a_minority() {
-        assert_eq!(
-            [1, 2, 3, 4, 5].map(|voters| Quorums::default().losses_tolerated(voters)),
-            [0, 0, 1, 1, 2]
-        );
+        let most_lost = |voters| {
+            let group = Membership::of((1..=voters).map(NodeId));
+            (0..voters).rfind(|lost| Quorums::default().tolerate_loss(&group, |node| node.0 <= *lost))
+        };
+        assert_eq!([1, 2, 3, 4, 5].map(most_lost), [0, 0, 1, 1, 2].map(Some));
     }
 
     #[test]

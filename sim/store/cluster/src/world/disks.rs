@@ -1,6 +1,7 @@
 //! The rules for faults that destroy data.
 
 use eraft_base::types::NodeId;
+use eraft_raft::Membership;
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
@@ -26,8 +27,12 @@ impl World {
         };
         let rotten = lock(&self.rotten);
         let others = group.iter().filter(|member| **member != id && rotten.contains(member)).count();
-        let tolerated = Quorums::with_knob(self.mutants.knob()).losses_tolerated(size);
-        others < tolerated && !self.is_astray(id) && !self.is_recovered(Place::of(id))
+        let first = Membership::of(self.first_members(Place::of(id)));
+        let is_lost = |node| node == id || rotten.contains(&node);
+        // The protocol's quorums may tolerate less than majorities do.
+        let is_tolerated =
+            others < (size - 1) / 2 && Quorums::with_knob(self.mutants.knob()).tolerate_loss(&first, is_lost);
+        is_tolerated && !self.is_astray(id) && !self.is_recovered(Place::of(id))
     }
 
     /// Whether `id` has bootstrapped its group alone, so that its flags list no other member.

@@ -139,6 +139,8 @@ struct State {
     meter: Option<meter::Meter>,
     /// The end of the message of a liveness violation.
     liveness_caveat: Option<String>,
+    /// The nodes that the heal phase has left down, partitioned or slow.
+    unhealed: Vec<NodeId>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// The members for which a leader has proposed a new data directory.
@@ -193,6 +195,7 @@ impl Watcher {
             losses: Vec::new(),
             meter: None,
             liveness_caveat: None,
+            unhealed: Vec::new(),
             members: (cluster.spares > 0).then(Default::default),
             replaced: BTreeSet::new(),
             committed_voters: BTreeMap::new(),
@@ -554,6 +557,12 @@ impl State {
                 .contains(&breach.violation.oracle.as_str());
         if let Some(caveat) = self.liveness_caveat.as_ref().filter(|_| is_liveness) {
             breach.violation.message += &format!(" ({caveat})");
+        }
+        if is_liveness {
+            let sentence = |node: &NodeId| {
+                format!("{} was left down, partitioned or slow after the faults.", places::name(*node))
+            };
+            breach.diagnosis.evidence.extend(self.unhealed.iter().map(sentence));
         }
         self.breach = Some(breach);
     }

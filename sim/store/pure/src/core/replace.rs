@@ -34,11 +34,10 @@ impl World {
     /// Stops `node` and gives it an empty disk, if the group can tolerate that. Returns whether it did.
     pub(super) fn wipe_disk(&mut self, node: usize) -> bool {
         let members = &self.swarm.membership;
-        let is_voter = |node: usize| members.voters.contains(&NodeId(node as u64 + 1));
-        let gone = (0..self.nodes.len())
-            .filter(|other| is_voter(*other) && (self.nodes[*other].is_outside || *other == node));
-        let is_minority = gone.count() <= Quorums::default().losses_tolerated(members.voters.len());
-        if !members.outgoing.is_empty() || !is_minority || !self.others_have_state(node) {
+        let is_gone =
+            |voter: NodeId| voter.0 as usize - 1 == node || self.nodes[voter.0 as usize - 1].is_outside;
+        let is_tolerated = Quorums::default().tolerate_loss(members, is_gone);
+        if !members.outgoing.is_empty() || !is_tolerated || !self.others_have_state(node) {
             return false;
         }
         let (id, old) = (NodeId(node as u64 + 1), &self.nodes[node]);

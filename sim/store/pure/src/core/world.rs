@@ -16,7 +16,7 @@ use super::node::{Node, State};
 use super::recording::Recording;
 use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
-use crate::assumptions::{CLOCK_DRIFT_MAX, Decision, Quorums};
+use crate::assumptions::{CLOCK_DRIFT_MAX, Quorums};
 use crate::diagnosis::Breach;
 use crate::invariants::{Kind, Suite};
 use crate::scope::Scope;
@@ -210,7 +210,7 @@ impl World {
     /// Whether the group can do without the state of `node`: only a node with a state can lead, and send its state to
     /// others.
     pub(super) fn others_have_state(&self, node: usize) -> bool {
-        Quorums::default().suffice(Decision::Election, &self.swarm.membership, |member| {
+        Quorums::default().allow_progress(&self.swarm.membership, |member| {
             let member = member.0 as usize - 1;
             member != node && !self.nodes[member].is_outside && self.nodes[member].disk.has_state()
         })

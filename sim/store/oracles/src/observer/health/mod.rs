@@ -315,6 +315,7 @@ impl Watcher {
     /// Records that `node` is unhealthy for the rest of the run.
     #[doc(hidden)]
     pub fn stays_unhealthy(&self, node: NodeId) {
+        self.lock().unhealed.push(node);
         self.with_health(|health, _| {
             health.disturbances.disturb_permanently(Subject::Party(Party::Node(node)))
         });
