@@ -183,7 +183,7 @@ fn autoscaler_fault_has_no_effect_without_a_standby_group() {
 #[test]
 fn run_ends_if_an_operator_can_never_create_the_first_config() {
     let directory = tempfile::tempdir().unwrap();
-    let scenario = "[cluster]\nctrlers = 1\ngroups = 0\nshards = 3\n[operators]\ndeadline_ms = 100\n\
+    let scenario = "[cluster]\nctrlers = 1\ngroups = 0\nshards = 3\n[operators]\noperators = 1\ndeadline_ms = 100\n\
                     [network]\nlatency_ms = 75\n[phases]\nsafety_ms = 1000\nacknowledge_ms = 2000\n";
     std::fs::write(directory.path().join("far.toml"), scenario).unwrap();
     assert!(row(&sim(directory.path(), "run far.toml", 1), "violation").contains("`create`"));
@@ -192,8 +192,8 @@ fn run_ends_if_an_operator_can_never_create_the_first_config() {
 #[test]
 fn liveness_violation_names_the_node_that_was_not_healed() {
     let directory = tempfile::tempdir().unwrap();
-    let scenario = "[cluster]\nnodes = 3\n[workload]\ndeadline_ms = 20\n[network]\nlatency_ms = 20\n\
-                    [phases]\nsafety_ms = 1000\nacknowledge_ms = 1000\n";
+    let scenario = "[cluster]\nnodes = 3\n[network]\nlatency_ms = 60\n\
+                    [phases]\nsafety_ms = 4000\nacknowledge_ms = 100\n";
     std::fs::write(directory.path().join("hasty.toml"), scenario).unwrap();
     let failed = sim(directory.path(), "run hasty.toml", 1);
     assert_eq!(failed.matches("was left down, partitioned or slow").count(), 1, "{failed}");

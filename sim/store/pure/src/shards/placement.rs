@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(oracle(&[1, 1, 2, 2]), None);
         assert_eq!(oracle(&[1, 2, 1, 2]), None, "the choice of shards is not checked here");
         assert_eq!(oracle(&[1, 1, 1, 2]), Some("ctrler.balanced"));
-        assert_eq!(judge(&before, &config(2, &[1, 1, 2, 2]), &join).unwrap_err().0, "ctrler.minimal");
+        assert_eq!(judge(&before, &config(2, &[1, 1, 2, 2]), &join).unwrap_err().0, "ctrler.refused");
         let before = after(&[1, 1, 2, 2]);
         let mut dealt = config(3, &[2, 2, 1, 1]);
         dealt.groups = before.groups.clone();
