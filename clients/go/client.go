@@ -6,6 +6,7 @@ package eraft
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -29,6 +30,8 @@ type Client struct {
 type node struct {
 	address  string
 	failedAt atomic.Pointer[time.Time]
+	// hasAnswered is true once the node has accepted the client's TLS settings.
+	hasAnswered atomic.Bool
 }
 
 // Option is a setting of a [Client].
@@ -74,6 +77,9 @@ func WithRetryTime(limit time.Duration) Option {
 // WithTLS connects with TLS.
 func WithTLS(config *tls.Config) Option {
 	return func(c *Client) error {
+		if config == nil {
+			return errors.New("eraft: the TLS configuration is nil; leave out WithTLS to connect without TLS")
+		}
 		c.transport.TLSClientConfig = config.Clone()
 		return nil
 	}
@@ -91,10 +97,10 @@ func WithTLSFiles(ca, cert, key string) Option {
 		if !config.RootCAs.AppendCertsFromPEM(authorities) {
 			return fmt.Errorf("eraft: %s contains no PEM certificate", ca)
 		}
-		if cert != "" {
+		if cert != "" || key != "" {
 			pair, err := tls.LoadX509KeyPair(cert, key)
 			if err != nil {
-				return fmt.Errorf("eraft: reading the certificate %s: %w", cert, err)
+				return fmt.Errorf("eraft: reading the certificate %q with the key %q: %w", cert, key, err)
 			}
 			config.Certificates = []tls.Certificate{pair}
 		}
@@ -106,7 +112,7 @@ func WithTLSFiles(ca, cert, key string) Option {
 func WithHistory(path string) Option {
 	return func(c *Client) error {
 		history, err := OpenHistory(path, "kv", Fields{"initial_from_reads": true})
-		c.recorder = &recorder{history: history}
+		c.recorder = &recorder{history: history, expiries: map[string][]*int64{}}
 		return err
 	}
 }

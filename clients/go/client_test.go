@@ -1,16 +1,23 @@
 // Tests against real nodes, which tests/cli/clients.rs starts. tests/clients/test_client.py has the same cases.
 //
 // NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
+// The checker must reject the histories HISTORY.lost-put, HISTORY.doubled-append and HISTORY.vanished-key.
 package eraft_test
 
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"iter"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -104,6 +111,116 @@ func deadAddress() string {
 }
 
 func appendZ(old []byte) ([]byte, error) { return append(old, 'z'), nil }
+
+// scripted returns the address of a proxy that gives each request to the next step. A nil step lets it pass.
+func scripted(steps ...func(send func())) string {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node})
+	var count atomic.Int64
+	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		send := func() { proxy.ServeHTTP(w, r) }
+		if position := int(count.Add(1)) - 1; position < len(steps) && steps[position] != nil {
+			steps[position](send)
+		} else {
+			send()
+		}
+	})).Listener.Addr().String()
+}
+
+func TestUpdateHasOneEffectHoweverOftenItsFirstErrorIsRetried(t *testing.T) {
+	_, key := setUp(t)
+	// A short reply stays in the server's buffer until the handler returns.
+	drop := func(func()) { panic(http.ErrAbortHandler) }
+	loseReply := func(send func()) { send(); drop(nil) }
+	db := must(eraft.New(scripted(nil, drop, nil, nil, loseReply), eraft.WithRetryTime(0)))
+	var first, second *eraft.UnknownError
+	equal(t, errors.As(only(db.Update(ctx, key, appendZ)), &first), true)
+	equal(t, must(eraft.New(node)).Put(ctx, key, []byte("100")), nil)
+	equal(t, errors.As(only(first.Retry(ctx)), &second), true)
+	for _, unknown := range []*eraft.UnknownError{first, first, second} {
+		equal(t, string(must(unknown.Retry(ctx)).Items[0].Value), "100z")
+	}
+	equal(t, string(must(db.Get(ctx, key))), "100z")
+}
+
+func TestUpdateKeepsTheExpiryUnlessGivenOne(t *testing.T) {
+	db, key := setUp(t)
+	lock := must(db.Lock(ctx, key, nil, time.Hour))
+	must(db.Update(ctx, key, appendZ))
+	equal(t, must(db.GetItem(ctx, key)).Lease, lock.ID)
+	lock.Release()
+	must(db.Update(ctx, key, appendZ, eraft.WithTTL(time.Hour)))
+	must(db.Update(ctx, key, appendZ))
+	equal(t, must(db.GetItem(ctx, key)).TTL > 0, true)
+}
+
+func TestZeroSettingsAreRejected(t *testing.T) {
+	db, key := setUp(t)
+	for _, option := range []eraft.WriteOption{eraft.WithIdempotencyKey(""), eraft.WithTTL(0), eraft.WithLease("")} {
+		hasCode(t, db.Put(ctx, key, nil, option), "invalid_request")
+	}
+	for _, op := range []eraft.Op{eraft.Put(key, nil).WithTTL(0), eraft.Put(key, nil).WithLease("")} {
+		hasCode(t, only(db.Transact(ctx, eraft.Txn{Then: []eraft.Op{op}})), "invalid_request")
+	}
+	equal(t, only(eraft.New(node, eraft.WithTLS(nil))) != nil, true)
+	hasCode(t, must(eraft.New(node, eraft.WithRetryTime(5*time.Second))).Put(ctx, strings.Repeat("é", 12000), nil), "request_too_large")
+}
+
+func TestWaitRemembersAHungNodeAndEndsWithItsContext(t *testing.T) {
+	_, key := setUp(t)
+	hung := newRelay()
+	hung.hangs.Store(true)
+	db := must(eraft.New(hung.address + "," + node))
+	wait := func(known []byte, limit time.Duration) error {
+		short, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return only(db.Wait(short, key, known))
+	}
+	hasTimedOut := errors.Is(wait([]byte("old"), 100*time.Millisecond), context.DeadlineExceeded)
+	equal(t, []any{hasTimedOut, wait([]byte("old"), 1900*time.Millisecond)}, []any{true, nil})
+	equal(t, wait(nil, 1900*time.Millisecond), context.DeadlineExceeded)
+}
+
+func TestRecorderShowsWrongResultsButAcceptsRepeatedWrites(t *testing.T) {
+	first, prefix := setUp(t)
+	for _, db := range []*eraft.Client{first, recording(node)} {
+		equal(t, errors.Join(db.Put(ctx, prefix, nil), db.Put(ctx, prefix, []byte("1"), eraft.WithIdempotencyKey(prefix)), only(db.Get(ctx, prefix))), nil)
+	}
+	other, one, two := must(eraft.New(node)), []byte("1"), []byte("2")
+	for name, misbehave := range map[string]func(*eraft.Client, string) error{
+		"lost-put": func(db *eraft.Client, key string) error {
+			return errors.Join(db.Put(ctx, key, two, eraft.WithIdempotencyKey(key)), other.Put(ctx, key, one))
+		},
+		"doubled-append": func(db *eraft.Client, key string) error {
+			own := eraft.WithIdempotencyKey(key)
+			return errors.Join(db.Append(ctx, key, two, own), db.Append(ctx, key, two, own), other.Append(ctx, key, two))
+		},
+		"vanished-key": func(db *eraft.Client, key string) error {
+			return errors.Join(db.Put(ctx, key, two, eraft.WithTTL(time.Hour)), db.Put(ctx, key, one), only(other.Delete(ctx, key)))
+		},
+	} {
+		db, key := must(eraft.New(node, eraft.WithHistory(os.Getenv("HISTORY")+"."+name))), prefix+"/"+name
+		equal(t, errors.Join(db.Put(ctx, key, one), misbehave(db, key), only(db.Get(ctx, key))), nil)
+	}
+}
+
+func TestRecorderAcceptsALateFirstReadOfAnExpiredKey(t *testing.T) {
+	db, key := setUp(t)
+	lock := must(must(eraft.New(node)).Lock(ctx, key, nil, time.Hour))
+	overtake := func(send func()) {
+		send()
+		lock.Release()
+		must(db.Get(ctx, key))
+	}
+	equal(t, must(recording(scripted(overtake)).Get(ctx, key)), nil)
+}
+
+func TestHistoryDropsAnIncompleteLine(t *testing.T) {
+	path := t.TempDir() + "/torn.jsonl"
+	history := must(eraft.OpenHistory(path, "kv", nil))
+	equal(t, os.WriteFile(path, append(must(os.ReadFile(path)), `{"proc`...), 0o666), nil)
+	equal(t, history.Operation("get", nil, func() (eraft.Fields, error) { return nil, nil }), nil)
+	equal(t, json.Valid(bytes.Split(must(os.ReadFile(path)), []byte("\n"))[1]), true)
+}
 
 func TestOperationsKeepAnyBytesAndTellEmptyFromMissing(t *testing.T) {
 	db, prefix := setUp(t)
@@ -261,6 +378,16 @@ func TestTLSNeedsTheRightCertificates(t *testing.T) {
 	equal(t, put(secure, own), nil)
 	hasCode(t, put(secure, eraft.WithTLSFiles(certs+"/other/ca.crt", certs+"/app.crt", certs+"/app.key")), "tls_failed")
 	hasCode(t, put(secure, eraft.WithTLSFiles(certs+"/ca.crt", "", "")), "tls_failed")
+	anonymous := must(eraft.New(secure, eraft.WithTLSFiles(certs+"/ca.crt", "", "")))
+	for range 20 {
+		hasCode(t, anonymous.Put(ctx, key, make([]byte, 200_000)), "tls_failed")
+	}
+	// A connection holds its local port, on which nothing listens.
+	held := must(net.Dial("tcp", node))
+	defer held.Close()
+	var rejection *eraft.Error
+	distrusting := must(eraft.New(secure+strings.Repeat(","+held.LocalAddr().String(), 20), eraft.WithTLSFiles(certs+"/other/ca.crt", "", ""), eraft.WithRetryTime(time.Second)))
+	equal(t, errors.As(distrusting.Put(ctx, key, nil), &rejection) && rejection.Code == "tls_failed", true)
 	hasCode(t, put(node, own), "tls_failed")
 	hasCode(t, put(secure), "tls_required")
 }

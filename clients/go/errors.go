@@ -3,6 +3,7 @@ package eraft
 import (
 	"context"
 	"errors"
+	"fmt"
 )
 
 // ErrLost is the cause of the context of a [Lease] that may have expired, or of a [Lock] that may have another holder.
@@ -20,6 +21,10 @@ type Error struct {
 
 func (e *Error) Error() string { return "eraft: " + e.Code + ": " + e.Detail }
 func (e *Error) Unwrap() error { return e.cause }
+
+func invalid(format string, arguments ...any) error {
+	return &Error{Code: "invalid_request", Detail: fmt.Sprintf(format, arguments...)}
+}
 
 // UnknownError means that a write may have taken effect, or may still take effect.
 type UnknownError struct {

@@ -40,11 +40,10 @@ func OpenHistory(path, model string, header Fields) (*History, error) {
 	return h, h.locked(func(file *os.File) error {
 		first, err := bufio.NewReader(file).ReadBytes('\n')
 		if len(first) == 0 && err == io.EOF {
-			_, err = file.Write(wanted)
-			return err
+			return appendLine(file, wanted)
 		}
 		var found, own any
-		if json.Unmarshal(first, &found) != nil || json.Unmarshal(wanted, &own) != nil || !reflect.DeepEqual(found, own) {
+		if err != nil || json.Unmarshal(first, &found) != nil || json.Unmarshal(wanted, &own) != nil || !reflect.DeepEqual(found, own) {
 			return fmt.Errorf("%s starts with another header; delete it or choose another file", path)
 		}
 		return nil
@@ -68,15 +67,20 @@ func (h *History) Operation(f string, arguments Fields, run func() (Fields, erro
 
 func (h *History) invoke(fields ...Fields) (process int64, err error) {
 	err = h.locked(func(file *os.File) error {
-		// A line's offset is a process number that no other writer of the file can choose.
-		if last := len(h.idle) - 1; last >= 0 {
-			process, h.idle = h.idle[last], h.idle[:last]
-		} else if process, err = file.Seek(0, io.SeekEnd); err != nil {
-			return err
-		}
-		return writeEvent(file, process, append(fields, Fields{"type": "invoke"}))
+		process, err = h.invokeLocked(file, fields...)
+		return err
 	})
 	return process, err
+}
+
+func (h *History) invokeLocked(file *os.File, fields ...Fields) (process int64, err error) {
+	// A line's offset is a process number that no other writer of the file can choose.
+	if last := len(h.idle) - 1; last >= 0 {
+		process, h.idle = h.idle[last], h.idle[:last]
+	} else if process, err = endOfLines(file); err != nil {
+		return 0, err
+	}
+	return process, writeEvent(file, process, append(fields, Fields{"type": "invoke"}))
 }
 
 // complete only logs an error, because the operation has happened. It then stays pending, which the checker accepts.
@@ -112,9 +116,54 @@ func (h *History) locked(use func(*os.File) error) error {
 func writeEvent(file *os.File, process int64, fields []Fields) error {
 	text, err := line(append(fields, Fields{"process": process, "time": time.Now().UnixNano()})...)
 	if err == nil {
-		_, err = file.Write(text)
+		err = appendLine(file, text)
 	}
 	return err
+}
+
+// appendLine appends a whole line or nothing.
+func appendLine(file *os.File, text []byte) error {
+	end, err := endOfLines(file)
+	if err != nil {
+		return err
+	}
+	if _, err = file.Write(text); err != nil {
+		// If this fails too, the next writer removes the rest.
+		_ = file.Truncate(end)
+	}
+	return err
+}
+
+// endOfLines removes the incomplete line of a writer that has died, and returns the file's size.
+func endOfLines(file *os.File) (int64, error) {
+	size, err := file.Seek(0, io.SeekEnd)
+	end, last := size, []byte{0}
+	for ; err == nil && end > 0; end-- {
+		if _, err = file.ReadAt(last, end-1); last[0] == '\n' {
+			break
+		}
+	}
+	if err == nil && end < size {
+		err = file.Truncate(end)
+	}
+	return end, err
+}
+
+// hasFirstRead reports whether a line after the offset start completes a client's first read of key.
+func hasFirstRead(file *os.File, start int64, key string) (bool, error) {
+	end, err := endOfLines(file)
+	if err != nil {
+		return false, err
+	}
+	var wanted, found struct{ Type, Key any }
+	text, _ := line(Fields{"type": "ok", "key": []byte(key)})
+	err = json.Unmarshal(text, &wanted)
+	for lines := json.NewDecoder(io.NewSectionReader(file, start, end-start)); err == nil && lines.More(); found.Key = nil {
+		if err = lines.Decode(&found); reflect.DeepEqual(found, wanted) {
+			return true, nil
+		}
+	}
+	return false, err
 }
 
 func line(parts ...Fields) ([]byte, error) {

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 )
@@ -21,26 +23,37 @@ import (
 // The cluster remembers an idempotency key for 10 minutes. The rest is a margin for requests in flight.
 const repeatTime = 8 * time.Minute
 
+// Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells a recorder whether the write
+// is new. The request must be the same without a recorder, because any process may repeat it.
+const versionedPutBytes = 64 << 10
+
 const txnPath = "/v1/txn"
 
 // WriteOption is a setting of one write.
 type WriteOption func(*writeSettings)
 
 type writeSettings struct {
-	idempotencyKey, lease string
-	ttl                   time.Duration
+	idempotencyKey, lease *string
+	ttl                   *time.Duration
+}
+
+func settingsOf(options []WriteOption) (settings writeSettings) {
+	for _, option := range options {
+		option(&settings)
+	}
+	return settings
 }
 
 // WithIdempotencyKey replaces the write's random key, which makes the write safe to repeat from another process for 10 minutes.
 func WithIdempotencyKey(key string) WriteOption {
-	return func(s *writeSettings) { s.idempotencyKey = key }
+	return func(s *writeSettings) { s.idempotencyKey = &key }
 }
 
-// WithTTL deletes the key of a Put or CompareAndSet after ttl.
-func WithTTL(ttl time.Duration) WriteOption { return func(s *writeSettings) { s.ttl = ttl } }
+// WithTTL deletes the key of a Put, CompareAndSet or Update after ttl.
+func WithTTL(ttl time.Duration) WriteOption { return func(s *writeSettings) { s.ttl = &ttl } }
 
-// WithLease deletes the key of a Put or CompareAndSet when the lease ends.
-func WithLease(id string) WriteOption { return func(s *writeSettings) { s.lease = id } }
+// WithLease deletes the key of a Put, CompareAndSet or Update when the lease ends.
+func WithLease(id string) WriteOption { return func(s *writeSettings) { s.lease = &id } }
 
 // Get returns the value, or nil if the key does not exist.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
@@ -62,6 +75,10 @@ func (c *Client) GetItem(ctx context.Context, key string) (*Item, error) {
 
 // Put sets the key. Without WithTTL or WithLease, it never expires.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...WriteOption) error {
+	if s := settingsOf(options); s.idempotencyKey != nil && s.ttl == nil && s.lease == nil && len(value) <= versionedPutBytes {
+		_, err := c.Transact(ctx, Txn{Then: []Op{Put(key, value)}}, options...)
+		return err
+	}
 	_, err := c.execute(ctx, request{method: "PUT", path: keyPath("kv", key), body: value}, Txn{Then: []Op{Put(key, value)}}, options)
 	return err
 }
@@ -78,58 +95,102 @@ func (c *Client) Delete(ctx context.Context, key string, options ...WriteOption)
 	return err == nil && result.Items[0] != nil, err
 }
 
-// CompareAndSet sets the key if its value is expected, where nil is a missing key. It returns whether it did.
+// CompareAndSet is like Put, but only if the key's value is expected, where nil is a missing key. It returns whether it was.
 func (c *Client) CompareAndSet(ctx context.Context, key string, expected, value []byte, options ...WriteOption) (bool, error) {
+	r, equivalent := swap(key, expected, value)
+	result, err := c.execute(ctx, r, equivalent, options)
+	return result.Succeeded, err
+}
+
+func swap(key string, expected, value []byte) (request, Txn) {
 	condition := http.Header{"If-None-Match": {"*"}}
 	if expected != nil {
 		condition = http.Header{"If-Match": {etag(expected)}}
 	}
 	equivalent := Txn{If: []Compare{HasValue(key, expected)}, Then: []Op{Put(key, value)}}
-	result, err := c.execute(ctx, request{method: "PUT", path: keyPath("kv", key), body: value, header: condition}, equivalent, options)
-	return result.Succeeded, err
+	return request{method: "PUT", path: keyPath("kv", key), body: value, header: condition}, equivalent
 }
 
-// Update atomically replaces the value with change(value), and returns the new one. change runs again after a conflict.
-func (c *Client) Update(ctx context.Context, key string, change func(old []byte) ([]byte, error)) ([]byte, error) {
-	for {
-		old, err := c.Get(ctx, key)
-		if err != nil {
-			return nil, err
-		}
-		value, err := change(bytes.Clone(old))
-		if err != nil {
-			return nil, err
-		}
-		swapped, err := c.CompareAndSet(ctx, key, old, value)
-		if err != nil {
-			return nil, c.resumable(err, key, value, change)
-		}
-		if swapped {
-			return value, nil
-		}
+// Update atomically replaces the value with change(value), and returns the new one. change runs again after a conflict. The key
+// keeps its lease or its remaining time to live, unless WithTTL or WithLease is given.
+func (c *Client) Update(ctx context.Context, key string, change func(old []byte) ([]byte, error), options ...WriteOption) ([]byte, error) {
+	u := &update{client: c, key: key, change: change, settings: settingsOf(options)}
+	if u.settings.idempotencyKey != nil {
+		return nil, invalid("Update accepts no idempotency key, because it may send several writes; use CompareAndSet")
 	}
+	result, err := u.run(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return result.Items[0].Value, nil
 }
 
-// resumable makes the Retry of an unknown outcome finish the update, which starts again if its write met a conflict.
-func (c *Client) resumable(err error, key string, value []byte, change func([]byte) ([]byte, error)) error {
-	var unknown *UnknownError
-	if !errors.As(err, &unknown) || !unknown.CanRetry() {
-		return err
-	}
-	repeat := unknown.repeat
-	unknown.repeat = func(ctx context.Context) (Result, error) {
-		result, err := repeat(ctx)
-		if err != nil {
-			return Result{}, c.resumable(err, key, value, change)
-		}
-		written := value
-		if !result.Succeeded {
-			if written, err = c.Update(ctx, key, change); err != nil {
+// update is the progress of one Update. All its errors continue from here, so a new write starts only once the last one had no effect.
+type update struct {
+	client   *Client
+	key      string
+	change   func([]byte) ([]byte, error)
+	settings writeSettings
+	mutex    sync.Mutex
+	write    func(context.Context) (Result, error)
+	value    []byte
+	isDone   bool
+}
+
+func (u *update) run(ctx context.Context) (Result, error) {
+	u.mutex.Lock()
+	defer u.mutex.Unlock()
+	for !u.isDone {
+		if u.write == nil {
+			if err := u.prepare(ctx); err != nil {
 				return Result{}, err
 			}
 		}
-		return Result{true, []*Item{{Key: key, Value: written}}}, nil
+		result, err := u.write(ctx)
+		var unknown *UnknownError
+		if errors.As(err, &unknown) {
+			if unknown.CanRetry() {
+				unknown.repeat = u.run
+			}
+			return Result{}, err
+		}
+		u.write, u.isDone = nil, result.Succeeded
+		// The end of the key's own lease is a conflict.
+		var rejection *Error
+		isConflict := errors.As(err, &rejection) && rejection.Code == "lease_not_found" && u.settings.lease == nil
+		if err != nil && !isConflict {
+			return Result{}, err
+		}
 	}
+	return Result{true, []*Item{{Key: u.key, Value: u.value}}}, nil
+}
+
+func (u *update) prepare(ctx context.Context) error {
+	old, err := u.client.GetItem(ctx, u.key)
+	if err != nil {
+		return err
+	}
+	if old == nil {
+		old = &Item{}
+	}
+	readAt, settings := time.Now(), u.settings
+	if u.value, err = u.change(bytes.Clone(old.Value)); err != nil {
+		return err
+	}
+	switch remaining := max(time.Millisecond, old.TTL-time.Since(readAt)); {
+	case settings.ttl != nil || settings.lease != nil:
+	case old.Lease != "":
+		settings.lease = &old.Lease
+	case old.TTL != 0:
+		settings.ttl = &remaining
+	}
+	r, equivalent := swap(u.key, old.Value, u.value)
+	if old.Value != nil {
+		// An equal value may belong to another holder's lease, so the version is compared too.
+		r.addParameter("if_version", strconv.FormatUint(old.Version, 10))
+		equivalent.If = append(equivalent.If, HasVersion(u.key, old.Version))
+	}
+	u.write, err = u.client.prepare(ctx, r, equivalent, settings)
 	return err
 }
 
@@ -142,28 +203,33 @@ func (c *Client) Transact(ctx context.Context, txn Txn, options ...WriteOption) 
 	return c.execute(ctx, request{method: "POST", path: txnPath, body: body}, txn, options)
 }
 
-// execute sends and records a request that is equivalent to txn, and makes it repeatable.
 func (c *Client) execute(ctx context.Context, r request, txn Txn, options []WriteOption) (Result, error) {
-	var settings writeSettings
-	for _, option := range options {
-		option(&settings)
-	}
-	if err := settings.apply(&r, &txn); err != nil {
-		return Result{}, err
-	}
-	recorded, err := c.record(ctx, txn)
+	send, err := c.prepare(ctx, r, txn, settingsOf(options))
 	if err != nil {
 		return Result{}, err
 	}
-	key := settings.idempotencyKey
+	return send(ctx)
+}
+
+// prepare returns a function that sends and records a request that is equivalent to txn. All its calls have one effect.
+func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings writeSettings) (func(context.Context) (Result, error), error) {
+	if err := settings.apply(&r, &txn); err != nil {
+		return nil, err
+	}
 	isWrite := slices.ContainsFunc(slices.Concat(txn.Then, txn.Else), func(op Op) bool { return op.kind != "get" })
+	key := randomKey()
+	var recorded *call
+	var err error
+	if isWrite && settings.idempotencyKey != nil {
+		key = *settings.idempotencyKey
+		recorded, err = c.recordRepeatable(ctx, key, r, txn)
+	} else {
+		recorded, err = c.record(ctx, txn)
+	}
+	if err != nil {
+		return nil, err
+	}
 	if isWrite {
-		if key == "" {
-			key = randomKey()
-		} else {
-			// The caller's key may belong to a write that has already taken effect.
-			recorded.endUnknown()
-		}
 		if r.header == nil {
 			r.header = http.Header{}
 		}
@@ -174,8 +240,10 @@ func (c *Client) execute(ctx context.Context, r request, txn Txn, options []Writ
 	began := time.Now()
 	// The monotonic clock stops while the machine is suspended, so the wall clock must agree.
 	timeLeft := func() time.Duration { return repeatTime - max(time.Since(began), time.Since(began.Round(0))) }
-	var send func(context.Context, bool) (Result, error)
-	send = func(ctx context.Context, isRepetition bool) (Result, error) {
+	var wasSent atomic.Bool
+	var send func(context.Context) (Result, error)
+	send = func(ctx context.Context) (Result, error) {
+		isRepetition := wasSent.Swap(true)
 		ctx, cancel := context.WithTimeout(ctx, timeLeft())
 		defer cancel()
 		answer, err := c.send(ctx, r)
@@ -187,6 +255,9 @@ func (c *Client) execute(ctx context.Context, r request, txn Txn, options []Writ
 		switch {
 		case err == nil:
 			recorded.end(result)
+			for _, written := range recorded.keysToRead() {
+				_, _ = c.Get(ctx, written)
+			}
 			return result, nil
 		case !isWrite || errors.As(err, &rejection) && !isRepetition:
 			recorded.endFailed(err)
@@ -197,34 +268,43 @@ func (c *Client) execute(ctx context.Context, r request, txn Txn, options []Writ
 		}
 		unknown := &UnknownError{IdempotencyKey: key, cause: err}
 		if timeLeft() > 0 {
-			unknown.repeat = func(ctx context.Context) (Result, error) { return send(ctx, true) }
+			unknown.repeat = send
 		}
 		return Result{}, unknown
 	}
-	return send(ctx, false)
+	return send, nil
 }
 
 // apply validates the settings, and adds the expiry to a put.
 func (s writeSettings) apply(r *request, txn *Txn) error {
-	if strings.ContainsFunc(s.idempotencyKey, unicode.IsControl) {
-		return &Error{Code: "invalid_request", Detail: fmt.Sprintf("the idempotency key %q has a control character", s.idempotencyKey)}
+	if key := s.idempotencyKey; key != nil && (*key == "" || strings.ContainsFunc(*key, unicode.IsControl)) {
+		return invalid("the idempotency key %q is empty or has a control character", *key)
 	}
-	query := url.Values{}
-	if s.ttl != 0 {
-		query.Set("ttl", milliseconds(s.ttl))
+	if (s.ttl != nil || s.lease != nil) && r.method != "PUT" {
+		return invalid("only Put, CompareAndSet and Update accept a TTL or a lease; in a transaction, use Op.WithTTL or Op.WithLease")
 	}
-	if s.lease != "" {
-		query.Set("lease", s.lease)
+	if s.ttl != nil {
+		r.addParameter("ttl", milliseconds(*s.ttl))
+		txn.Then[0] = txn.Then[0].WithTTL(*s.ttl)
 	}
-	if len(query) == 0 {
-		return nil
+	if s.lease != nil {
+		r.addParameter("lease", *s.lease)
+		txn.Then[0] = txn.Then[0].WithLease(*s.lease)
 	}
-	if r.method != "PUT" {
-		return &Error{Code: "invalid_request", Detail: "only Put and CompareAndSet accept a TTL or a lease; in a transaction, use Op.WithTTL or Op.WithLease"}
+	for _, op := range slices.Concat(txn.Then, txn.Else) {
+		if op.invalid != nil {
+			return op.invalid
+		}
 	}
-	r.path += "?" + query.Encode()
-	txn.Then[0] = txn.Then[0].WithTTL(s.ttl).WithLease(s.lease)
 	return nil
+}
+
+func (r *request) addParameter(name, value string) {
+	separator := "?"
+	if strings.Contains(r.path, "?") {
+		separator = "&"
+	}
+	r.path += separator + name + "=" + url.QueryEscape(value)
 }
 
 func readItem(key string) request {
@@ -242,6 +322,9 @@ func (r reply) item(key string) *Item {
 		return value
 	}
 	ttl := time.Duration(number("Eraft-Ttl-Ms")) * time.Millisecond
+	if r.header.Get("Eraft-Ttl-Ms") != "" {
+		ttl = max(ttl, time.Millisecond)
+	}
 	return &Item{key, present(r.body), number("Eraft-Version"), number("Eraft-Created"), r.header.Get("Eraft-Lease"), ttl}
 }
 

@@ -46,9 +46,10 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 		return 0, err
 	}
 	defer recorded.endUnknown()
-	query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(c.pollTime())}}
-	r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: c.pollTime()}
-	for turn := c.turn.Load(); ; turn = c.passTurn(turn) {
+	// The first request does not wait, so that a hung node is left as early as by any other call.
+	for turn, wait := c.turn.Load(), time.Duration(0); ; wait = c.pollTime() {
+		query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(wait)}}
+		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait}
 		answer, err := c.sendFrom(ctx, &turn, r)
 		var state struct{ Token uint64 }
 		if err == nil {
@@ -62,6 +63,8 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 		case state.Token != 0:
 			recorded.end(Result{true, []*Item{nil}})
 			return state.Token, nil
+		case wait > 0:
+			turn = c.passTurn(turn)
 		}
 	}
 }

@@ -2,8 +2,12 @@ package eraft
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
 	"slices"
 	"sync"
+	"time"
 )
 
 // recorder records a client's calls in the kv model, with one operation for each key that a call reads or writes.
@@ -11,18 +15,55 @@ type recorder struct {
 	history *History
 	// known has the keys whose initial value is recorded.
 	known sync.Map
+	// acknowledged has the start time of each acknowledged write with an idempotency key of the caller.
+	acknowledged sync.Map
+	mutex        sync.Mutex
+	// expiries has the processes of each key's pending deletes. The model has no expiry, but such a delete can take effect at any time.
+	expiries map[string][]*int64
+}
+
+func (r *recorder) addExpiry(key string, process int64) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	r.expiries[key] = append(r.expiries[key], &process)
+}
+
+// expiryEnder returns what to call once a put that starts now has succeeded. The earlier values expired before that put, or never will.
+func (r *recorder) expiryEnder(key string) func() {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	earlier := slices.Clone(r.expiries[key])
+	if len(earlier) == 0 {
+		return nil
+	}
+	return func() {
+		r.mutex.Lock()
+		defer r.mutex.Unlock()
+		for _, process := range earlier {
+			// Concurrent puts end the same deletes.
+			if position := slices.Index(r.expiries[key], process); position >= 0 {
+				r.expiries[key] = slices.Delete(r.expiries[key], position, position+1)
+				r.history.complete(*process, Fields{"type": "ok"})
+			}
+		}
+	}
 }
 
 // call holds the pending operations of one call. They stay pending while its outcome is unknown, because it may be repeated.
 // A nil call records nothing.
 type call struct {
-	history *History
-	mutex   sync.Mutex
+	recorder *recorder
+	// isNew is false if the result may be that of an earlier call.
+	isNew func(Result) bool
+	mutex sync.Mutex
+	// The ended deletes overlap the put, so only a later read of these keys shows the checker that the put came last.
+	toRead []string
+	// A completion returns nil if its operation stays pending.
 	pending map[int64]func(Result) Fields
 }
 
 var (
-	mayExpire   = Fields{"type": "info", "error": "the key may expire"}
+	overtaken   = Fields{"type": "fail", "error": "another client has recorded the key's first read"}
 	notExecuted = Fields{"type": "fail", "error": "the transaction took its other branch"}
 )
 
@@ -36,16 +77,50 @@ func (c *Client) record(ctx context.Context, txn Txn) (*call, error) {
 			return nil, err
 		}
 	}
-	recorded := &call{history: c.recorder.history, pending: map[int64]func(Result) Fields{}}
+	recorded := &call{recorder: c.recorder, pending: map[int64]func(Result) Fields{}}
 	for position, op := range ops {
 		succeeded := position < len(txn.Then)
 		if !succeeded {
 			position -= len(txn.Then)
 		}
-		if err := recorded.invoke(op, succeeded, position, swapCondition(txn)); err != nil {
+		if err := recorded.invoke(op, succeeded, position, txn); err != nil {
 			recorded.endFailed(err)
 			return nil, err
 		}
+	}
+	return recorded, nil
+}
+
+// recordRepeatable begins a write with the caller's idempotency key. The write may have taken effect before this call, in any process.
+func (c *Client) recordRepeatable(ctx context.Context, key string, r request, txn Txn) (*call, error) {
+	if c.recorder == nil {
+		return nil, nil
+	}
+	began, identity := time.Now().Round(0), sha256.Sum256(fmt.Appendf(nil, "%q %s %s %s", key, r.method, r.path, r.body))
+	if earlier, isKnown := c.recorder.acknowledged.Load(identity); isKnown && began.Sub(earlier.(time.Time)) < repeatTime {
+		// The one execution is already recorded.
+		return nil, nil
+	}
+	recorded, err := c.record(ctx, txn)
+	if err != nil {
+		return nil, err
+	}
+	var before *Item
+	if len(txn.If) == 0 && len(txn.Then) == 1 && txn.Then[0].kind == "put" {
+		answer, err := c.send(ctx, readItem(txn.Then[0].key))
+		if err != nil {
+			recorded.endFailed(err)
+			return nil, err
+		}
+		before = answer.item(txn.Then[0].key)
+	}
+	recorded.isNew = func(result Result) bool {
+		c.recorder.acknowledged.Store(identity, began)
+		if before == nil || len(result.Items) == 0 || result.Items[0] == nil {
+			return false
+		}
+		// A put with a later version took effect during this call. Two calls may both record it, which changes no value.
+		return result.Items[0].Version > before.Version
 	}
 	return recorded, nil
 }
@@ -55,7 +130,13 @@ func (c *Client) recordInitialValue(ctx context.Context, key string) error {
 		return nil
 	}
 	history := c.recorder.history
-	process, err := history.invoke(Fields{"f": "get", "key": []byte(key)})
+	var process, start int64
+	err := history.locked(func(file *os.File) (err error) {
+		if start, err = endOfLines(file); err == nil {
+			process, err = history.invokeLocked(file, Fields{"f": "get", "key": []byte(key)})
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -65,29 +146,50 @@ func (c *Client) recordInitialValue(ctx context.Context, key string) error {
 		return err
 	}
 	item := answer.item(key)
-	history.complete(process, valueRead(item))
-	if item != nil && (item.Lease != "" || item.TTL != 0) {
-		if process, err = history.invoke(Fields{"f": "delete", "key": []byte(key)}); err != nil {
+	expires, isOvertaken := item != nil && (item.Lease != "" || item.TTL != 0), false
+	err = history.locked(func(file *os.File) (err error) {
+		// The first completed read gives the initial value, and no expiry can be recorded before it. An older value is left out.
+		if expires {
+			if isOvertaken, err = hasFirstRead(file, start, key); err != nil {
+				return err
+			}
+		}
+		result := []Fields{valueRead(item), {"key": []byte(key)}}
+		if isOvertaken {
+			result = []Fields{overtaken}
+		}
+		if err = writeEvent(file, process, result); err != nil {
 			return err
 		}
-		history.complete(process, mayExpire)
+		history.idle = append(history.idle, process)
+		if expires && !isOvertaken {
+			process, err = history.invokeLocked(file, Fields{"f": "delete", "key": []byte(key)})
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if expires && !isOvertaken {
+		c.recorder.addExpiry(key, process)
 	}
 	c.recorder.known.Store(key, true)
 	return nil
 }
 
-func (c *call) invoke(op Op, succeeded bool, position int, swap Fields) error {
+func (c *call) invoke(op Op, succeeded bool, position int, txn Txn) error {
+	swap, endExpiries := swapCondition(txn), c.recorder.expiryEnder(op.key)
 	fields := Fields{"f": op.kind, "key": []byte(op.key)}
 	if op.value != nil {
 		fields["value"] = op.value
 	}
-	process, err := c.history.invoke(fields, swap)
+	process, err := c.recorder.history.invoke(fields, swap)
 	if err != nil {
 		return err
 	}
 	c.pending[process] = func(result Result) Fields {
 		switch {
-		case swap != nil:
+		case swap != nil && (result.Succeeded || len(txn.If) == 1):
 			return Fields{"type": "ok", "swapped": result.Succeeded}
 		case result.Succeeded != succeeded:
 			return notExecuted
@@ -95,27 +197,44 @@ func (c *call) invoke(op Op, succeeded bool, position int, swap Fields) error {
 			return valueRead(result.Items[position])
 		case op.kind == "delete":
 			return Fields{"type": "ok", "deleted": result.Items[position] != nil}
+		case op.kind == "put" && endExpiries != nil:
+			endExpiries()
+			if op.lease == "" && op.ttl == 0 {
+				c.toRead = append(c.toRead, op.key)
+			}
 		}
 		return Fields{"type": "ok"}
 	}
 	if op.lease == "" && op.ttl == 0 {
 		return nil
 	}
-	// The model has no expiry, but a delete with an unknown outcome can also take effect at any later time.
-	if process, err = c.history.invoke(Fields{"f": "delete", "key": []byte(op.key)}); err != nil {
+	if process, err = c.recorder.history.invoke(Fields{"f": "delete", "key": []byte(op.key)}); err != nil {
 		return err
 	}
 	c.pending[process] = func(result Result) Fields {
 		if result.Succeeded != succeeded {
 			return notExecuted
 		}
-		return mayExpire
+		c.recorder.addExpiry(op.key, process)
+		return nil
 	}
 	return nil
 }
 
 func (c *call) end(result Result) {
+	if c != nil && c.isNew != nil && !c.isNew(result) {
+		c.endUnknown()
+	}
 	c.completeAll(func(completion func(Result) Fields) Fields { return completion(result) })
+}
+
+func (c *call) keysToRead() []string {
+	if c == nil {
+		return nil
+	}
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return c.toRead
 }
 
 func (c *call) endFailed(err error) {
@@ -133,7 +252,9 @@ func (c *call) completeAll(fields func(completion func(Result) Fields) Fields) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	for process, completion := range c.pending {
-		c.history.complete(process, fields(completion))
+		if result := fields(completion); result != nil {
+			c.recorder.history.complete(process, result)
+		}
 	}
 	clear(c.pending)
 }
@@ -147,7 +268,7 @@ func valueRead(item *Item) Fields {
 
 // swapCondition returns the fields that turn the put into a cas, if the transaction is one.
 func swapCondition(txn Txn) Fields {
-	if len(txn.If) != 1 || len(txn.Then) != 1 || len(txn.Else) != 0 || txn.Then[0].kind != "put" || txn.Then[0].key != txn.If[0].key {
+	if len(txn.If) == 0 || len(txn.Then) != 1 || len(txn.Else) != 0 || txn.Then[0].kind != "put" || txn.Then[0].key != txn.If[0].key {
 		return nil
 	}
 	switch operand := txn.If[0].operand.(type) {

@@ -82,12 +82,17 @@ func (c *Client) passTurn(turn int64) int64 {
 	return turn
 }
 
-// send is sendFrom for a request whose last address is the first one for later requests.
+// send is sendFrom with the client's current address.
 func (c *Client) send(ctx context.Context, r request) (reply, error) {
-	first := c.turn.Load()
-	turn := first
-	defer func() { c.turn.CompareAndSwap(first, turn) }()
+	turn := c.turn.Load()
 	return c.sendFrom(ctx, &turn, r)
+}
+
+// leave makes later requests start at next, if they would start at from.
+func (c *Client) leave(from *node, next int64) {
+	if current := c.turn.Load(); c.node(current) == from {
+		c.turn.CompareAndSwap(current, next)
+	}
 }
 
 // sendFrom tries one address after the other. An *Error means that the request changed nothing, or is safe to repeat as it is.
@@ -97,12 +102,17 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 		timeout = attemptTimeMax
 	}
 	rejected := map[*node]bool{}
-	var last, unknown error
+	var last, unknown, handshake error
 	for ctx.Err() == nil {
 		node := c.node(*turn)
 		answer, err := c.attempt(ctx, node, timeout, r)
 		if err == nil {
 			return answer, nil
+		}
+		if r.wait > 0 && last == nil && ctx.Err() != nil {
+			// The caller has ended a poll. The node is probably well, but if it hangs, the next poll must not go there.
+			c.leave(node, c.passTurn(*turn))
+			break
 		}
 		last = err
 		var rejection *Error
@@ -110,7 +120,7 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 			unknown = err
 		} else if rejection.Code == "tls_failed" {
 			// One node may have a bad certificate. If all fail, the client's settings are wrong.
-			rejected[node] = true
+			rejected[node], handshake = true, err
 			rejection.Temporary = len(rejected) < len(c.nodes)
 		}
 		if isFinal(err, "") {
@@ -121,6 +131,7 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			node.failedAt.Store(&now)
 			*turn++
+			c.leave(node, *turn)
 		}
 		if now.After(deadline) {
 			break
@@ -134,6 +145,14 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 	// A rejected retry says nothing about an earlier write whose outcome is unknown.
 	if unknown != nil && r.header.Get("Idempotency-Key") != "" {
 		return reply{}, withContext(ctx, unknown)
+	}
+	if last == nil && r.wait > 0 {
+		return reply{}, ctx.Err()
+	}
+	// A node that is down must not hide the TLS error of the others.
+	var rejection *Error
+	if handshake != nil && errors.As(last, &rejection) && rejection.Code == "unavailable" && rejection.cause != nil {
+		last = handshake
 	}
 	if last != nil && last != unknown && ctx.Err() == nil {
 		return reply{}, last
@@ -160,6 +179,13 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	scheme := "http://"
 	if c.transport.TLSClientConfig != nil {
 		scheme = "https://"
+		// In TLS 1.3, a server rejects a certificate after the client's handshake, and net/http can lose the alert while it writes.
+		// A read finds that out without an unknown outcome. Any reply will do.
+		if r.header.Get("Idempotency-Key") != "" && !to.hasAnswered.Load() {
+			if _, err := c.attempt(ctx, to, timeout, request{method: "GET", path: "/v1/"}); err != nil && !to.hasAnswered.Load() {
+				return reply{}, notSent(err)
+			}
+		}
 	}
 	var isConnected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }})
@@ -175,11 +201,13 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	response, err := c.transport.RoundTrip(message)
 	if err == nil {
 		defer response.Body.Close()
+		to.hasAnswered.Store(true)
 		answer.status, answer.header = response.StatusCode, response.Header
 		answer.body, err = io.ReadAll(response.Body)
 	}
 	switch {
 	case isTLSRejection(err):
+		to.hasAnswered.Store(false)
 		return reply{}, &Error{Code: "tls_failed", Detail: to.address + ": " + err.Error(), cause: err}
 	case err != nil && !isConnected.Load():
 		return reply{}, &Error{Code: "unavailable", Detail: to.address + ": " + err.Error(), Temporary: true, cause: err}
@@ -187,6 +215,9 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 		return reply{}, fmt.Errorf("%s: %w", to.address, err)
 	case answer.status == http.StatusOK || answer.status == http.StatusNoContent || answer.status == http.StatusNotModified:
 		return answer, nil
+	case answer.status == http.StatusRequestURITooLong || answer.status == http.StatusRequestHeaderFieldsTooLarge:
+		// An HTTP server sends these before it has parsed the request.
+		return reply{}, &Error{Code: "request_too_large", Detail: fmt.Sprintf("%s: HTTP %d: the key or a header is too long", to.address, answer.status)}
 	}
 	// A proxy sends the same statuses as eraft, so only eraft's error code proves anything.
 	var problem struct{ Code, Detail string }
@@ -201,6 +232,15 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	}
 	temporary := answer.status == http.StatusRequestTimeout || answer.status == http.StatusTooManyRequests || answer.status == http.StatusServiceUnavailable
 	return reply{}, &Error{Code: problem.Code, Detail: problem.Detail, Temporary: temporary}
+}
+
+// notSent returns the error of a write that was not sent because of err.
+func notSent(err error) error {
+	var rejection *Error
+	if errors.As(err, &rejection) {
+		return err
+	}
+	return &Error{Code: "unavailable", Detail: err.Error(), Temporary: true, cause: err}
 }
 
 // isTLSRejection reports whether one side has rejected the other's handshake, so that no request was read.

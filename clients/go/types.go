@@ -56,6 +56,8 @@ type Op struct {
 	value     []byte
 	lease     string
 	ttl       time.Duration
+	// invalid is the error of a setting, which the call returns.
+	invalid error
 }
 
 // Get reads a key.
@@ -73,12 +75,18 @@ func Delete(key string) Op { return Op{kind: "delete", key: key} }
 // WithTTL returns a put whose key is deleted after ttl.
 func (o Op) WithTTL(ttl time.Duration) Op {
 	o.ttl = ttl
+	if ttl < time.Millisecond {
+		o.invalid = invalid("the TTL %v is less than 1 ms; leave out WithTTL for a key that never expires", ttl)
+	}
 	return o
 }
 
 // WithLease returns a put whose key is deleted when the lease ends.
 func (o Op) WithLease(id string) Op {
 	o.lease = id
+	if id == "" {
+		o.invalid = invalid("the lease ID is empty; leave out WithLease for a key without a lease")
+	}
 	return o
 }
 

@@ -44,19 +44,24 @@ func (c *Client) Scan(ctx context.Context, prefix string) iter.Seq2[Item, error]
 	}
 }
 
-// Wait returns the value as soon as it differs from known, where nil is a missing key.
+// Wait returns the value as soon as it differs from known, where nil is a missing key. If ctx ends while it waits, the error is ctx.Err().
 func (c *Client) Wait(ctx context.Context, key string, known []byte) ([]byte, error) {
-	r := request{method: "GET", path: keyPath("kv", key) + "?wait=" + milliseconds(c.pollTime()), wait: c.pollTime()}
+	var header http.Header
 	if known != nil {
-		r.header = http.Header{"If-None-Match": {etag(known)}}
+		header = http.Header{"If-None-Match": {etag(known)}}
 	}
-	for turn := c.turn.Load(); ; turn = c.passTurn(turn) {
+	// The first request does not wait, so that a hung node is left as early as by any other call.
+	for turn, wait := c.turn.Load(), time.Duration(0); ; wait = c.pollTime() {
+		r := request{method: "GET", path: keyPath("kv", key) + "?wait=" + milliseconds(wait), header: header, wait: wait}
 		answer, err := c.sendFrom(ctx, &turn, r)
 		if err != nil || answer.status == http.StatusNotFound && known != nil {
 			return nil, err
 		}
 		if answer.status == http.StatusOK {
 			return present(answer.body), nil
+		}
+		if wait > 0 {
+			turn = c.passTurn(turn)
 		}
 	}
 }

@@ -21,13 +21,14 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
+from weakref import WeakSet
 
 from eraft_retry import NotExecuted, NotSent, Unknown, retry
-from eraft_types import Compare, Item, Key, Op, Result, fields
+from eraft_types import Compare, Item, Key, Op, Result, fields, to_value
 
 if TYPE_CHECKING:
     from eraft_history import Recorder
@@ -44,8 +45,12 @@ TURN_SECONDS = 3
 AVOID_SECONDS = 30
 # The cluster remembers an idempotency key for 10 minutes. The rest is a margin for requests in flight.
 REPEAT_SECONDS = 8 * 60
+# Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells a recorder whether the write
+# is new. The request must be the same without a recorder, because any process may repeat it.
+VERSIONED_PUT_BYTES = 64 << 10
 
 Headers = dict[str, str]
+Element = TypeVar("Element", Compare, Op)
 R = TypeVar("R")
 T = TypeVar("T")
 log = logging.getLogger("eraft")
@@ -68,7 +73,10 @@ class Event:
 
 @dataclass
 class Lease:
-    """A lease that is renewed in the background. `lost` is set before the lease can expire, and at the end of its block."""
+    """A lease that is renewed in the background. `lost` is set before the lease can expire, and at the end of its block.
+
+    A lost lease is no longer renewed. In a forked child, the parent's lease counts as lost.
+    """
 
     id: str
     valid_until: float
@@ -76,7 +84,7 @@ class Lease:
 
     def is_alive(self) -> bool:
         """False once the lease may have ended. A pause of this process can outdate the answer at any moment."""
-        return _now() < self.valid_until
+        return not self.lost.is_set() and _now() < self.valid_until
 
 
 @dataclass(frozen=True)
@@ -111,10 +119,22 @@ def tls_context(ca: str, cert: str | None = None, key: str | None = None) -> ssl
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for path in filter(None, (ca, cert, key)):
         os.stat(path)  # The errors of `ssl` do not name a missing file.
-    context.load_verify_locations(ca)
+    with _naming(f"the CA {ca}"):
+        context.load_verify_locations(ca)
+    if key and not cert:
+        raise ValueError(f"the key {key} has no certificate; pass the files in the order ca, cert, key")
     if cert:
-        context.load_cert_chain(cert, key)
+        with _naming(f"the certificate {cert} with the key {key or cert}"):
+            context.load_cert_chain(cert, key)
     return context
+
+
+@contextmanager
+def _naming(files: str) -> Iterator[None]:
+    try:
+        yield
+    except ssl.SSLError as error:
+        raise ssl.SSLError(error.errno, f"cannot load {files}: {error}; pass PEM files in the order ca, cert, key") from error
 
 
 class Client:
@@ -144,7 +164,7 @@ class Client:
         if history is not None:
             import eraft_history
 
-            self._recorder = eraft_history.Recorder(history, self._read_initial_value)
+            self._recorder = eraft_history.Recorder(history, self._read_for_history)
 
     def close(self) -> None:
         """Closes the idle connections. The client stays usable."""
@@ -183,13 +203,18 @@ class Client:
                 yield item.pop("key"), Item(**item)
             after = page["next"]
 
-    def wait(self, key: Key, known: bytes | None, seconds: float) -> bytes | None:
-        """Returns the value as soon as it differs from `known`, or `known` after `seconds`. None is a missing key."""
+    def wait(self, key: Key, known: bytes | None, seconds: float | None) -> bytes | None:
+        """Returns the value as soon as it differs from `known`, or `known` after `seconds`. None is a missing key.
+
+        In an outage, the call fails once `seconds` and a further 2 s have passed, and each address has been tried.
+        """
+        known = None if known is None else to_value(known)
         headers = {} if known is None else {"If-None-Match": _etag(known)}
-        end, route = _now() + seconds, _Route(self._turn)
+        end, route = _deadline(seconds), _Route(self._turn)
         while True:
             wait = max(0, min(self._poll_seconds(), end - _now()))
-            reply = self._request("GET", f"{_path('kv', key)}?wait={round(wait * 1000)}ms", None, headers, wait, route)
+            path = f"{_path('kv', key)}?wait={round(wait * 1000)}ms"
+            reply = self._request("GET", path, None, headers, wait, route, end + FIRST_ATTEMPT_SECONDS, tries_all=True)
             value = {200: reply.body, 304: known, 404: None}[reply.status]
             if value != known or _now() >= end:
                 return value
@@ -244,12 +269,14 @@ class Client:
 
         Each write gets a random idempotency key. Pass one to make it safe to repeat from another process, for 10 minutes.
         """
-        query = urlencode({name: it for name, it in [("ttl", ttl), ("lease", lease)] if it is not None})
-        op = Op("put", key, value, lease, None if ttl is None else round(ttl * 1000))
-        path = _path("kv", key) + (query and f"?{query}")
-        _then(partial(self._execute, "PUT", path, value, idempotency_key, then=[op]), lambda _: None)
+        value = to_value(value)
+        if idempotency_key is not None and ttl is None and lease is None and len(value) <= VERSIONED_PUT_BYTES:
+            _then(partial(self.transact, then=[Op("put", key, value)], idempotency_key=idempotency_key), lambda _: None)
+        else:
+            _then(self._prepare_put(key, value, ttl, lease, idempotency_key), lambda _: None)
 
     def append(self, key: Key, value: bytes, *, idempotency_key: str | None = None) -> None:
+        value = to_value(value)
         op = Op("append", key, value)
         _then(partial(self._execute, "POST", _path("append", key), value, idempotency_key, then=[op]), lambda _: None)
 
@@ -258,32 +285,25 @@ class Client:
         write = partial(self._execute, "DELETE", _path("kv", key), None, idempotency_key, then=[Op("delete", key)])
         return _then(write, lambda result: result.results[0] is not None)
 
-    def compare_and_set(self, key: Key, expected: bytes | None, value: bytes, *, idempotency_key: str | None = None) -> bool:
-        """Sets the key if its value is `expected`, where None is a missing key. Returns whether it did."""
-        condition = {"If-None-Match": "*"} if expected is None else {"If-Match": _etag(expected)}
-        compare = Compare(key, exists=False) if expected is None else Compare(key, value=expected)
-        write = partial(self._execute, "PUT", _path("kv", key), value, idempotency_key, condition, [compare], [Op("put", key, value)])
-        return _then(write, _succeeded)
+    def compare_and_set(
+        self,
+        key: Key,
+        expected: bytes | None,
+        value: bytes,
+        *,
+        ttl: float | None = None,
+        lease: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> bool:
+        """Like `put`, but only if the key's value is `expected`, where None is a missing key. Returns whether it was."""
+        return _then(self._prepare_put(key, value, ttl, lease, idempotency_key, _has_value(key, expected)), _succeeded)
 
-    def update(self, key: Key, change: Callable[[bytes | None], bytes]) -> bytes:
-        """Atomically replaces the value with `change(value)`, and returns the new one. `change` runs again after a conflict."""
+    def update(self, key: Key, change: Callable[[bytes | None], bytes], *, ttl: float | None = None, lease: str | None = None) -> bytes:
+        """Atomically replaces the value with `change(value)`, and returns the new one. `change` runs again after a conflict.
 
-        def resume(new: bytes, swapped: bool) -> bytes:
-            return new if swapped else self.update(key, change)
-
-        while True:
-            try:
-                old = self.get(key)
-            except Unknown as error:
-                error.repeat = partial(self.update, key, change)
-                raise
-            new = change(old)
-            try:
-                if self.compare_and_set(key, old, new):
-                    return new
-            except Unknown as error:
-                error.repeat = error.repeat and partial(_then, error.repeat, partial(resume, new))
-                raise
+        The key keeps its lease or its remaining time to live, unless `ttl` or `lease` is given.
+        """
+        return _Update(self, key, change, ttl, lease).run()
 
     def transact(
         self,
@@ -294,7 +314,7 @@ class Client:
         idempotency_key: str | None = None,
     ) -> Result:
         """Atomically executes `then` if all comparisons hold, and `otherwise` if one does not."""
-        compare, then, otherwise = list(compare), list(then), list(otherwise)
+        compare, then, otherwise = [*map(_with_bytes, compare)], [*map(_with_bytes, then)], [*map(_with_bytes, otherwise)]
         request = {"compare": [*map(_encode, compare)], "then": [*map(_encode, then)], "else": [*map(_encode, otherwise)]}
         return self._execute("POST", "/v1/txn", json.dumps(request).encode(), idempotency_key, None, compare, then, otherwise)
 
@@ -317,13 +337,15 @@ class Client:
             yield keeper.lease
 
     @contextmanager
-    def lock(self, key: Key, value: bytes = b"", ttl: float = 10, *, timeout: float = math.inf) -> Iterator[Lock]:
+    def lock(self, key: Key, value: bytes = b"", ttl: float = 10, *, timeout: float | None = None) -> Iterator[Lock]:
         """Waits in the queue of `key`, through any outage, and holds the key with `value` during the `with` block.
 
-        Raises `TimeoutError` after about `timeout` seconds. The holder must stop when `lost` is set.
+        Raises `TimeoutError` after about `timeout` seconds, but not before it has had an answer or tried each address.
+        The holder must stop when `lost` is set.
         """
-        end = _now() + timeout
+        end, value = _deadline(timeout), to_value(value)
         while True:
+            cause = ""
             with ExitStack() as stack:
                 try:
                     keeper = stack.enter_context(self._kept_lease(ttl, key, end))
@@ -332,19 +354,18 @@ class Client:
                     if _is_final(error, "lease_not_found"):
                         raise
                     log.warning("still waiting for the lock %r: %s", key, error)
-                    token = None
+                    token, cause = None, f": {error}"
                 if token:
                     keeper.held = key, token
                     yield Lock(token, Compare(key, created=token), keeper.lease)
                     return
             if _now() >= end:
-                raise TimeoutError(f"the lock {key!r} was not acquired within {timeout} s")
+                raise TimeoutError(f"the lock {key!r} was not acquired within {timeout} s{cause}")
             time.sleep(0.1)
 
     def _grant(self, ttl: float, key: Key | None, route: _Route, end: float = math.inf) -> str:
         query = urlencode({"ttl": ttl} if key is None else {"ttl": ttl, "key": key})
-        reply = self._request("POST", f"/v1/leases?{query}", route=route, end=end)
-        self._turn = route.turn
+        reply = self._request("POST", f"/v1/leases?{query}", route=route, end=end, tries_all=end < math.inf)
         return str(json.loads(reply.body)["lease"])
 
     @contextmanager
@@ -354,10 +375,12 @@ class Client:
         try:
             yield keeper
         finally:
-            lease, expiry = keeper.lease, keeper.stop()
-            # A lease that cannot be revoked expires, so a failure must not hide the outcome of the block.
-            with suppress(NotExecuted, Unknown):
-                self._request("DELETE", _path("leases", lease.id), route=_Route(keeper.turn), end=expiry)
+            # The lease belongs to the parent of a forked child.
+            if keeper.pid == os.getpid():
+                lease, expiry = keeper.lease, keeper.stop()
+                # A lease that cannot be revoked expires, so a failure must not hide the outcome of the block.
+                with suppress(NotExecuted, Unknown):
+                    self._request("DELETE", _path("leases", lease.id), route=_Route(keeper.turn), end=expiry)
 
     def _acquire(self, key: Key, value: bytes, lease: Lease, end: float) -> int | None:
         """Returns the fencing token, or None if the time is up or the lease is lost."""
@@ -366,22 +389,46 @@ class Client:
         while True:
             wait = max(0, min(self._poll_seconds(), end - _now()))
             path = f"{_path('locks', key)}?lease={lease.id}&wait={round(wait * 1000)}ms"
-            token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end).body)["token"]
+            token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end, tries_all=True).body)["token"]
             if token and call:
                 call.end(Result(True, [None]))
-            if lease.lost.is_set() or not lease.is_alive():
+            if not lease.is_alive():
                 return None
             if token or _now() >= end:
                 return token
             self._pass_turn(route)
 
-    def _read_initial_value(self, key: bytes) -> Item | None:
+    def _read_for_history(self, key: bytes) -> Item | None:
         try:
             return _result(self._request("GET", _path("kv", key) + "?versions")).results[0]
         except Unknown as error:
             raise NotExecuted("unavailable", f"cannot read {key!r} for the history: {error}", temporary=True) from error
 
-    def _execute(
+    def _prepare_put(
+        self,
+        key: Key,
+        value: bytes,
+        ttl: float | None,
+        lease: str | None,
+        idempotency_key: str | None,
+        expected: Compare | None = None,
+        version: int | None = None,
+    ) -> Callable[[], Result]:
+        op = Op("put", key, to_value(value), lease, None if ttl is None else round(ttl * 1000))
+        compare, condition = [], {}
+        if expected:
+            compare.append(expected)
+            condition = {"If-None-Match": "*"} if expected.value is None else {"If-Match": _etag(expected.value)}
+        if version is not None:
+            compare.append(Compare(key, version=version))
+        parameters = {"ttl": ttl, "lease": lease, "if_version": version}
+        query = urlencode({name: it for name, it in parameters.items() if it is not None})
+        return self._prepare("PUT", _path("kv", key) + (query and f"?{query}"), op.value, idempotency_key, condition, compare, [op])
+
+    def _execute(self, *request: Any, **transaction: Any) -> Result:
+        return self._prepare(*request, **transaction)()
+
+    def _prepare(
         self,
         method: str,
         path: str,
@@ -391,37 +438,45 @@ class Client:
         compare: Sequence[Compare] = (),
         then: Sequence[Op] = (),
         otherwise: Sequence[Op] = (),
-    ) -> Result:
-        """Sends and records a request that is equivalent to a transaction, and makes it repeatable."""
+    ) -> Callable[[], Result]:
+        """Returns a function that sends and records a request that is equivalent to a transaction. All its calls have one effect."""
         is_write = any(op.op != "get" for op in (*then, *otherwise))
         key = str(uuid.uuid4()) if idempotency_key is None else idempotency_key
-        headers = {"Idempotency-Key": key, **(condition or {})} if is_write else {}
-        call = self._recorder and self._recorder.begin(compare, then, otherwise)
-        if call and is_write and idempotency_key is not None:
-            # The caller's key may belong to a write that has already taken effect.
-            call.end(None)
+        headers = {"Idempotency-Key": _header(key), **(condition or {})} if is_write else {}
+        if self._recorder and is_write and idempotency_key is not None:
+            call = self._recorder.begin_repeatable((key, method, path, body), compare, then, otherwise)
+        else:
+            call = self._recorder.begin(compare, then, otherwise) if self._recorder else None
         end = _now() + (REPEAT_SECONDS if is_write else math.inf)
+        was_sent = False
 
-        def send(is_repetition: bool) -> Result:
+        def send() -> Result:
+            nonlocal was_sent
+            is_repetition, was_sent = was_sent, True
             try:
                 if _now() >= end:
                     raise Unknown("the write is too old to be repeated safely")
                 reply = self._request(method, path, body, headers, end=end)
             except (NotExecuted, Unknown) as error:
-                if isinstance(error, NotExecuted) and not (is_repetition and is_write):
+                if not (is_repetition and is_write) and isinstance(error, NotExecuted | NotSent if is_write else NotExecuted):
                     if call:
                         call.end(error)
+                    if isinstance(error, NotSent):
+                        raise NotExecuted("unavailable", str(error), temporary=True) from error
                     raise
                 unknown = Unknown(str(error))
                 unknown.idempotency_key = key if is_write else None
-                unknown.repeat = partial(send, True) if _now() < end else None
+                unknown.repeat = send if _now() < end else None
                 raise unknown from error
             result = _transaction_result(reply) if path == "/v1/txn" else _result(reply)
             if call:
                 call.end(result)
+                with suppress(NotExecuted, Unknown, OSError):
+                    for written in call.to_read:
+                        self.get(written)
             return result
 
-        return send(False)
+        return send
 
     def _poll_seconds(self) -> float:
         return POLL_SECONDS if len(self.addresses) == 1 else TURN_SECONDS
@@ -442,14 +497,15 @@ class Client:
         wait: float = 0,
         route: _Route | None = None,
         end: float = math.inf,
+        tries_all: bool = False,
     ) -> Reply:
-        """Tries one address after the other, for `retry_seconds` or until `end`. Without a `route`, later requests follow it."""
+        """Tries one address after the other, for `retry_seconds` or until `end`. With `tries_all`, each gets an attempt even then."""
         own = route or _Route(self._turn)
         seconds = min(self.retry_seconds + wait, end - _now())
         deadline = _now() + seconds
         has_one_attempt = len(self.addresses) == 1 and self.retry_seconds <= FIRST_ATTEMPT_SECONDS
         own.timeout = ATTEMPT_SECONDS if has_one_attempt else FIRST_ATTEMPT_SECONDS
-        rejected: set[int] = set()
+        rejected: dict[int, NotExecuted] = {}
 
         def attempt() -> Reply:
             position = own.turn % len(self.addresses)
@@ -458,18 +514,24 @@ class Client:
             except (NotExecuted, Unknown) as error:
                 if isinstance(error, NotExecuted) and error.code == "tls_failed":
                     # One node may have a bad certificate. If all fail, the client's settings are wrong.
-                    rejected.add(position)
+                    rejected[position] = error
                     error.temporary = len(rejected) < len(self.addresses)
                 if not _is_final(error):
                     self._failed_at[position] = _now()
                     own.turn += 1
-                    if route is None:
+                    if self._turn % len(self.addresses) == position:
                         self._turn = own.turn
                 if isinstance(error.__cause__, TimeoutError):
                     own.timeout = max(FIRST_ATTEMPT_SECONDS, min(2 * own.timeout, ATTEMPT_SECONDS, deadline - _now()))
                 raise
 
-        return retry(attempt, seconds, is_write="Idempotency-Key" in (headers or {}))
+        try:
+            return retry(attempt, seconds, "Idempotency-Key" in (headers or {}), len(self.addresses) if tries_all else 1)
+        except NotSent:
+            # A node that is down must not hide the TLS error of the others.
+            if rejected:
+                raise rejected.popitem()[1] from None
+            raise
 
     def _attempt_on(self, route: _Route, method: str, path: str, body: bytes | None, headers: Headers, wait: float) -> Reply:
         route.sent, previous = _now(), _route.set(route)
@@ -523,11 +585,57 @@ class Client:
             with suppress(ValueError):
                 problem = json.loads(reply.body)
         code = problem.get("code")
+        if code is None and reply.status in (414, 431):
+            # An HTTP server sends these before it has parsed the request.
+            raise NotExecuted("request_too_large", f"{address}: HTTP {reply.status}: the key or a header is too long", temporary=False)
         if code in (None, "outcome_unknown"):
             raise Unknown(f"{address}: HTTP {reply.status}: {problem.get('detail', 'no eraft error code')}")
         if code in ("key_not_found", "condition_failed"):
             return reply
         raise NotExecuted(code, problem.get("detail", ""), temporary=reply.status in (408, 429, 503))
+
+
+class _Update:
+    """The progress of one `update`. All its errors continue from here, so a new write starts only once the last one had no effect."""
+
+    def __init__(self, client: Client, key: Key, change: Callable[[bytes | None], bytes], ttl: float | None, lease: str | None) -> None:
+        self._client, self._key, self._change, self._ttl, self._lease = client, key, change, ttl, lease
+        self._mutex = threading.Lock()
+        self._write: Callable[[], Result] | None = None
+        self._value, self._is_done = b"", False
+
+    def run(self) -> bytes:
+        with self._mutex:
+            while not self._is_done:
+                self._write = self._write or self._prepare()
+                try:
+                    self._is_done = self._step(self._write).succeeded
+                except NotExecuted as error:
+                    # The end of the key's own lease is a conflict.
+                    if error.code != "lease_not_found" or self._lease is not None:
+                        self._write = None
+                        raise
+                self._write = None
+            return self._value
+
+    def _prepare(self) -> Callable[[], Result]:
+        old = self._step(partial(self._client.get_item, self._key))
+        read_at, ttl, lease = _now(), self._ttl, self._lease
+        self._value = to_value(self._change(old.value if old else None))
+        if old and ttl is None and lease is None:
+            lease = old.lease
+            if old.ttl_ms and not lease:
+                ttl = max(0.001, round(old.ttl_ms / 1000 - (_now() - read_at), 3))
+        # An equal value may belong to another holder's lease, so the version is compared too.
+        expected = _has_value(self._key, old.value if old else None)
+        return self._client._prepare_put(self._key, self._value, ttl, lease, None, expected, old.version if old else None)
+
+    def _step(self, call: Callable[[], T]) -> T:
+        try:
+            return call()
+        except Unknown as error:
+            error.repeat = error.repeat and self.run
+            raise
 
 
 class _Keeper:
@@ -544,6 +652,8 @@ class _Keeper:
         self._due = grant.sent + ttl / 5
         self._has_ended = False
         self._changed = threading.Condition()
+        self.pid = os.getpid()
+        _keepers.add(self)
         threading.Thread(target=self._run, daemon=True).start()
 
     def stop(self) -> float:
@@ -558,12 +668,13 @@ class _Keeper:
         with self._changed:
             while not self._has_ended:
                 if not self.lease.is_alive():
-                    self.lease.lost.set()
+                    self.stop()
+                    return
                 if _now() >= self._due:
                     route = _Route(self.turn, min(self._trusted, ATTEMPT_SECONDS))
                     threading.Thread(target=self._renew, args=[route], daemon=True).start()
                     self.turn, self._due = self.turn + 1, _now() + min(self._ttl / 20, FIRST_ATTEMPT_SECONDS)
-                wake = self._due if self.lease.lost.is_set() else min(self._due, self.lease.valid_until)
+                wake = min(self._due, self.lease.valid_until)
                 # The timeout of `wait` does not count the time for which the machine is suspended.
                 self._changed.wait(min(wake - _now(), 1))
 
@@ -572,7 +683,7 @@ class _Keeper:
             self._client._attempt_on(route, "POST", _path("leases", self.lease.id) + "/renew", None, {}, 0)
             with self._changed:
                 if not self.lease.is_alive():
-                    self.lease.lost.set()
+                    self.stop()
                 if not self._has_ended and route.sent + self._trusted > self.lease.valid_until:
                     self.lease.valid_until = route.sent + self._trusted
                     self.turn, self._due = route.turn, route.sent + self._ttl / 5
@@ -584,6 +695,19 @@ class _Keeper:
         except (NotExecuted, Unknown) as error:
             if isinstance(error, NotExecuted) and error.code == "lease_not_found":
                 self.stop()
+
+
+def _disown_leases() -> None:
+    """A forked child has no thread that renews its parent's leases, so it would never learn of their loss."""
+    for keeper in _keepers:
+        # A thread of the parent may have held the event's mutex.
+        threading.Event.__init__(keeper.lease.lost)
+        keeper.lease.lost.set()
+
+
+_keepers: WeakSet[_Keeper] = WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_leases)
 
 
 def _exchange(
@@ -618,6 +742,27 @@ def _then(call: Callable[[], R], convert: Callable[[R], T]) -> T:
     return convert(result)
 
 
+def _deadline(seconds: float | None) -> float:
+    return math.inf if seconds is None else _now() + seconds
+
+
+def _header(idempotency_key: str) -> str:
+    """Returns the text that `http.client` sends as the key's UTF-8 bytes."""
+    if not isinstance(idempotency_key, str):
+        raise TypeError(f"an idempotency key must be a str, not {type(idempotency_key).__name__}; convert it with str()")
+    if not idempotency_key or not idempotency_key.isprintable():
+        raise NotExecuted("invalid_request", f"the idempotency key {idempotency_key!r} is empty or not printable", temporary=False)
+    return idempotency_key.encode().decode("latin-1")
+
+
+def _has_value(key: Key, value: bytes | None) -> Compare:
+    return Compare(key, exists=False) if value is None else Compare(key, value=to_value(value))
+
+
+def _with_bytes(element: Element) -> Element:
+    return element if element.value is None else replace(element, value=to_value(element.value))
+
+
 def _first_item(result: Result) -> Item | None:
     return result.results[0]
 
@@ -637,7 +782,7 @@ def _checked(address: str) -> str:
 def _result(reply: Reply) -> Result:
     """Returns the reply to a request for one key as the result of a transaction."""
     version, created, ttl_ms = (int(reply.headers.get(f"Eraft-{name}", 0)) for name in ("Version", "Created", "Ttl-Ms"))
-    item = Item(version, created, reply.body, reply.headers.get("Eraft-Lease"), ttl_ms or None)
+    item = Item(version, created, reply.body, reply.headers.get("Eraft-Lease"), max(1, ttl_ms) if "Eraft-Ttl-Ms" in reply.headers else None)
     return Result(reply.status != 412, [None if reply.status == 404 else item])
 
 

@@ -16,6 +16,9 @@ class NotExecuted(Exception):
         self.code = code
         self.temporary = temporary
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.code, str(self).removeprefix(f"{self.code}: "), self.temporary)
+
 
 class Unknown(Exception):
     """The request may have taken effect, or may still take effect."""
@@ -38,11 +41,11 @@ class Unknown(Exception):
 
 
 class NotSent(Unknown):
-    """No connection could be opened. Callers get an `Unknown`, as for any other network error."""
+    """No connection could be opened. The HTTP client reports this as `NotExecuted` for a write."""
 
 
-def retry(attempt: Callable[[], T], seconds: float, is_write: bool = True) -> T:
-    """Calls `attempt` until it returns, fails permanently, or `seconds` have passed.
+def retry(attempt: Callable[[], T], seconds: float, is_write: bool = True, min_attempts: int = 1) -> T:
+    """Calls `attempt` until it returns, fails permanently, or `seconds` have passed and `min_attempts` were made.
 
     All attempts of a write must have the same idempotency key, and `seconds` must be well below 10 minutes.
     """
@@ -50,15 +53,16 @@ def retry(attempt: Callable[[], T], seconds: float, is_write: bool = True) -> T:
     pause = 0.02
     unknown = None
     while True:
+        min_attempts -= 1
         try:
             return attempt()
         except Unknown as error:
             if is_write and not isinstance(error, NotSent):
                 unknown = error
-            if time.monotonic() > deadline:
-                raise
+            if min_attempts <= 0 and time.monotonic() > deadline:
+                raise unknown or error
         except NotExecuted as error:
-            if not error.temporary or time.monotonic() > deadline:
+            if not error.temporary or (min_attempts <= 0 and time.monotonic() > deadline):
                 # A rejected retry says nothing about an earlier write whose outcome is unknown.
                 raise unknown or error
         time.sleep(random.uniform(pause / 2, pause))

@@ -51,6 +51,15 @@ def to_bytes(key: Key) -> bytes:
     return key.encode() if isinstance(key, str) else key
 
 
+def to_value(value: Any) -> bytes:
+    """Returns a value's bytes, which stay the same for every attempt. Text is encoded as UTF-8, and a file is read."""
+    data = value.read() if hasattr(value, "read") else value
+    try:
+        return data.encode() if isinstance(data, str) else bytes(memoryview(data))
+    except TypeError:
+        raise TypeError(f"a value must be bytes, not {type(data).__name__}") from None
+
+
 def fields(element: Compare | Op) -> dict[str, Any]:
     """Returns the fields that are set, with the key as bytes."""
     return {name: value for name, value in vars(element).items() if value is not None} | {"key": to_bytes(element.key)}

@@ -30,6 +30,12 @@ fn run_suite(suite: &mut Command) {
     let _secure = Server::start(&mut command);
     suite.env("NODE", addresses(plain.port, 1)).env("TLS_NODE", secure);
     succeed(suite.env("CERTS", certs).env("HISTORY", &history));
+    // The suites record these against a store that they have made to misbehave.
+    for name in ["lost-put", "doubled-append", "vanished-key"] {
+        let wrong = fs::read(format!("{}.{name}", history.display())).unwrap();
+        let report = check_jsonl(&wrong[..], None, &Options::default()).unwrap();
+        assert_ne!(report.verdict, Verdict::Linearizable, "{name}: {report:#?}");
+    }
     let report = check_jsonl(&fs::read(history).unwrap()[..], None, &Options::default()).unwrap();
     assert_eq!(report.verdict, Verdict::Linearizable, "{report:#?}");
     assert!(report.operations > 50, "{report:#?}");

@@ -1,15 +1,21 @@
 """Tests of the Python client against real nodes, which tests/cli/clients.rs starts. clients/go/client_test.go has the same cases.
 
 NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
+The checker must reject the histories HISTORY.lost-put, HISTORY.doubled-append and HISTORY.vanished-key.
 """
 
+import io
+import json
 import os
 import pickle
+import resource
 import socket
+import ssl
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import eraft_http
 from eraft import Client, Compare, History, NotExecuted, Op, Unknown, tls_context
@@ -44,6 +50,25 @@ class Relay:
             target.shutdown(socket.SHUT_RDWR)
 
 
+class Scripted(Client):
+    """Gives each attempt, as a function, to the next entry of `script`. None lets the attempt pass."""
+
+    script = ()
+
+    def attempt(self, *request):
+        step, *self.script = self.script or [None]
+        return step(lambda: Client.attempt(self, *request)) if step else super().attempt(*request)
+
+
+def drop(_send):
+    raise Unknown("the request was lost")
+
+
+def lose_reply(send):
+    send()
+    raise Unknown("the reply was lost")
+
+
 class ClientTest(unittest.TestCase):
     def setUp(self):
         self.key = f"python/{self.id()}"
@@ -51,6 +76,127 @@ class ClientTest(unittest.TestCase):
 
     def client(self, address, retry_seconds=60):
         return Client(address, retry_seconds, history=os.environ["HISTORY"])
+
+    def dead_address(self):
+        closed = socket.socket()
+        self.addCleanup(closed.close)
+        closed.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{closed.getsockname()[1]}"
+
+    def test_update_has_one_effect_however_often_its_first_error_is_retried(self):
+        for script, result in [([drop, None, lose_reply], b"100z"), ([None, drop, None, None, lose_reply], b"100z")]:
+            db = Scripted(NODE, 0)
+            db.script = script
+            db_key = f"{self.key}/{len(script)}"
+            with self.assertRaises(Unknown) as first:
+                db.update(db_key, lambda old: (old or b"") + b"z")
+            Client(NODE).put(db_key, b"100")
+            self.assertRaises(Unknown, first.exception.retry)
+            self.assertEqual([first.exception.retry(), first.exception.retry(), db.get(db_key)], [result] * 3)
+
+    def test_values_become_bytes_once_or_are_rejected(self):
+        db = Scripted(NODE)
+        for value in ("café", io.BytesIO("café".encode()), bytearray("café".encode())):
+            db.script = [lose_reply]
+            db.put(self.key, value)
+            self.assertEqual(db.get(self.key), "café".encode())
+        self.assertRaisesRegex(TypeError, "must be bytes", db.update, self.key, lambda _: None)
+        self.assertRaisesRegex(TypeError, "must be bytes", db.append, self.key, 5)
+        self.assertRaisesRegex(TypeError, "must be a str", db.put, self.key, b"", idempotency_key=5)
+        self.assertTrue(db.compare_and_set(self.key, "café", "a", idempotency_key="订单"))
+
+    def test_update_keeps_the_expiry_unless_given_one(self):
+        db = self.db
+        with db.lock(self.key, b"a", timeout=None) as lock:
+            db.update(self.key, lambda old: old + b"b")
+            self.assertEqual(db.get_item(self.key).lease, lock.lease.id)
+        self.assertTrue(db.compare_and_set(self.key, None, b"a", ttl=600))
+        db.update(self.key, lambda old: old)
+        self.assertLessEqual(db.get_item(self.key).ttl_ms, 600_000)
+        db.update(self.key, lambda old: old, ttl=6000)
+        self.assertGreater(db.get_item(self.key).ttl_ms, 600_000)
+        # The same value gets a lease between the read and the write.
+        lease = db.grant(600, self.key)
+        rivals = [lambda: db.put(self.key, b"a", lease=lease)]
+        db.update(self.key, lambda _: (rivals and rivals.pop()()) or b"b")
+        self.assertEqual(db.get_item(self.key).lease, lease)
+
+    def test_forked_child_neither_holds_nor_releases_the_lock(self):
+        with ExitStack() as stack:
+            lock = stack.enter_context(self.db.lock(self.key, b"a", ttl=600))
+            if (child := os.fork()) == 0:
+                is_lost = lock.lost.is_set() and not lock.lease.is_alive()
+                stack.close()
+                os._exit(0 if is_lost else 1)
+            self.assertEqual((os.waitpid(child, 0)[1], self.db.get(self.key), lock.lease.is_alive()), (0, b"a", True))
+
+    def test_lost_lock_is_no_longer_renewed(self):
+        with Client(NODE).lock(self.key, b"a", ttl=1) as lock:
+            lock.lease.valid_until = 0
+            self.assertTrue(lock.lost.wait(60))
+            self.assertEqual((self.db.wait(self.key, b"a", 20), lock.lease.is_alive()), (None, False))
+
+    def test_short_locks_and_waits_leave_dead_and_hung_nodes(self):
+        for first in (self.dead_address(), Relay("hang").address):
+            with Client([first, NODE]).lock(self.key, timeout=0):
+                pass
+        db = Scripted([self.dead_address(), NODE])
+        db.wait(self.key, b"old", None)
+        self.assertEqual(f"{db.connection.host}:{db.connection.port}", NODE)
+        self.assertRaises(Unknown, Client(self.dead_address(), 10**6).wait, self.key, None, 0)
+
+    def test_unsent_write_is_not_executed_unless_an_earlier_attempt_was_sent(self):
+        with self.assertRaises(NotExecuted) as unsent:
+            Client(self.dead_address(), 0).put(self.key, b"")
+        copy = pickle.loads(pickle.dumps(unsent.exception))
+        self.assertEqual((copy.code, copy.temporary, str(copy)), ("unavailable", True, str(unsent.exception)))
+        db = Scripted(self.dead_address(), 0.1)
+        db.script = [drop]
+        self.assertRaises(Unknown, db.put, self.key, b"")
+        self.assertRaisesRegex(NotExecuted, "too_large", Client(NODE, 5).put, "é" * 12000, b"")
+
+    def test_recorder_shows_wrong_results_but_accepts_repeated_writes(self):
+        for db in (self.db, self.client(NODE)):
+            db.put(self.key, b"0")
+            db.put(self.key, b"1", idempotency_key=self.key)
+            db.get(self.key)
+        other = Client(NODE)
+        for name, write, misbehave in [
+            ("lost-put", lambda db, key: db.put(key, b"2", idempotency_key=key), lambda key: other.put(key, b"1")),
+            ("doubled-append", lambda db, key: [db.append(key, b"2", idempotency_key=key) for _ in "12"], lambda key: other.append(key, b"2")),
+            ("vanished-key", lambda db, key: (db.put(key, b"2", ttl=600), db.put(key, b"3")), other.delete),
+        ]:
+            db, key = Client(NODE, history=f"{os.environ['HISTORY']}.{name}"), f"{self.key}/{name}"
+            db.put(key, b"1")
+            write(db, key)
+            misbehave(key)
+            db.get(key)
+
+    def test_recorder_accepts_a_late_first_read_of_an_expired_key(self):
+        def overtake(send):
+            reply = send()
+            Client(NODE).revoke(lease)
+            self.db.get(self.key)
+            return reply
+
+        lease, slow = self.db.grant(600, self.key), Scripted(NODE, history=os.environ["HISTORY"])
+        Client(NODE).put(self.key, b"a", lease=lease)
+        slow.script = [overtake]
+        self.assertIsNone(slow.get(self.key))
+
+    def test_history_has_only_whole_lines_after_a_failed_write(self):
+        path = Path(os.environ["HISTORY"] + ".torn")
+        history, limits = History(path, "kv"), resource.getrlimit(resource.RLIMIT_FSIZE)
+        header = path.read_bytes()
+        resource.setrlimit(resource.RLIMIT_FSIZE, (len(header) + 9, limits[1]))
+        try:
+            self.assertRaises(OSError, history.invoke, {"f": "get"})
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        self.assertEqual(path.read_bytes(), header)
+        path.write_bytes(header + b'{"proc')
+        history.invoke({"f": "get"})
+        self.assertEqual(json.loads(path.read_bytes()[len(header) :])["f"], "get")
 
     def test_operations_keep_any_bytes_and_tell_empty_from_missing(self):
         db, key = self.db, self.key.encode() + b"/../ +%?\xff"
@@ -170,6 +316,9 @@ class ClientTest(unittest.TestCase):
             with self.subTest(address=address, files=files), self.assertRaises(NotExecuted) as rejected:
                 Client(address, 5, tls=files and tls_context(*files)).put(self.key, b"")
             self.assertFalse(rejected.exception.temporary)
+        distrusting = Client([node, *[self.dead_address()] * 20], 0.5, tls=tls_context(f"{CERTS}/other/ca.crt"))
+        self.assertRaisesRegex(NotExecuted, "tls_failed", distrusting.put, self.key, b"")
+        self.assertRaisesRegex(ssl.SSLError, "the certificate .*app.key", tls_context, own[0], own[2], own[1])
 
 
 unittest.main(warnings="ignore")
