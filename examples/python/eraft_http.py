@@ -458,11 +458,9 @@ class Client:
                     raise Unknown("the write is too old to be repeated safely")
                 reply = self._request(method, path, body, headers, end=end)
             except (NotExecuted, Unknown) as error:
-                if not (is_repetition and is_write) and isinstance(error, NotExecuted | NotSent if is_write else NotExecuted):
+                if not (is_repetition and is_write) and isinstance(error, NotExecuted):
                     if call:
                         call.end(error)
-                    if isinstance(error, NotSent):
-                        raise NotExecuted("unavailable", str(error), temporary=True) from error
                     raise
                 unknown = Unknown(str(error))
                 unknown.idempotency_key = key if is_write else None
@@ -664,17 +662,24 @@ class _Keeper:
             self._changed.notify()
         return valid_until
 
+    def _check_time(self) -> None:
+        """A lost lock must pass to its rival. A plain lease may have outlasted the outage, and then its keys should stay."""
+        if not self.lease.is_alive():
+            self.lease.lost.set()
+            if self.held:
+                self.stop()
+
     def _run(self) -> None:
         with self._changed:
             while not self._has_ended:
-                if not self.lease.is_alive():
-                    self.stop()
+                self._check_time()
+                if self._has_ended:
                     return
                 if _now() >= self._due:
                     route = _Route(self.turn, min(self._trusted, ATTEMPT_SECONDS))
                     threading.Thread(target=self._renew, args=[route], daemon=True).start()
                     self.turn, self._due = self.turn + 1, _now() + min(self._ttl / 20, FIRST_ATTEMPT_SECONDS)
-                wake = min(self._due, self.lease.valid_until)
+                wake = self._due if self.lease.lost.is_set() else min(self._due, self.lease.valid_until)
                 # The timeout of `wait` does not count the time for which the machine is suspended.
                 self._changed.wait(min(wake - _now(), 1))
 
@@ -682,8 +687,7 @@ class _Keeper:
         try:
             self._client._attempt_on(route, "POST", _path("leases", self.lease.id) + "/renew", None, {}, 0)
             with self._changed:
-                if not self.lease.is_alive():
-                    self.stop()
+                self._check_time()
                 if not self._has_ended and route.sent + self._trusted > self.lease.valid_until:
                     self.lease.valid_until = route.sent + self._trusted
                     self.turn, self._due = route.turn, route.sent + self._ttl / 5

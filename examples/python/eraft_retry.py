@@ -41,7 +41,7 @@ class Unknown(Exception):
 
 
 class NotSent(Unknown):
-    """No connection could be opened. The HTTP client reports this as `NotExecuted` for a write."""
+    """No connection could be opened. Callers get an `Unknown`, as for any other network error."""
 
 
 def retry(attempt: Callable[[], T], seconds: float, is_write: bool = True, min_attempts: int = 1) -> T:

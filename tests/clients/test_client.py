@@ -12,6 +12,7 @@ import resource
 import socket
 import ssl
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -145,15 +146,21 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(f"{db.connection.host}:{db.connection.port}", NODE)
         self.assertRaises(Unknown, Client(self.dead_address(), 10**6).wait, self.key, None, 0)
 
-    def test_unsent_write_is_not_executed_unless_an_earlier_attempt_was_sent(self):
-        with self.assertRaises(NotExecuted) as unsent:
-            Client(self.dead_address(), 0).put(self.key, b"")
-        copy = pickle.loads(pickle.dumps(unsent.exception))
-        self.assertEqual((copy.code, copy.temporary, str(copy)), ("unavailable", True, str(unsent.exception)))
-        db = Scripted(self.dead_address(), 0.1)
-        db.script = [drop]
-        self.assertRaises(Unknown, db.put, self.key, b"")
-        self.assertRaisesRegex(NotExecuted, "too_large", Client(NODE, 5).put, "é" * 12000, b"")
+    def test_plain_lease_is_renewed_again_after_it_was_lost(self):
+        with Client(NODE).lease(10) as lease:
+            lease.valid_until = 0
+            self.assertTrue(lease.lost.wait(60))
+            for _ in range(600):
+                if lease.is_alive():
+                    break
+                time.sleep(0.1)
+            self.assertTrue(lease.is_alive())
+
+    def test_rejection_of_a_long_key_is_final_and_can_be_pickled(self):
+        with self.assertRaises(NotExecuted) as rejected:
+            Client(NODE, 5).put("é" * 12000, b"")
+        copy = pickle.loads(pickle.dumps(rejected.exception))
+        self.assertEqual((copy.code, copy.temporary, str(copy)), ("too_large", False, str(rejected.exception)))
 
     def test_recorder_shows_wrong_results_but_accepts_repeated_writes(self):
         for db in (self.db, self.client(NODE)):
