@@ -71,8 +71,10 @@ struct Desk<'a, W> {
 }
 
 /// Runs the campaign until it is stopped. With `is_resumed`, continues the campaign in its output directory.
+/// `selection` has the shell words that name its scenarios and settings.
 pub(super) fn execute(
     campaign: &Campaign,
+    selection: Vec<String>,
     is_resumed: bool,
     ci: &fuzz::Ci,
     simulate: Simulate,
@@ -99,7 +101,7 @@ pub(super) fn execute(
         runs: AtomicU64::new(state.summary().runs),
     };
     let now = Instant::now();
-    let again = command(campaign);
+    let again = command(campaign, selection);
     let mut desk = Desk { campaign, simulate, output, out, written: now, said: now, again: again.clone() };
     let ended = desk.work(&watch, &mut state);
     watch.bar.finish_and_clear();
@@ -215,9 +217,9 @@ fn progress() -> ProgressBar {
 }
 
 /// Returns the command that resumes the campaign.
-fn command(campaign: &Campaign) -> String {
-    let files = campaign.sources.iter().map(|source| shell_word(&source.file).into_owned());
-    let mut words: Vec<String> = [program(), "fuzz"].map(str::to_owned).into_iter().chain(files).collect();
+fn command(campaign: &Campaign, selection: Vec<String>) -> String {
+    let mut words: Vec<String> =
+        [program(), "fuzz"].map(str::to_owned).into_iter().chain(selection).collect();
     if campaign.first_seed > 0 {
         words.push(format!("--seeds {}..", campaign.first_seed));
     }

@@ -19,7 +19,7 @@ use super::premises::Premises;
 use super::records::check_writable;
 use super::summary::{self, Statistics};
 use super::{Failure, check_mutant};
-use crate::artifact::{file_word, scenario_words};
+use crate::artifact::{file_word, scenario_words, shell_word};
 use crate::coverage::Coverage;
 use crate::fuzz::{
     Build, Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, layers,
@@ -265,7 +265,17 @@ pub(super) fn execute(
     arguments.ci.prepare()?;
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
-        return super::forever::execute(&campaign, arguments.resume, &arguments.ci, simulate, output, out);
+        let files = arguments.scenarios.iter().map(|path| shell_word(&path.to_string_lossy()).into_owned());
+        let selection = files.chain(arguments.overrides.words()).collect();
+        return super::forever::execute(
+            &campaign,
+            selection,
+            arguments.resume,
+            &arguments.ci,
+            simulate,
+            output,
+            out,
+        );
     }
     let bar = progress(head.planned());
     let is_new = !arguments.resume || is_written(&campaign.out.join(results::file_name(campaign.shard)));
@@ -319,6 +329,9 @@ pub(super) fn execute(
     arguments.ci.tell(&runs, &summary, &statistics)?;
     let mut facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), arguments.ci.details);
     facts.extend(summary::scope_fact(campaign.scope()));
+    if !arguments.overrides.set.is_empty() {
+        facts.push(("settings", arguments.overrides.words().collect::<Vec<_>>().join(" ")));
+    }
     match output {
         Output::Json => {
             // JSON Lines of results on standard output; the summary is for people.

@@ -5,6 +5,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::Failure;
+use crate::artifact::shell_word;
 use crate::fuzz::Source;
 use crate::scenario::Override;
 
@@ -16,6 +17,11 @@ pub(super) struct Overrides {
 }
 
 impl Overrides {
+    /// The options as a shell takes them.
+    pub(super) fn words(&self) -> impl Iterator<Item = String> {
+        self.set.iter().map(|it| format!("--set {}", shell_word(&it.to_string())))
+    }
+
     /// Reads the scenario at `path`, and applies the overrides.
     pub(super) fn read(&self, path: &Path) -> Result<Source, Failure> {
         super::read_scenario(path)?.with(&self.set).map_err(Failure::usage)

@@ -45,7 +45,7 @@ pub(super) struct Arguments {
     #[arg(short, long, value_name = "FILE", env = "ERAFT_SHRUNK")]
     out: Option<PathBuf>,
     /// Number of parallel runs [default: the number of CPUs].
-    #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
+    #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
     /// Time limit in seconds. A search that finishes within the limit gives the same result on every machine.
     #[arg(long, value_name = "S", default_value_t = SECONDS_MAX, env = "ERAFT_SECONDS")]

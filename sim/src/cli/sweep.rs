@@ -148,13 +148,26 @@ pub(super) fn execute(
         let has_value =
             |metric: &usize| rows.iter().any(|row| matches!(row.metrics.get(*metric), Some(Some(_))));
         sweep.metrics.extend(METRICS_OF_FAULTS.into_iter().flat_map(metric_named).filter(has_value));
-        // Latencies cover only acknowledged operations, so a variant that fails the slow ones would look best.
-        let has_failed =
-            |metric: &usize| rows.iter().any(|row| row.metrics.get(*metric).copied().flatten() > Some(0.0));
-        sweep.metrics.extend(metric_named("failed").into_iter().filter(has_failed));
+    }
+    // Latencies cover only acknowledged operations, so a variant that fails the slow ones would look best.
+    let has_failed =
+        |metric: &usize| rows.iter().any(|row| row.metrics.get(*metric).copied().flatten() > Some(0.0));
+    if let Some(failed) =
+        metric_named("failed").ok().filter(has_failed).filter(|it| !sweep.metrics.contains(it))
+    {
+        sweep.metrics.push(failed);
     }
     let planned = sweep.seeds.len() * sweep.variants.len();
     let mut facts = sweep.endings(&rows, planned);
+    let lacks_recovery = |metric: &usize| {
+        sweep.metrics.contains(metric)
+            && sweep.samples(&rows, *metric).iter().any(|sample| sample.0.is_empty())
+    };
+    if metric_named("recovery_ms").is_ok_and(|metric| lacks_recovery(&metric)) {
+        let needs = "recovery_ms needs 20 measured operations before the first fault, and a duration_ms with which each fault \
+                     ends before phases.safety_ms";
+        facts.push(("warning", needs.to_owned()));
+    }
     facts.extend(arguments.mutant.clone().map(|id| ("mutant", id)));
     facts.extend(super::summary::scope_fact(arguments.premises.scope()));
     facts.extend(sweep.write_files(&columns, &rows, &facts)?);

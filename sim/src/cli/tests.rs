@@ -467,7 +467,15 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
         STOP.store(false, Ordering::SeqCst);
         let mut out = Vec::new();
         let ci = fuzz::Ci::default();
-        let code = forever::execute(&campaign, is_resumed, &ci, simulate, output::Output::Plain, &mut out);
+        let code = forever::execute(
+            &campaign,
+            Vec::new(),
+            is_resumed,
+            &ci,
+            simulate,
+            output::Output::Plain,
+            &mut out,
+        );
         code.map(|code| (code, String::from_utf8(out).unwrap()))
     };
     let (code, said) = run(false).unwrap();

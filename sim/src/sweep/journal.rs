@@ -53,13 +53,15 @@ pub(crate) fn read_all(directory: &Path, head: &Head) -> Result<Vec<Row>, Failur
         let (stored, mut reader) = Reader::open::<Head>(&path).map_err(corrupt)?;
         if stored != *head {
             let what = if stored.build == head.build {
-                "another scenario or other settings".to_owned()
+                "another scenario, or other settings, --mutant, --no-premises or --skip".to_owned()
             } else {
                 stored.build.to_string()
             };
             return Err(failure(
                 &path,
-                format!("--resume: these rows are from {what}; delete the file, or choose another --out"),
+                format!(
+                    "--resume: these rows are from {what}; repeat the command that wrote them, or choose another --out"
+                ),
             ));
         }
         while let Some(row) = reader.read().map_err(corrupt)? {

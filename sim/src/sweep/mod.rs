@@ -48,6 +48,8 @@ pub(crate) struct Variant {
     published: Published,
     /// The length of the intervals of its plots over time.
     interval_ms: u64,
+    /// The earliest start of the measured period.
+    measure_from: std::time::Duration,
     is_open_loop: bool,
 }
 
@@ -138,6 +140,13 @@ impl Experiment {
                     "the variant `{name}` sets {key} twice; set it in only one of the file's variants, --set and --vary"
                 ));
             }
+            // Published values describe a variant as the file has it, so they do not apply once --vary has changed it.
+            let settings = |overrides: &[Override]| {
+                Override::apply_all(overrides, &source.text).ok()?.parse::<Table>().ok()
+            };
+            let is_as_written =
+                settings(&overrides) == settings(&overrides[..overrides.len() - varied.len()]);
+            let published = if is_as_written { published.clone() } else { Published::default() };
             let source = source.with(&overrides).map_err(|why| match self.variants.is_empty() {
                 true => why,
                 false => format!("the variant `{name}`: {why}"),
@@ -146,7 +155,8 @@ impl Experiment {
             variants.push(Variant {
                 interval_ms: course::interval_ms(&source.scenario, &model),
                 is_open_loop: model.arrivals_per_second.is_some(),
-                published: published.clone(),
+                published,
+                measure_from: model.measure_from,
                 name,
                 labels,
                 overrides,

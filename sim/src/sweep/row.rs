@@ -207,6 +207,7 @@ impl Columns {
             let fired = Fired::all(&request.plan, &outcome.hits, found.start + found.duration);
             let run = Run { found, recovery: Recovery::of(found, &fired, interval_ms) };
             warnings = Warnings::of(&request.plan, &outcome, found, &fired, run.recovery);
+            warnings.check_start(found, variants[variant].measure_from);
             let value = |metric: &Metric| {
                 if warnings.missed < metric.omitted_from { (metric.of)(&run) } else { None }
             };

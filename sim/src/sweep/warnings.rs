@@ -85,6 +85,14 @@ impl Warnings {
         warnings
     }
 
+    /// Warns if the cluster was ready so long after `measure_from` that a tenth of the intended period is missing.
+    pub fn check_start(&mut self, found: &Measurements, measure_from: Duration) {
+        let missing = found.start.saturating_sub(measure_from);
+        if !measure_from.is_zero() && 9 * missing > found.duration {
+            self.add("the cluster was not ready at phases.measure_from_ms, so the measured period is shorter; raise that setting");
+        }
+    }
+
     fn check_early_faults(&mut self, found: &Measurements, fired: &[Fired<'_>]) {
         let period_end = found.start + found.duration;
         let timed = || fired.iter().filter(|it| is_timed(it.fault));

@@ -200,6 +200,14 @@ fn liveness_violation_names_the_node_that_was_not_healed() {
 }
 
 #[test]
+fn continuous_campaign_resumes_with_its_printed_command() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = sim(directory.path(), "fuzz --forever --seconds 1 --jobs 1 --set network.latency_ms=2", 0);
+    let resume = command(&first, "resume").replace('\'', "");
+    sim(directory.path(), &format!("{resume} --seconds 1 --jobs 1"), 0);
+}
+
+#[test]
 fn default_campaign_applies_set_to_its_scenarios() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

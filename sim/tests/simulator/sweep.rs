@@ -356,3 +356,36 @@ fn sweep_shows_published_values_and_rejects_wrong_ones() {
         assert!(message.contains("published.toml:") && message.contains(expected), "{message}");
     }
 }
+
+#[test]
+fn sweep_warns_of_a_late_start_a_missing_recovery_and_failed_operations() {
+    let out = tempfile::tempdir().unwrap();
+    let said = |options: &str| {
+        let arguments = [MEASURED, "--seeds", "0..1", "-o", "plain"].into_iter().chain(options.split(' '));
+        text(&sweep(out.path(), &Vec::from_iter(arguments)).stdout)
+    };
+    let plain = said("--metric throughput");
+    assert!(!plain.contains("warning") && !plain.contains("failed"), "{plain}");
+    assert!(said("--set phases.measure_from_ms=1 --set phases.safety_ms=1500").contains("period is shorter"));
+    assert!(said("--metric recovery_ms").contains("recovery_ms needs"));
+    let pause = "--set faults=[{action='node.pause',target='n1',at_ms=2000,duration_ms=1000}]";
+    assert!(
+        said(&format!("--metric throughput --set workload.deadline_ms=100 {pause}")).contains("failed\truns")
+    );
+}
+
+#[test]
+fn sweep_compares_published_values_only_with_the_variant_as_written() {
+    let out = tempfile::tempdir().unwrap();
+    let scenario = out.path().join("published.toml");
+    let measured = std::fs::read_to_string(checkout().join(MEASURED)).unwrap();
+    let variant = "[[sweep.variants]]\nname = 'a'\npublished.latency_p50_ms = { mean = 20 }";
+    std::fs::write(&scenario, format!("{measured}\n{variant}")).unwrap();
+    let arguments =
+        [scenario.to_str().unwrap(), "--seeds", "0..1", "-o", "plain", "--vary", "network.latency_ms=5,9"];
+    let table = text(&sweep(out.path(), &arguments).stdout);
+    assert!(
+        table.contains("=5\tlatency_p50_ms\tmean\t20") && !table.contains("=9\tlatency_p50_ms\tmean"),
+        "{table}"
+    );
+}
