@@ -368,6 +368,17 @@ func TestLockTellsItsHolderOfEachKindOfLoss(t *testing.T) {
 	equal(t, must(db.Get(ctx, key)), nil)
 }
 
+func TestWaiterThatGivesUpInAnOutageDoesNotWaitForItsLease(t *testing.T) {
+	db, key := setUp(t)
+	holder, relay := must(db.Lock(ctx, key, nil, time.Hour)), newRelay()
+	defer holder.Release()
+	short, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	time.AfterFunc(time.Second, func() { relay.hangs.Store(true) })
+	waiter := must(eraft.New(relay.address, eraft.WithRetryTime(time.Hour)))
+	equal(t, errors.Is(only(waiter.Lock(short, key, nil, time.Hour)), context.DeadlineExceeded), true)
+}
+
 func TestTLSNeedsTheRightCertificates(t *testing.T) {
 	_, key := setUp(t)
 	secure, certs := os.Getenv("TLS_NODE"), os.Getenv("CERTS")

@@ -58,8 +58,12 @@ func (l *Lease) Context() context.Context {
 
 // Release ends the lease and deletes its keys. If the cluster is unreachable, it gives up when the lease expires anyway.
 func (l *Lease) Release() {
+	l.release(max(time.Until(*l.validUntil.Load()), firstAttemptTime))
+}
+
+func (l *Lease) release(timeout time.Duration) {
 	l.cancel(nil)
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(*l.validUntil.Load()), firstAttemptTime))
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	turn := l.turn.Load()
 	_, _ = l.client.sendFrom(ctx, &turn, request{method: "DELETE", path: keyPath("leases", l.ID)})

@@ -27,7 +27,8 @@ func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Du
 				lease.held.Store(&Item{Key: key, Created: token})
 				return &Lock{lease, token, CreatedAt(key, token)}, nil
 			}
-			lease.Release()
+			// A waiter that has given up keeps to its deadline.
+			lease.release(firstAttemptTime)
 		}
 		if ctx.Err() != nil {
 			return nil, withContext(ctx, err)

@@ -75,7 +75,7 @@ class Event:
 class Lease:
     """A lease that is renewed in the background. `lost` is set before the lease can expire, and at the end of its block.
 
-    A lost lease is no longer renewed. In a forked child, the parent's lease counts as lost.
+    A lost lock's lease is no longer renewed. In a forked child, the parent's lease counts as lost.
     """
 
     id: str
@@ -84,7 +84,7 @@ class Lease:
 
     def is_alive(self) -> bool:
         """False once the lease may have ended. A pause of this process can outdate the answer at any moment."""
-        return not self.lost.is_set() and _now() < self.valid_until
+        return _now() < self.valid_until
 
 
 @dataclass(frozen=True)
@@ -378,6 +378,9 @@ class Client:
             # The lease belongs to the parent of a forked child.
             if keeper.pid == os.getpid():
                 lease, expiry = keeper.lease, keeper.stop()
+                if end < math.inf and not keeper.held:
+                    # A waiter that has given up keeps to its timeout.
+                    expiry = min(expiry, _now() + FIRST_ATTEMPT_SECONDS)
                 # A lease that cannot be revoked expires, so a failure must not hide the outcome of the block.
                 with suppress(NotExecuted, Unknown):
                     self._request("DELETE", _path("leases", lease.id), route=_Route(keeper.turn), end=expiry)
@@ -392,7 +395,7 @@ class Client:
             token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end, tries_all=True).body)["token"]
             if token and call:
                 call.end(Result(True, [None]))
-            if not lease.is_alive():
+            if lease.lost.is_set() or not lease.is_alive():
                 return None
             if token or _now() >= end:
                 return token
@@ -677,7 +680,9 @@ class _Keeper:
                     return
                 if _now() >= self._due:
                     route = _Route(self.turn, min(self._trusted, ATTEMPT_SECONDS))
-                    threading.Thread(target=self._renew, args=[route], daemon=True).start()
+                    # A process at its limit of threads, or one that exits, starts none. This thread must still set `lost` in time.
+                    with suppress(RuntimeError):
+                        threading.Thread(target=self._renew, args=[route], daemon=True).start()
                     self.turn, self._due = self.turn + 1, _now() + min(self._ttl / 20, FIRST_ATTEMPT_SECONDS)
                 wake = self._due if self.lease.lost.is_set() else min(self._due, self.lease.valid_until)
                 # The timeout of `wait` does not count the time for which the machine is suspended.
@@ -706,6 +711,7 @@ def _disown_leases() -> None:
     for keeper in _keepers:
         # A thread of the parent may have held the event's mutex.
         threading.Event.__init__(keeper.lease.lost)
+        keeper.lease.valid_until = -math.inf
         keeper.lease.lost.set()
 
 

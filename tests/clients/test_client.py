@@ -17,6 +17,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from unittest import mock
 
 import eraft_http
 from eraft import Client, Compare, History, NotExecuted, Op, Unknown, tls_context
@@ -146,6 +147,16 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(f"{db.connection.host}:{db.connection.port}", NODE)
         self.assertRaises(Unknown, Client(self.dead_address(), 10**6).wait, self.key, None, 0)
 
+    def test_holder_that_cannot_start_threads_learns_of_its_loss(self):
+        with Client(NODE).lock(self.key, ttl=2) as lock, mock.patch.object(threading.Thread, "start", side_effect=RuntimeError):
+            self.assertTrue(lock.lost.wait(60))
+
+    def test_waiter_that_gives_up_in_an_outage_does_not_wait_for_its_lease(self):
+        db = Scripted(NODE, 10**6)
+        db.script = [None] + [drop] * 10_000
+        with self.assertRaises(TimeoutError), db.lock(self.key, ttl=3600, timeout=0):
+            pass
+
     def test_plain_lease_is_renewed_again_after_it_was_lost(self):
         with Client(NODE).lease(10) as lease:
             lease.valid_until = 0
@@ -160,7 +171,7 @@ class ClientTest(unittest.TestCase):
         with self.assertRaises(NotExecuted) as rejected:
             Client(NODE, 5).put("é" * 12000, b"")
         copy = pickle.loads(pickle.dumps(rejected.exception))
-        self.assertEqual((copy.code, copy.temporary, str(copy)), ("too_large", False, str(rejected.exception)))
+        self.assertEqual((copy.code, copy.temporary, str(copy)), ("request_too_large", False, str(rejected.exception)))
 
     def test_recorder_shows_wrong_results_but_accepts_repeated_writes(self):
         for db in (self.db, self.client(NODE)):
