@@ -142,7 +142,7 @@ impl Experiment {
             }
             // Published values describe a variant as the file has it, so they do not apply once --vary has changed it.
             let settings = |overrides: &[Override]| {
-                Override::apply_all(overrides, &source.text).ok()?.parse::<Table>().ok()
+                Override::apply_all(overrides, &source.text).ok()?.parse::<toml::Table>().ok()
             };
             let is_as_written =
                 settings(&overrides) == settings(&overrides[..overrides.len() - varied.len()]);
