@@ -5,6 +5,9 @@
 //! as fast as the configured timeout allows.
 //!
 //! A node that already knows its links to be slow does not wait for failures: while it has no leader, its timeout covers two round trips.
+//!
+//! A new leader steps down if no majority responds within its timeout. Its followers may still hear of it afterwards, and end their backoff.
+//! So a node also counts its own leaderships that committed nothing, and doubles the timeout of its next one.
 
 use std::time::Duration;
 
@@ -27,6 +30,10 @@ pub(super) struct ElectionBackoff {
     has_leader: bool,
     /// The whole election timeouts that fit into two round trips to a majority.
     timeouts_per_vote: u64,
+    /// Whether this node leads, and has committed nothing in its term.
+    is_new_leader: bool,
+    /// The leaderships that have ended in that state since the group last committed an entry.
+    failed_leaderships: u32,
 }
 
 impl ElectionBackoff {
@@ -41,6 +48,13 @@ impl ElectionBackoff {
             self.settled_term = Some(raft.hard().term);
             self.failures = 0;
         }
+        if self.is_new_leader && !raft.is_leader() {
+            self.failed_leaderships = self.failed_leaderships.saturating_add(1);
+        }
+        if self.failed_leaderships > 0 && raft.log().term_at(raft.commit()) == Some(raft.hard().term) {
+            self.failed_leaderships = 0;
+        }
+        self.is_new_leader = raft.is_leader() && !self.has_leader;
     }
 
     /// Records the sustained round trip to a majority.
@@ -65,7 +79,8 @@ impl ElectionBackoff {
     pub fn factor(&self) -> u64 {
         let for_links = if self.has_leader { 1 } else { self.timeouts_per_vote.saturating_add(1) };
         let for_failures = 1 << self.failures.saturating_sub(1).min(DOUBLINGS_MAX);
-        for_links.max(for_failures).min(FACTOR_MAX)
+        let doublings = if self.is_new_leader { self.failed_leaderships.min(DOUBLINGS_MAX) } else { 0 };
+        (for_links.max(for_failures).min(FACTOR_MAX) << doublings).min(FACTOR_MAX)
     }
 }
 
@@ -86,6 +101,19 @@ mod tests {
     #[test]
     fn election_backoff_doubles_from_the_second_failure_up_to_its_cap() {
         assert_eq!(factors(&mut ElectionBackoff::default(), 1..=10), [1, 1, 2, 4, 8, 16, 32, 64, 64, 64]);
+    }
+
+    #[test]
+    fn election_backoff_lengthens_only_the_next_leadership_after_one_that_committed_nothing() {
+        let mut backoff = ElectionBackoff { is_new_leader: true, ..ElectionBackoff::default() };
+        let log =
+            Log::new(Base { position: Position::default(), membership: Membership::of((1..=3).map(NodeId)) });
+        let hard = HardState { term: Term(1), vote: None };
+        let deposed = Raft::new(Config::new(NodeId(1)), hard, log, Index(0), &mut Vec::new());
+        backoff.stepped(&deposed);
+        assert_eq!(backoff.factor(), 1, "a follower must start a failover as early as before");
+        backoff.is_new_leader = true;
+        assert_eq!(backoff.factor(), 2);
     }
 
     #[test]
