@@ -16,7 +16,7 @@ const INTERVALS: u64 = 100;
 const INTERVALS_MAX: u64 = 1_000;
 const MARKS_MAX: usize = 32;
 
-/// Recovery is judged against at least this many operations from before the faults.
+/// The baseline latency needs at least this many operations from before the faults.
 const BASELINE_MIN: usize = 20;
 /// An operation is slow if it takes longer than this many times the p99 from before the faults.
 const SLOW_FACTOR: u32 = 2;

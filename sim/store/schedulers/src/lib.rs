@@ -1,7 +1,7 @@
 //! Runs the random schedulers from a command line, and saves and draws their failures.
 //!
 //! This crate depends on neither the node nor a runtime. `eraft-sim` uses it for `core`, and `cargo schedulers` builds it alone, so
-//! that an edit of Raft or a state machine is judged without compiling the rest of the simulator.
+//! that an edit of Raft or a state machine can be tested without compiling the rest of the simulator.
 
 pub mod checks;
 pub mod core;

@@ -25,7 +25,7 @@ pub use eraft_sim_pure::timeline::OPERATOR_ACTION;
 /// The kind of the events that record a choice which the plan leaves to the run.
 #[doc(hidden)]
 pub const REMARK: &str = "remark";
-/// The kind of the faults that a workload injects by itself.
+/// The kind of the faults that a workload injects, which are not in the plan.
 #[doc(hidden)]
 pub const INJECTED_FAULT: &str = "injected";
 

@@ -333,7 +333,7 @@ impl Cluster {
             (Err(_), _) => None,
         };
         if let Some(after) = &made {
-            // Another placement policy breaks premises here with its first config. The schedule then goes on.
+            // Another placement policy breaks premises here with its first config. The schedule must continue past them.
             let placed = placement::check_config(&before, after, change);
             placed.or_else(|broken| if self.scope.includes(broken.0) { Err(broken) } else { Ok(()) })?;
         }
