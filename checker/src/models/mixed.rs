@@ -14,6 +14,7 @@ use crate::models::bank::Bank;
 use crate::models::controller::Controller;
 use crate::models::counter::Counter;
 use crate::models::event::{Event, FieldError, Wire};
+use crate::models::expiring::ExpiringKv;
 use crate::models::keyed::Keyed;
 use crate::models::list::ListAppend;
 use crate::models::queue::Queue;
@@ -324,6 +325,7 @@ models! {
     Controller(Controller),
     KeyedCounter(Keyed<Counter>),
     KeyedWholeSet(Keyed<WholeSet>),
+    ExpiringKv(ExpiringKv),
 }
 
 /// A model that is part of [`Mixed`].

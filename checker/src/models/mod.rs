@@ -4,6 +4,7 @@ pub mod bank;
 pub mod controller;
 pub mod counter;
 pub(crate) mod event;
+pub mod expiring;
 pub mod keyed;
 pub mod kv;
 pub mod list;

@@ -3,24 +3,34 @@
 //! A read that completes before any write of its key is invoked has returned the initial value. It is passed on as a put of that
 //! value at the moment of the completion. Every later result is then checked against it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::models::event::{Event, EventType, FieldError};
+use crate::models::expiring::PUT_EXPIRING;
 use crate::value::Value;
+
+/// The `f` with which the result of a get says that its value may expire.
+const GET_EXPIRING: &str = "get-expiring";
 
 #[derive(Default)]
 pub(crate) struct FirstReads {
-    /// The keys whose initial value is known.
-    known: BTreeSet<Value>,
+    /// Whether the header has `expiry`.
+    has_expiry: bool,
+    /// The keys whose initial value is known, and whether they existed.
+    known: BTreeMap<Value, bool>,
     /// The key of each process's pending read, if that was invoked while the initial value was unknown.
     reading: BTreeMap<u64, Value>,
 }
 
 impl FirstReads {
-    /// Returns the events that replace `event`, if it completes the first read of a key that exists.
-    pub(crate) fn replace(&mut self, event: &Event) -> Result<Option<[Event; 3]>, FieldError> {
+    pub(crate) fn with_expiry() -> FirstReads {
+        FirstReads { has_expiry: true, ..FirstReads::default() }
+    }
+
+    /// Returns the events that replace `event`, if it completes the first read of a key that exists, or has an expiring value.
+    pub(crate) fn replace(&mut self, event: &Event) -> Result<Option<Vec<Event>>, FieldError> {
         if event.kind == EventType::Invoke {
-            let Some(key) = event.key.as_ref().filter(|key| !self.known.contains(*key)) else {
+            let Some(key) = event.key.as_ref().filter(|key| !self.known.contains_key(*key)) else {
                 return Ok(None);
             };
             if event.request()? != "get" {
@@ -33,21 +43,36 @@ impl FirstReads {
             self.reading.insert(event.process, key.clone());
             return Ok(None);
         }
-        let Some(key) = self.reading.remove(&event.process) else { return Ok(None) };
-        if event.kind != EventType::Ok || !self.known.insert(key.clone()) {
+        let key = self.reading.remove(&event.process);
+        if event.kind != EventType::Ok {
             return Ok(None);
         }
+        let expires = self.has_expiry && event.f.as_deref() == Some(GET_EXPIRING);
+        let f = || if expires { Some("get".into()) } else { event.f.clone() };
+        let ordinary = || Ok(expires.then(|| vec![Event { f: f(), ..event.clone() }]));
+        let Some(key) = key else { return ordinary() };
         event.allow(&["value"])?;
-        let Some(value) = event.value_read()? else { return Ok(None) };
         let new = |kind| Event { time: event.time, ..Event::new(event.process, kind) };
         // The failure keeps `f` and `key`, so that they are still compared with the invocation.
-        let withdrawn = Event { f: event.f.clone(), key: event.key.clone(), ..new(EventType::Fail) };
-        let put = Event {
-            f: Some("put".into()),
-            key: Some(key),
-            value: Some(Some(value)),
-            ..new(EventType::Invoke)
-        };
-        Ok(Some([withdrawn, put, new(EventType::Ok)]))
+        let withdrawn = Event { f: f(), key: event.key.clone(), ..new(EventType::Fail) };
+        match (self.known.get(&key), event.value_read()?) {
+            // The value may have expired before the read that overtook this one.
+            (Some(false), Some(_)) if expires => Ok(Some(vec![withdrawn])),
+            (Some(_), _) => ordinary(),
+            (None, None) => {
+                self.known.insert(key, false);
+                ordinary()
+            }
+            (None, Some(value)) => {
+                self.known.insert(key.clone(), true);
+                let put = Event {
+                    f: Some(if expires { PUT_EXPIRING } else { "put" }.into()),
+                    key: Some(key),
+                    value: Some(Some(value)),
+                    ..new(EventType::Invoke)
+                };
+                Ok(Some(vec![withdrawn, put, new(EventType::Ok)]))
+            }
+        }
     }
 }

@@ -41,6 +41,8 @@ struct Header {
     initial: Option<Value>,
     /// Whether the first read of each key gives its initial value.
     initial_from_reads: bool,
+    /// Whether values may expire.
+    expiry: bool,
     /// The initial balances of a bank.
     #[serde(deserialize_with = "balances")]
     accounts: Option<BTreeMap<String, i64>>,
@@ -63,6 +65,8 @@ pub(crate) struct Subject {
     pub(crate) initial: Option<Value>,
     /// Whether the first read of each key gives its initial value.
     pub(crate) initial_from_reads: bool,
+    /// Whether values may expire.
+    pub(crate) expiry: bool,
     /// The initial balances of all accounts of a bank.
     pub(crate) accounts: BTreeMap<String, i64>,
 }
@@ -118,11 +122,15 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
             "\"initial_from_reads\" is allowed only for model kv, and without another initial value";
         return Err(wrong("initial_from_reads", message.to_owned()));
     }
+    if header.expiry && model != ModelKind::Kv {
+        return Err(wrong("expiry", "\"expiry\" is allowed only for model kv".to_owned()));
+    }
     Ok(Subject {
         model,
         shards: header.shards.unwrap_or(SHARDS_DEFAULT),
         initial,
         initial_from_reads,
+        expiry: header.expiry,
         accounts,
     })
 }

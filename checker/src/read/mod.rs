@@ -34,6 +34,7 @@ use crate::models::ModelKind;
 use crate::models::bank::{Bank, BankOp, BankRet};
 use crate::models::controller::{Controller, ControllerOp, ControllerRet};
 use crate::models::counter::{Counter, CounterOp};
+use crate::models::expiring::{ExpiringKv, ExpiringOp};
 use crate::models::keyed::Keyed;
 use crate::models::kv::{Kv, KvOp, KvRet};
 use crate::models::list::{ListAppend, ListOp};
@@ -93,6 +94,8 @@ pub enum AnyHistory {
     KeyedCounter(Keyed<Counter>, History<(Value, CounterOp), Option<i64>>),
     /// A history of one set per key, each read as a whole.
     KeyedWholeSet(Keyed<WholeSet>, History<(Value, WholeSetOp), WholeSetRet>),
+    /// A history of a key-value store whose values may expire.
+    ExpiringKv(ExpiringKv, History<ExpiringOp, KvRet>),
 }
 
 /// Evaluates `$body` for any model. The engine is compiled only for [`Kv`], [`Register`] and [`Mixed`], so `$body`
@@ -139,6 +142,7 @@ impl AnyHistory {
             AnyHistory::Controller(model, history) => of(model, history),
             AnyHistory::KeyedCounter(model, history) => of(model, history),
             AnyHistory::KeyedWholeSet(model, history) => of(model, history),
+            AnyHistory::ExpiringKv(model, history) => of(model, history),
         }
     }
 
@@ -212,6 +216,9 @@ impl AnyHistory {
             AnyHistory::Queue(model, _) => AnyHistory::Queue(model.clone(), owned::<Queue>(small)),
             AnyHistory::Bank(model, _) => AnyHistory::Bank(model.clone(), owned::<Bank>(small)),
             AnyHistory::Controller(model, _) => AnyHistory::Controller(*model, owned::<Controller>(small)),
+            AnyHistory::ExpiringKv(model, _) => {
+                AnyHistory::ExpiringKv(model.clone(), owned::<ExpiringKv>(small))
+            }
             AnyHistory::KeyedCounter(model, _) => {
                 AnyHistory::KeyedCounter(*model, owned::<Keyed<Counter>>(small))
             }
@@ -253,6 +260,11 @@ impl AnyHistory {
         match self {
             AnyHistory::Kv(model, history) => {
                 jsonl::write_header(ModelKind::Kv, &initial_field(model.initial_value())?, out)?;
+                jsonl::write_events(model, history, out)
+            }
+            AnyHistory::ExpiringKv(model, history) => {
+                let fields = initial_field(model.initial_value())? + ",\"expiry\":true";
+                jsonl::write_header(ModelKind::Kv, &fields, out)?;
                 jsonl::write_events(model, history, out)
             }
             AnyHistory::Register(model, history) => {

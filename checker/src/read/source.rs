@@ -14,6 +14,7 @@ use crate::models::bank::Bank;
 use crate::models::controller::Controller;
 use crate::models::counter::Counter;
 use crate::models::event::{Event, balances, is_solvent};
+use crate::models::expiring::ExpiringKv;
 use crate::models::keyed::Keyed;
 use crate::models::kv::Kv;
 use crate::models::list::ListAppend;
@@ -143,12 +144,18 @@ impl Source {
         subject: Subject,
         lines: &mut Lines<R>,
     ) -> Result<AnyHistory, Malformed> {
-        let Subject { model, shards, initial, initial_from_reads, accounts } = subject;
+        let Subject { model, shards, initial, initial_from_reads, expiry, accounts } = subject;
         let register = |model: Register, lines: &mut Lines<R>| {
             let history = jsonl::read_events(&model, lines)?;
             Ok(AnyHistory::Register(model, history))
         };
         match model {
+            ModelKind::Kv if expiry => {
+                let model = ExpiringKv::new(Kv::starting_with(initial));
+                let history =
+                    jsonl::read_events_with(&model, lines, initial_from_reads.then(FirstReads::with_expiry))?;
+                Ok(AnyHistory::ExpiringKv(model.for_history(&history), history))
+            }
             ModelKind::Kv => {
                 let model = Kv::starting_with(initial);
                 let history =
@@ -214,7 +221,8 @@ impl Source {
                 "--follow supports only the JSON Lines format; check this file without --follow",
             ));
         }
-        let Subject { model, shards, initial, initial_from_reads, accounts } = read_header(lines, self)?;
+        let Subject { model, shards, initial, initial_from_reads, expiry, accounts } =
+            read_header(lines, self)?;
         if let Some(line) = first_transaction(lines)? {
             return Err(Malformed::new(
                 line,
@@ -226,6 +234,13 @@ impl Source {
         let mut mixed =
             |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, None, options, on_time);
         let followed = match model {
+            ModelKind::Kv if expiry => jsonl::follow(
+                ExpiringKv::new(Kv::starting_with(initial)).mixed(),
+                lines,
+                initial_from_reads.then(FirstReads::with_expiry),
+                options,
+                on_time,
+            ),
             ModelKind::Kv => jsonl::follow(
                 Kv::starting_with(initial),
                 lines,

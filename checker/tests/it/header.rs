@@ -86,7 +86,7 @@ fn unknown_header_field_is_rejected() {
 }
 
 /// Returns the report of `text`, after comparing its verdict with those of following it and of a rewritten copy.
-fn report_in_every_mode(text: &str) -> Report {
+pub fn report_in_every_mode(text: &str) -> Report {
     let history = read_history(text.as_bytes(), Format::Auto, None).unwrap();
     let (report, mut written) = (history.check(&Options::default()), Vec::new());
     history.write(&mut written).unwrap();

@@ -19,6 +19,7 @@ mod crosscheck;
 mod determinism;
 mod edn;
 mod excuses;
+mod expiry;
 mod failed_operations;
 mod fast_paths;
 mod formats;

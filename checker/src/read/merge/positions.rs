@@ -9,6 +9,7 @@ macro_rules! any_model {
     ($any:expr, $history:ident => $body:expr) => {
         match $any {
             AnyHistory::Kv(_, $history) => $body,
+            AnyHistory::ExpiringKv(_, $history) => $body,
             AnyHistory::Register(_, $history) => $body,
             AnyHistory::Counter(_, $history) => $body,
             AnyHistory::List(_, $history) => $body,
