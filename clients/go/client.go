@@ -111,8 +111,8 @@ func WithTLSFiles(ca, cert, key string) Option {
 // WithHistory appends the client's operations to the file at path, for eraft-check.
 func WithHistory(path string) Option {
 	return func(c *Client) error {
-		history, err := OpenHistory(path, "kv", Fields{"initial_from_reads": true})
-		c.recorder = &recorder{history: history, expiries: map[string][]*int64{}}
+		history, err := OpenHistory(path, "kv", Fields{"initial_from_reads": true, "expiry": true})
+		c.recorder = &recorder{history: history}
 		return err
 	}
 }

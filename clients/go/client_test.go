@@ -1,7 +1,7 @@
 // Tests against real nodes, which tests/cli/clients.rs starts. tests/clients/test_client.py has the same cases.
 //
 // NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
-// The checker must reject the histories HISTORY.lost-put, HISTORY.doubled-append and HISTORY.vanished-key.
+// The checker must reject each history HISTORY.wrong-*.
 package eraft_test
 
 import (
@@ -185,7 +185,7 @@ func TestRecorderShowsWrongResultsButAcceptsRepeatedWrites(t *testing.T) {
 	for _, db := range []*eraft.Client{first, recording(node)} {
 		equal(t, errors.Join(db.Put(ctx, prefix, nil), db.Put(ctx, prefix, []byte("1"), eraft.WithIdempotencyKey(prefix)), only(db.Get(ctx, prefix))), nil)
 	}
-	other, one, two := must(eraft.New(node)), []byte("1"), []byte("2")
+	other, one, two, hour := must(eraft.New(node)), []byte("1"), []byte("2"), eraft.WithTTL(time.Hour)
 	for name, misbehave := range map[string]func(*eraft.Client, string) error{
 		"lost-put": func(db *eraft.Client, key string) error {
 			return errors.Join(db.Put(ctx, key, two, eraft.WithIdempotencyKey(key)), other.Put(ctx, key, one))
@@ -195,10 +195,30 @@ func TestRecorderShowsWrongResultsButAcceptsRepeatedWrites(t *testing.T) {
 			return errors.Join(db.Append(ctx, key, two, own), db.Append(ctx, key, two, own), other.Append(ctx, key, two))
 		},
 		"vanished-key": func(db *eraft.Client, key string) error {
-			return errors.Join(db.Put(ctx, key, two, eraft.WithTTL(time.Hour)), db.Put(ctx, key, one), only(other.Delete(ctx, key)))
+			return errors.Join(db.Put(ctx, key, two, hour), db.Put(ctx, key, one), only(other.Delete(ctx, key)))
+		},
+		"vanished-append": func(db *eraft.Client, key string) error {
+			return errors.Join(db.Put(ctx, key, two, hour), only(db.Delete(ctx, key)), db.Append(ctx, key, one), only(other.Delete(ctx, key)))
+		},
+		"vanished-swap": func(db *eraft.Client, key string) error {
+			return errors.Join(db.Put(ctx, key, two, hour), only(db.CompareAndSet(ctx, key, two, one)), only(other.Delete(ctx, key)))
+		},
+		"vanished-after-update": func(db *eraft.Client, key string) error {
+			return errors.Join(only(db.Update(ctx, key, appendZ, hour)), db.Put(ctx, key, one), only(other.Delete(ctx, key)))
+		},
+		"vanished-after-wait": func(db *eraft.Client, key string) error {
+			short, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			equal(t, errors.Is(only(db.Lock(short, key, nil, time.Hour)), context.DeadlineExceeded), true)
+			return errors.Join(db.Put(ctx, key, two), only(other.Delete(ctx, key)))
+		},
+		"lock-of-a-permanent-key": func(db *eraft.Client, key string) error {
+			must(other.Delete(ctx, key))
+			must(db.Lock(ctx, key, nil, time.Hour)).Release()
+			return nil
 		},
 	} {
-		db, key := must(eraft.New(node, eraft.WithHistory(os.Getenv("HISTORY")+"."+name))), prefix+"/"+name
+		db, key := must(eraft.New(node, eraft.WithHistory(os.Getenv("HISTORY")+".wrong-"+name))), prefix+"/"+name
 		equal(t, errors.Join(db.Put(ctx, key, one), misbehave(db, key), only(db.Get(ctx, key))), nil)
 	}
 }
@@ -212,6 +232,41 @@ func TestRecorderAcceptsALateFirstReadOfAnExpiredKey(t *testing.T) {
 		must(db.Get(ctx, key))
 	}
 	equal(t, must(recording(scripted(overtake)).Get(ctx, key)), nil)
+}
+
+func TestRecorderAcceptsAnExpiryAtAnyPoint(t *testing.T) {
+	db, prefix := setUp(t)
+	other := must(eraft.New(node))
+	for point := range 5 {
+		key := prefix + "/" + strings.Repeat("x", point)
+		equal(t, other.Put(ctx, key, []byte("a"), eraft.WithTTL(time.Hour)), nil)
+		for position, step := range []func() error{
+			func() error { return only(db.Get(ctx, key)) },
+			func() error { return db.Append(ctx, key, []byte("b")) },
+			func() error { return only(db.Update(ctx, key, appendZ)) },
+			func() error { return only(db.CompareAndSet(ctx, key, nil, []byte("c"))) },
+			func() error { return db.Put(ctx, key, []byte("d"), eraft.WithTTL(time.Hour)) },
+		} {
+			equal(t, step(), nil)
+			if position == point {
+				// The history cannot tell this from an expiry.
+				must(other.Delete(ctx, key))
+			}
+		}
+		must(db.Get(ctx, key))
+	}
+}
+
+func TestRetryThatIsRejectedPermanentlyCannotBeRetried(t *testing.T) {
+	db, key := setUp(t)
+	lease := must(db.Lease(ctx, time.Hour))
+	lossy := must(eraft.New(scripted(func(func()) { panic(http.ErrAbortHandler) }), eraft.WithRetryTime(0)))
+	var first, second *eraft.UnknownError
+	equal(t, errors.As(lossy.Put(ctx, key, nil, eraft.WithLease(lease.ID)), &first), true)
+	lease.Release()
+	err := only(first.Retry(ctx))
+	equal(t, errors.As(err, &second) && !errors.As(err, new(*eraft.Error)), true)
+	equal(t, []bool{first.CanRetry(), second.CanRetry(), strings.Contains(err.Error(), "lease_not_found")}, []bool{true, false, true})
 }
 
 func TestHistoryDropsAnIncompleteLine(t *testing.T) {
@@ -401,6 +456,7 @@ func TestTLSNeedsTheRightCertificates(t *testing.T) {
 	equal(t, errors.As(distrusting.Put(ctx, key, nil), &rejection) && rejection.Code == "tls_failed", true)
 	hasCode(t, put(node, own), "tls_failed")
 	hasCode(t, put(secure), "tls_required")
+	equal(t, strings.Contains(put(secure).Error(), "WithTLSFiles"), true)
 }
 
 // Without the option, protoc-gen-go needs a flag.

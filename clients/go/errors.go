@@ -36,7 +36,7 @@ type UnknownError struct {
 func (e *UnknownError) Error() string { return "eraft: the outcome is unknown: " + e.cause.Error() }
 func (e *UnknownError) Unwrap() error { return e.cause }
 
-// CanRetry is false if the write is too old to be repeated safely.
+// CanRetry is false if the write is too old to be repeated safely, or if a retry was rejected permanently.
 func (e *UnknownError) CanRetry() bool { return e.repeat != nil }
 
 // Retry continues the failed call with the same idempotency key, so the write takes effect at most once. The result is that of

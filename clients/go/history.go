@@ -67,20 +67,15 @@ func (h *History) Operation(f string, arguments Fields, run func() (Fields, erro
 
 func (h *History) invoke(fields ...Fields) (process int64, err error) {
 	err = h.locked(func(file *os.File) error {
-		process, err = h.invokeLocked(file, fields...)
-		return err
+		// A line's offset is a process number that no other writer of the file can choose.
+		if last := len(h.idle) - 1; last >= 0 {
+			process, h.idle = h.idle[last], h.idle[:last]
+		} else if process, err = endOfLines(file); err != nil {
+			return err
+		}
+		return writeEvent(file, process, append(fields, Fields{"type": "invoke"}))
 	})
 	return process, err
-}
-
-func (h *History) invokeLocked(file *os.File, fields ...Fields) (process int64, err error) {
-	// A line's offset is a process number that no other writer of the file can choose.
-	if last := len(h.idle) - 1; last >= 0 {
-		process, h.idle = h.idle[last], h.idle[:last]
-	} else if process, err = endOfLines(file); err != nil {
-		return 0, err
-	}
-	return process, writeEvent(file, process, append(fields, Fields{"type": "invoke"}))
 }
 
 // complete only logs an error, because the operation has happened. It then stays pending, which the checker accepts.
@@ -147,23 +142,6 @@ func endOfLines(file *os.File) (int64, error) {
 		err = file.Truncate(end)
 	}
 	return end, err
-}
-
-// hasFirstRead reports whether a line after the offset start completes a client's first read of key.
-func hasFirstRead(file *os.File, start int64, key string) (bool, error) {
-	end, err := endOfLines(file)
-	if err != nil {
-		return false, err
-	}
-	var wanted, found struct{ Type, Key any }
-	text, _ := line(Fields{"type": "ok", "key": []byte(key)})
-	err = json.Unmarshal(text, &wanted)
-	for lines := json.NewDecoder(io.NewSectionReader(file, start, end-start)); err == nil && lines.More(); found.Key = nil {
-		if err = lines.Decode(&found); reflect.DeepEqual(found, wanted) {
-			return true, nil
-		}
-	}
-	return false, err
 }
 
 func line(parts ...Fields) ([]byte, error) {

@@ -255,13 +255,14 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 		switch {
 		case err == nil:
 			recorded.end(result)
-			for _, written := range recorded.keysToRead() {
-				_, _ = c.Get(ctx, written)
-			}
 			return result, nil
 		case !isWrite || errors.As(err, &rejection) && !isRepetition:
 			recorded.endFailed(err)
 			return Result{}, err
+		case isFinal(err, ""):
+			// The rejection says nothing about the earlier attempts, and further ones would get it too.
+			futile := fmt.Errorf("further retries cannot help, because this one was rejected permanently: %v", err)
+			return Result{}, &UnknownError{IdempotencyKey: key, cause: futile}
 		case rejection != nil:
 			// The result must not match *Error, which would prove that nothing was written.
 			err = withContext(ctx, errors.New(rejection.Error()))

@@ -42,7 +42,7 @@ func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Du
 }
 
 func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *Lease) (uint64, error) {
-	recorded, err := c.record(ctx, Txn{Then: []Op{Put(key, value).WithLease(lease.ID)}})
+	recorded, err := c.record(ctx, Txn{If: []Compare{HasValue(key, nil)}, Then: []Op{Put(key, value).WithLease(lease.ID)}})
 	if err != nil {
 		return 0, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -17,36 +16,6 @@ type recorder struct {
 	known sync.Map
 	// acknowledged has the start time of each acknowledged write with an idempotency key of the caller.
 	acknowledged sync.Map
-	mutex        sync.Mutex
-	// expiries has the processes of each key's pending deletes. The model has no expiry, but such a delete can take effect at any time.
-	expiries map[string][]*int64
-}
-
-func (r *recorder) addExpiry(key string, process int64) {
-	r.mutex.Lock()
-	defer r.mutex.Unlock()
-	r.expiries[key] = append(r.expiries[key], &process)
-}
-
-// expiryEnder returns what to call once a put that starts now has succeeded. The earlier values expired before that put, or never will.
-func (r *recorder) expiryEnder(key string) func() {
-	r.mutex.Lock()
-	defer r.mutex.Unlock()
-	earlier := slices.Clone(r.expiries[key])
-	if len(earlier) == 0 {
-		return nil
-	}
-	return func() {
-		r.mutex.Lock()
-		defer r.mutex.Unlock()
-		for _, process := range earlier {
-			// Concurrent puts end the same deletes.
-			if position := slices.Index(r.expiries[key], process); position >= 0 {
-				r.expiries[key] = slices.Delete(r.expiries[key], position, position+1)
-				r.history.complete(*process, Fields{"type": "ok"})
-			}
-		}
-	}
 }
 
 // call holds the pending operations of one call. They stay pending while its outcome is unknown, because it may be repeated.
@@ -54,18 +23,12 @@ func (r *recorder) expiryEnder(key string) func() {
 type call struct {
 	recorder *recorder
 	// isNew is false if the result may be that of an earlier call.
-	isNew func(Result) bool
-	mutex sync.Mutex
-	// The ended deletes overlap the put, so only a later read of these keys shows the checker that the put came last.
-	toRead []string
-	// A completion returns nil if its operation stays pending.
+	isNew   func(Result) bool
+	mutex   sync.Mutex
 	pending map[int64]func(Result) Fields
 }
 
-var (
-	overtaken   = Fields{"type": "fail", "error": "another client has recorded the key's first read"}
-	notExecuted = Fields{"type": "fail", "error": "the transaction took its other branch"}
-)
+var notExecuted = Fields{"type": "fail", "error": "the transaction took its other branch"}
 
 func (c *Client) record(ctx context.Context, txn Txn) (*call, error) {
 	if c.recorder == nil {
@@ -130,13 +93,7 @@ func (c *Client) recordInitialValue(ctx context.Context, key string) error {
 		return nil
 	}
 	history := c.recorder.history
-	var process, start int64
-	err := history.locked(func(file *os.File) (err error) {
-		if start, err = endOfLines(file); err == nil {
-			process, err = history.invokeLocked(file, Fields{"f": "get", "key": []byte(key)})
-		}
-		return err
-	})
+	process, err := history.invoke(Fields{"f": "get", "key": []byte(key)})
 	if err != nil {
 		return err
 	}
@@ -145,41 +102,24 @@ func (c *Client) recordInitialValue(ctx context.Context, key string) error {
 		history.complete(process, Fields{"type": "fail", "error": err.Error()})
 		return err
 	}
-	item := answer.item(key)
-	expires, isOvertaken := item != nil && (item.Lease != "" || item.TTL != 0), false
-	err = history.locked(func(file *os.File) (err error) {
-		// The first completed read gives the initial value, and no expiry can be recorded before it. An older value is left out.
-		if expires {
-			if isOvertaken, err = hasFirstRead(file, start, key); err != nil {
-				return err
-			}
-		}
-		result := []Fields{valueRead(item), {"key": []byte(key)}}
-		if isOvertaken {
-			result = []Fields{overtaken}
-		}
-		if err = writeEvent(file, process, result); err != nil {
-			return err
-		}
-		history.idle = append(history.idle, process)
-		if expires && !isOvertaken {
-			process, err = history.invokeLocked(file, Fields{"f": "delete", "key": []byte(key)})
-		}
-		return err
-	})
-	if err != nil {
-		return err
+	item, f := answer.item(key), "get"
+	if item != nil && (item.Lease != "" || item.TTL != 0) {
+		f = "get-expiring"
 	}
-	if expires && !isOvertaken {
-		c.recorder.addExpiry(key, process)
-	}
+	history.complete(process, valueRead(item), Fields{"f": f})
 	c.recorder.known.Store(key, true)
 	return nil
 }
 
 func (c *call) invoke(op Op, succeeded bool, position int, txn Txn) error {
-	swap, endExpiries := swapCondition(txn), c.recorder.expiryEnder(op.key)
-	fields := Fields{"f": op.kind, "key": []byte(op.key)}
+	swap, f := swapCondition(txn), op.kind
+	if swap != nil {
+		f = "cas"
+	}
+	if op.kind == "put" && (op.lease != "" || op.ttl != 0) {
+		f += "-expiring"
+	}
+	fields := Fields{"f": f, "key": []byte(op.key)}
 	if op.value != nil {
 		fields["value"] = op.value
 	}
@@ -197,26 +137,8 @@ func (c *call) invoke(op Op, succeeded bool, position int, txn Txn) error {
 			return valueRead(result.Items[position])
 		case op.kind == "delete":
 			return Fields{"type": "ok", "deleted": result.Items[position] != nil}
-		case op.kind == "put" && endExpiries != nil:
-			endExpiries()
-			if op.lease == "" && op.ttl == 0 {
-				c.toRead = append(c.toRead, op.key)
-			}
 		}
 		return Fields{"type": "ok"}
-	}
-	if op.lease == "" && op.ttl == 0 {
-		return nil
-	}
-	if process, err = c.recorder.history.invoke(Fields{"f": "delete", "key": []byte(op.key)}); err != nil {
-		return err
-	}
-	c.pending[process] = func(result Result) Fields {
-		if result.Succeeded != succeeded {
-			return notExecuted
-		}
-		c.recorder.addExpiry(op.key, process)
-		return nil
 	}
 	return nil
 }
@@ -226,15 +148,6 @@ func (c *call) end(result Result) {
 		c.endUnknown()
 	}
 	c.completeAll(func(completion func(Result) Fields) Fields { return completion(result) })
-}
-
-func (c *call) keysToRead() []string {
-	if c == nil {
-		return nil
-	}
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	return c.toRead
 }
 
 func (c *call) endFailed(err error) {
@@ -252,9 +165,7 @@ func (c *call) completeAll(fields func(completion func(Result) Fields) Fields) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	for process, completion := range c.pending {
-		if result := fields(completion); result != nil {
-			c.recorder.history.complete(process, result)
-		}
+		c.recorder.history.complete(process, fields(completion))
 	}
 	clear(c.pending)
 }
@@ -266,17 +177,17 @@ func valueRead(item *Item) Fields {
 	return Fields{"type": "ok", "value": item.Value}
 }
 
-// swapCondition returns the fields that turn the put into a cas, if the transaction is one.
+// swapCondition returns the expected value of a cas, if the transaction is one.
 func swapCondition(txn Txn) Fields {
 	if len(txn.If) == 0 || len(txn.Then) != 1 || len(txn.Else) != 0 || txn.Then[0].kind != "put" || txn.Then[0].key != txn.If[0].key {
 		return nil
 	}
 	switch operand := txn.If[0].operand.(type) {
 	case []byte:
-		return Fields{"f": "cas", "expected": operand}
+		return Fields{"expected": operand}
 	case bool:
 		if !operand {
-			return Fields{"f": "cas", "expected": nil}
+			return Fields{"expected": nil}
 		}
 	}
 	return nil

@@ -29,6 +29,8 @@ const (
 	turnTime = 3 * time.Second
 	// Polls leave out an address for this long after it has failed.
 	avoidTime = 30 * time.Second
+	// A node rejects a longer path while the client is still sending it, and net/http can then lose the reply.
+	pathBytesMax = 65534
 )
 
 type request struct {
@@ -174,6 +176,9 @@ func withContext(ctx context.Context, err error) error {
 
 // attempt sends a request once. After any error but an *Error, its outcome is unknown.
 func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r request) (reply, error) {
+	if len(r.path) > pathBytesMax {
+		return reply{}, &Error{Code: "request_too_large", Detail: fmt.Sprintf("the key is too long: its URL has %d bytes", len(r.path))}
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout+r.wait)
 	defer cancel()
 	scheme := "http://"
@@ -227,6 +232,8 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	switch problem.Code {
 	case "key_not_found", "condition_failed":
 		return answer, nil
+	case "tls_required":
+		problem.Detail = to.address + " requires TLS; pass eraft.WithTLSFiles(ca, cert, key) to eraft.New"
 	case "outcome_unknown":
 		return reply{}, fmt.Errorf("%s: %s", to.address, problem.Detail)
 	}

@@ -50,33 +50,10 @@ class History:
     def invoke(self, fields: Fields) -> int:
         """Records an invocation, and returns its process number."""
         with self._locked() as file:
-            return self._invoke(file, fields)
-
-    def _invoke(self, file: IO[bytes], fields: Fields) -> int:
-        # A line's offset is a number that no other writer of the file can choose.
-        process = self._idle.pop() if self._idle else _end_of_lines(file)
-        _append(file, {"process": process, "type": "invoke", **fields, "time": time.time_ns()})
-        return process
-
-    def _record_first_read(self, key: bytes, read: Callable[[bytes], Item | None]) -> int | None:
-        """Returns the process of a pending delete, if the key may expire."""
-        with self._locked() as file:
-            process, start = self._invoke(file, {"f": "get", "key": key}), _end_of_lines(file)
-        try:
-            item = read(key)
-        except Exception as error:
-            self.complete(process, {"type": "fail", "error": str(error)})
-            raise
-        expires = item and (item.lease or item.ttl_ms)
-        with self._locked() as file:
-            # The first completed read gives the initial value, and no expiry can be recorded before it. An older value is left out.
-            file.seek(start)
-            events = map(json.loads, file.read().split(b"\n")[:-1]) if expires else ()
-            is_overtaken = any(event["type"] == "ok" and event.get("key") == _text(key) for event in events)
-            result = _OVERTAKEN if is_overtaken else {"type": "ok", "key": key, "value": item and item.value}
-            _append(file, {"process": process, **result, "time": time.time_ns()})
-            self._idle.append(process)
-            return self._invoke(file, {"f": "delete", "key": key}) if expires and not is_overtaken else None
+            # A line's offset is a number that no other writer of the file can choose.
+            process = self._idle.pop() if self._idle else _end_of_lines(file)
+            _append(file, {"process": process, "type": "invoke", **fields, "time": time.time_ns()})
+            return process
 
     def complete(self, process: int, fields: Fields) -> None:
         """Only logs a failed write, because the operation has happened. It then stays pending, which the checker accepts."""
@@ -107,19 +84,27 @@ class Recorder:
     """Records a client's calls in the `kv` model, with one operation for each key that a call reads or writes."""
 
     def __init__(self, path: str | os.PathLike[str], read: Callable[[bytes], Item | None]) -> None:
-        self._history = History(path, "kv", initial_from_reads=True)
+        self._history = History(path, "kv", initial_from_reads=True, expiry=True)
         self._read = read
         self._known: set[bytes] = set()
-        self._expiries = _Expiries()
         self._acknowledged: dict[int, float] = {}
 
     def begin(self, compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op]) -> "Call":
         for key in (to_bytes(op.key) for op in (*then, *otherwise)):
             if key not in self._known:
-                if (expiry := self._history._record_first_read(key, self._read)) is not None:
-                    self._expiries.add(key, expiry)
+                self._record_first_read(key)
                 self._known.add(key)
-        return Call(self._history, self._expiries, compare, then, otherwise)
+        return Call(self._history, compare, then, otherwise)
+
+    def _record_first_read(self, key: bytes) -> None:
+        process = self._history.invoke({"f": "get", "key": key})
+        try:
+            item = self._read(key)
+        except Exception as error:
+            self._history.complete(process, {"type": "fail", "error": str(error)})
+            raise
+        f = "get-expiring" if item and _expires(item) else "get"
+        self._history.complete(process, {"type": "ok", "f": f, "value": item and item.value})
 
     def begin_repeatable(
         self, request: Hashable, compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op]
@@ -147,50 +132,17 @@ class Recorder:
         return call
 
 
-class _Expiries:
-    """The pending deletes of the keys that may expire. The model has no expiry, but a pending delete can take effect at any time."""
-
-    def __init__(self) -> None:
-        self._by_key: dict[tuple[int, bytes], dict[int, object]] = {}
-
-    def _of(self, key: bytes) -> dict[int, object]:
-        # A forked child must not complete its parent's operations.
-        return self._by_key.setdefault((os.getpid(), key), {})
-
-    def add(self, key: bytes, process: int) -> None:
-        self._of(key)[process] = object()
-
-    def ender(self, history: History, key: bytes) -> Callable[[], None] | None:
-        """Returns what to call once a put that starts now has succeeded. The earlier values expired before that put, or never will."""
-        earlier = self._of(key).copy()
-
-        def end() -> None:
-            with history._locked():
-                # Process numbers are reused, and concurrent puts end the same deletes.
-                pending = self._of(key)
-                ended = [process for process, it in earlier.items() if pending.get(process) is it and pending.pop(process)]
-            for process in ended:
-                history.complete(process, {"type": "ok"})
-
-        return end if earlier else None
-
-
-_OVERTAKEN = {"type": "fail", "error": "another client has recorded the key's first read"}
 _NOT_EXECUTED = {"type": "fail", "error": "the transaction took its other branch"}
 
 
 class Call:
     """The pending operations of one call. They stay pending while its outcome is unknown, because it may be repeated."""
 
-    def __init__(
-        self, history: History, expiries: _Expiries, compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op]
-    ) -> None:
-        self._history, self._expiries = history, expiries
+    def __init__(self, history: History, compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op]) -> None:
+        self._history = history
         self.is_new: Callable[[Result], bool] = lambda _: True
-        # The ended deletes overlap the put, so only a later read of these keys shows the checker that the put came last.
-        self.to_read: list[bytes] = []
         self._has_one_condition = len(compare) == 1
-        self._pending: list[tuple[int, Callable[[Result], Fields | None]]] = []
+        self._pending: list[tuple[int, Callable[[Result], Fields]]] = []
         expected = _swap_condition(compare, then, otherwise)
         for succeeded, branch in ((True, then), (False, otherwise)):
             for position, op in enumerate(branch):
@@ -202,28 +154,14 @@ class Call:
                 return {"type": "ok", "swapped": result.succeeded}
             if result.succeeded != succeeded:
                 return _NOT_EXECUTED
-            if end_expiries:
-                end_expiries()
-                if op.lease is None and op.ttl_ms is None:
-                    self.to_read.append(key)
             if op.op == "get":
                 item = result.results[position]
                 return {"type": "ok", "value": item and item.value}
             return {"type": "ok", "deleted": result.results[position] is not None} if op.op == "delete" else {"type": "ok"}
 
-        def expiry_completion(result: Result) -> Fields | None:
-            if result.succeeded != succeeded:
-                return _NOT_EXECUTED
-            self._expiries.add(key, expiry)
-            return None
-
-        key = to_bytes(op.key)
-        end_expiries = self._expiries.ender(self._history, key) if op.op == "put" else None
+        f = ("cas" if expected else op.op) + ("-expiring" if op.op == "put" and _expires(op) else "")
         value = {"value": op.value or b""} if op.op in ("put", "append") else {}
-        self._pending.append((self._history.invoke({"f": op.op, "key": key, **value, **(expected or {})}), completion))
-        if op.lease is not None or op.ttl_ms is not None:
-            expiry = self._history.invoke({"f": "delete", "key": key})
-            self._pending.append((expiry, expiry_completion))
+        self._pending.append((self._history.invoke({"f": f, "key": to_bytes(op.key), **value, **(expected or {})}), completion))
 
     def end(self, outcome: Result | Exception) -> None:
         """Records a result, or an error that proves that nothing was executed."""
@@ -231,19 +169,23 @@ class Call:
         for process, completion in pending:
             if not isinstance(outcome, Result):
                 self._history.complete(process, {"type": "fail", "error": str(outcome)})
-            elif fields := completion(outcome) if self.is_new(outcome) else {"type": "info"}:
-                self._history.complete(process, fields)
+            else:
+                self._history.complete(process, completion(outcome) if self.is_new(outcome) else {"type": "info"})
+
+
+def _expires(it: Item | Op) -> bool:
+    return it.lease is not None or it.ttl_ms is not None
 
 
 def _swap_condition(compare: Sequence[Compare], then: Sequence[Op], otherwise: Sequence[Op]) -> Fields | None:
-    """Returns the fields that turn the put into a `cas`, if the transaction is one."""
+    """Returns the field `expected` of a `cas`, if the transaction is one."""
     if not compare or len(then) != 1 or otherwise:
         return None
     condition, op = compare[0], then[0]
     compares_value = condition.value is not None or condition.exists is False
     if op.op != "put" or to_bytes(op.key) != to_bytes(condition.key) or not compares_value:
         return None
-    return {"f": "cas", "expected": condition.value}
+    return {"expected": condition.value}
 
 
 def _end_of_lines(file: IO[bytes]) -> int:

@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
@@ -50,10 +51,13 @@ REPEAT_SECONDS = 8 * 60
 VERSIONED_PUT_BYTES = 64 << 10
 
 Headers = dict[str, str]
+# A time to live, where a number means seconds.
+Ttl = float | timedelta
 Element = TypeVar("Element", Compare, Op)
 R = TypeVar("R")
 T = TypeVar("T")
 log = logging.getLogger("eraft")
+_FUTILE = "the outcome stays unknown, and further retries cannot help, because this one was rejected permanently"
 
 
 class Reply(NamedTuple):
@@ -153,6 +157,8 @@ class Client:
         self.addresses = [_checked(it.strip()) for it in (address.split(",") if isinstance(address, str) else address)]
         if not self.addresses:
             raise ValueError("the list of addresses is empty; give the HOST:PORT of at least one node")
+        if tls and not isinstance(tls, ssl.SSLContext):
+            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}; pass tls=tls_context(ca, cert, key)")
         self.address = ",".join(self.addresses)
         self.retry_seconds = retry_seconds
         self._tls = tls
@@ -263,7 +269,7 @@ class Client:
                 time.sleep(0.1)
 
     def put(
-        self, key: Key, value: bytes, *, ttl: float | None = None, lease: str | None = None, idempotency_key: str | None = None
+        self, key: Key, value: bytes, *, ttl: Ttl | None = None, lease: str | None = None, idempotency_key: str | None = None
     ) -> None:
         """Sets the key. It is deleted after `ttl` seconds or with `lease`; without them, it never expires.
 
@@ -291,14 +297,14 @@ class Client:
         expected: bytes | None,
         value: bytes,
         *,
-        ttl: float | None = None,
+        ttl: Ttl | None = None,
         lease: str | None = None,
         idempotency_key: str | None = None,
     ) -> bool:
         """Like `put`, but only if the key's value is `expected`, where None is a missing key. Returns whether it was."""
         return _then(self._prepare_put(key, value, ttl, lease, idempotency_key, _has_value(key, expected)), _succeeded)
 
-    def update(self, key: Key, change: Callable[[bytes | None], bytes], *, ttl: float | None = None, lease: str | None = None) -> bytes:
+    def update(self, key: Key, change: Callable[[bytes | None], bytes], *, ttl: Ttl | None = None, lease: str | None = None) -> bytes:
         """Atomically replaces the value with `change(value)`, and returns the new one. `change` runs again after a conflict.
 
         The key keeps its lease or its remaining time to live, unless `ttl` or `lease` is given.
@@ -318,9 +324,9 @@ class Client:
         request = {"compare": [*map(_encode, compare)], "then": [*map(_encode, then)], "else": [*map(_encode, otherwise)]}
         return self._execute("POST", "/v1/txn", json.dumps(request).encode(), idempotency_key, None, compare, then, otherwise)
 
-    def grant(self, ttl: float, key: Key | None = None) -> str:
+    def grant(self, ttl: Ttl, key: Key | None = None) -> str:
         """Returns a new lease, which ends once it has not been renewed for `ttl` seconds. It is stored in the shard of `key`."""
-        return self._grant(ttl, key, _Route(self._turn))
+        return self._grant(_seconds(ttl), key, _Route(self._turn))
 
     def renew(self, lease: str) -> None:
         """Raises `NotExecuted` with the code "lease_not_found" if the lease has ended."""
@@ -331,13 +337,13 @@ class Client:
         self._request("DELETE", _path("leases", lease))
 
     @contextmanager
-    def lease(self, ttl: float, key: Key | None = None) -> Iterator[Lease]:
+    def lease(self, ttl: Ttl, key: Key | None = None) -> Iterator[Lease]:
         """Grants a lease, keeps it alive during the `with` block, and revokes it afterwards."""
         with self._kept_lease(ttl, key) as keeper:
             yield keeper.lease
 
     @contextmanager
-    def lock(self, key: Key, value: bytes = b"", ttl: float = 10, *, timeout: float | None = None) -> Iterator[Lock]:
+    def lock(self, key: Key, value: bytes = b"", ttl: Ttl = 10, *, timeout: float | None = None) -> Iterator[Lock]:
         """Waits in the queue of `key`, through any outage, and holds the key with `value` during the `with` block.
 
         Raises `TimeoutError` after about `timeout` seconds, but not before it has had an answer or tried each address.
@@ -369,8 +375,8 @@ class Client:
         return str(json.loads(reply.body)["lease"])
 
     @contextmanager
-    def _kept_lease(self, ttl: float, key: Key | None, end: float = math.inf) -> Iterator["_Keeper"]:
-        route = _Route(self._turn)
+    def _kept_lease(self, ttl: Ttl, key: Key | None, end: float = math.inf) -> Iterator["_Keeper"]:
+        route, ttl = _Route(self._turn), _seconds(ttl)
         keeper = _Keeper(self, self._grant(ttl, key, route, end), ttl, route)
         try:
             yield keeper
@@ -387,7 +393,7 @@ class Client:
 
     def _acquire(self, key: Key, value: bytes, lease: Lease, end: float) -> int | None:
         """Returns the fencing token, or None if the time is up or the lease is lost."""
-        call = self._recorder and self._recorder.begin([], [Op("put", key, value, lease.id)], [])
+        call = self._recorder and self._recorder.begin([_has_value(key, None)], [Op("put", key, value, lease.id)], [])
         route = _Route(self._turn)
         while True:
             wait = max(0, min(self._poll_seconds(), end - _now()))
@@ -411,12 +417,13 @@ class Client:
         self,
         key: Key,
         value: bytes,
-        ttl: float | None,
+        ttl: Ttl | None,
         lease: str | None,
         idempotency_key: str | None,
         expected: Compare | None = None,
         version: int | None = None,
     ) -> Callable[[], Result]:
+        ttl = None if ttl is None else _seconds(ttl)
         op = Op("put", key, to_value(value), lease, None if ttl is None else round(ttl * 1000))
         compare, condition = [], {}
         if expected:
@@ -465,16 +472,15 @@ class Client:
                     if call:
                         call.end(error)
                     raise
-                unknown = Unknown(str(error))
+                # The rejection says nothing about the earlier attempts, and further ones would get it too.
+                is_futile = _is_final(error)
+                unknown = Unknown(f"{_FUTILE}: {error}" if is_futile else str(error))
                 unknown.idempotency_key = key if is_write else None
-                unknown.repeat = send if _now() < end else None
+                unknown.repeat = send if _now() < end and not is_futile else None
                 raise unknown from error
             result = _transaction_result(reply) if path == "/v1/txn" else _result(reply)
             if call:
                 call.end(result)
-                with suppress(NotExecuted, Unknown, OSError):
-                    for written in call.to_read:
-                        self.get(written)
             return result
 
         return send
@@ -593,13 +599,15 @@ class Client:
             raise Unknown(f"{address}: HTTP {reply.status}: {problem.get('detail', 'no eraft error code')}")
         if code in ("key_not_found", "condition_failed"):
             return reply
+        if code == "tls_required":
+            problem["detail"] = f"{address} requires TLS; pass tls=tls_context(ca, cert, key) to Client"
         raise NotExecuted(code, problem.get("detail", ""), temporary=reply.status in (408, 429, 503))
 
 
 class _Update:
     """The progress of one `update`. All its errors continue from here, so a new write starts only once the last one had no effect."""
 
-    def __init__(self, client: Client, key: Key, change: Callable[[bytes | None], bytes], ttl: float | None, lease: str | None) -> None:
+    def __init__(self, client: Client, key: Key, change: Callable[[bytes | None], bytes], ttl: Ttl | None, lease: str | None) -> None:
         self._client, self._key, self._change, self._ttl, self._lease = client, key, change, ttl, lease
         self._mutex = threading.Lock()
         self._write: Callable[[], Result] | None = None
@@ -750,6 +758,10 @@ def _then(call: Callable[[], R], convert: Callable[[R], T]) -> T:
         error.repeat = error.repeat and partial(_then, error.repeat, convert)
         raise
     return convert(result)
+
+
+def _seconds(ttl: Ttl) -> float:
+    return ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
 
 
 def _deadline(seconds: float | None) -> float:

@@ -29,7 +29,8 @@ class Unknown(Exception):
     def retry(self) -> Any:
         """Continues the failed call with the same idempotency key, and returns its result. The write takes effect at most once.
 
-        Raises `Unknown` if the outcome is still unknown. Its `repeat` is None if the call can no longer be repeated.
+        Raises `Unknown` if the outcome is still unknown. Its `repeat` is None if the call is too old to be repeated, or if
+        the retry was rejected permanently.
         """
         if self.repeat is None:
             raise self

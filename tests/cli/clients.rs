@@ -31,10 +31,12 @@ fn run_suite(suite: &mut Command) {
     suite.env("NODE", addresses(plain.port, 1)).env("TLS_NODE", secure);
     succeed(suite.env("CERTS", certs).env("HISTORY", &history));
     // The suites record these against a store that they have made to misbehave.
-    for name in ["lost-put", "doubled-append", "vanished-key"] {
-        let wrong = fs::read(format!("{}.{name}", history.display())).unwrap();
-        let report = check_jsonl(&wrong[..], None, &Options::default()).unwrap();
-        assert_ne!(report.verdict, Verdict::Linearizable, "{name}: {report:#?}");
+    let files = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
+    let wrong: Vec<_> = files.filter(|file| file.to_string_lossy().contains(".wrong-")).collect();
+    assert_eq!(wrong.len(), 8, "{wrong:?}");
+    for file in wrong {
+        let report = check_jsonl(&fs::read(&file).unwrap()[..], None, &Options::default()).unwrap();
+        assert_eq!(report.verdict, Verdict::Violation, "{file:?}: {report:#?}");
     }
     let report = check_jsonl(&fs::read(history).unwrap()[..], None, &Options::default()).unwrap();
     assert_eq!(report.verdict, Verdict::Linearizable, "{report:#?}");

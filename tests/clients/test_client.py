@@ -1,7 +1,7 @@
 """Tests of the Python client against real nodes, which tests/cli/clients.rs starts. clients/go/client_test.go has the same cases.
 
 NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
-The checker must reject the histories HISTORY.lost-put, HISTORY.doubled-append and HISTORY.vanished-key.
+The checker must reject each history HISTORY.wrong-*.
 """
 
 import io
@@ -16,6 +16,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from datetime import timedelta
 from pathlib import Path
 from unittest import mock
 
@@ -179,12 +180,27 @@ class ClientTest(unittest.TestCase):
             db.put(self.key, b"1", idempotency_key=self.key)
             db.get(self.key)
         other = Client(NODE)
+
+        def give_up_waiting(db, key):
+            with self.assertRaises(TimeoutError), db.lock(key, timeout=0):
+                pass
+
+        def lock_after_a_loss(db, key):
+            other.delete(key)
+            with db.lock(key):
+                pass
+
         for name, write, misbehave in [
             ("lost-put", lambda db, key: db.put(key, b"2", idempotency_key=key), lambda key: other.put(key, b"1")),
             ("doubled-append", lambda db, key: [db.append(key, b"2", idempotency_key=key) for _ in "12"], lambda key: other.append(key, b"2")),
             ("vanished-key", lambda db, key: (db.put(key, b"2", ttl=600), db.put(key, b"3")), other.delete),
+            ("vanished-append", lambda db, key: (db.put(key, b"2", ttl=600), db.delete(key), db.append(key, b"3")), other.delete),
+            ("vanished-swap", lambda db, key: (db.put(key, b"2", ttl=600), db.compare_and_set(key, b"2", b"3")), other.delete),
+            ("vanished-after-update", lambda db, key: (db.update(key, lambda _: b"2", ttl=600), db.put(key, b"3")), other.delete),
+            ("vanished-after-wait", lambda db, key: (give_up_waiting(db, key), db.put(key, b"3")), other.delete),
+            ("lock-of-a-permanent-key", lock_after_a_loss, other.get),
         ]:
-            db, key = Client(NODE, history=f"{os.environ['HISTORY']}.{name}"), f"{self.key}/{name}"
+            db, key = Client(NODE, history=f"{os.environ['HISTORY']}.wrong-{name}"), f"{self.key}/{name}"
             db.put(key, b"1")
             write(db, key)
             misbehave(key)
@@ -201,6 +217,42 @@ class ClientTest(unittest.TestCase):
         Client(NODE).put(self.key, b"a", lease=lease)
         slow.script = [overtake]
         self.assertIsNone(slow.get(self.key))
+
+    def test_recorder_accepts_an_expiry_at_any_point(self):
+        db, other = self.db, Client(NODE)
+        steps = [
+            db.get,
+            lambda key: db.append(key, b"b"),
+            lambda key: db.update(key, lambda old: (old or b"") + b"z"),
+            lambda key: db.compare_and_set(key, None, b"c"),
+            lambda key: db.put(key, b"d", ttl=600),
+        ]
+        for point in steps:
+            key = f"{self.key}/{steps.index(point)}"
+            other.put(key, b"a", ttl=600)
+            for step in steps:
+                step(key)
+                if step is point:
+                    # The history cannot tell this from an expiry.
+                    self.assertTrue(other.delete(key))
+            db.get(key)
+
+    def test_retry_that_is_rejected_permanently_cannot_be_repeated(self):
+        db, lease = Scripted(NODE, 0), self.db.grant(600)
+        db.script = [drop]
+        with self.assertRaises(Unknown) as first:
+            db.put(self.key, b"", lease=lease)
+        self.db.revoke(lease)
+        with self.assertRaisesRegex(Unknown, "cannot help.*lease_not_found") as second:
+            first.exception.retry()
+        self.assertIsNone(second.exception.repeat)
+
+    def test_ttl_may_be_a_timedelta(self):
+        hour = timedelta(hours=1)
+        with self.db.lock(self.key, ttl=hour):
+            self.db.update(self.key, lambda old: old, lease=self.db.grant(hour))
+        self.db.put(self.key, b"", ttl=hour)
+        self.assertAlmostEqual(self.db.get_item(self.key).ttl_ms, 3_600_000, delta=600_000)
 
     def test_history_has_only_whole_lines_after_a_failed_write(self):
         path = Path(os.environ["HISTORY"] + ".torn")
@@ -334,6 +386,8 @@ class ClientTest(unittest.TestCase):
             with self.subTest(address=address, files=files), self.assertRaises(NotExecuted) as rejected:
                 Client(address, 5, tls=files and tls_context(*files)).put(self.key, b"")
             self.assertFalse(rejected.exception.temporary)
+        self.assertRaisesRegex(NotExecuted, "tls_required.*tls=tls_context", Client(node).get, self.key)
+        self.assertRaisesRegex(TypeError, "tls=tls_context", Client, node, tls=True)
         distrusting = Client([node, *[self.dead_address()] * 20], 0.5, tls=tls_context(f"{CERTS}/other/ca.crt"))
         self.assertRaisesRegex(NotExecuted, "tls_failed", distrusting.put, self.key, b"")
         self.assertRaisesRegex(ssl.SSLError, "the certificate .*app.key", tls_context, own[0], own[2], own[1])
