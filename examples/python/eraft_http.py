@@ -681,17 +681,26 @@ class _Keeper:
                 self.stop()
 
     def _run(self) -> None:
+        # `start` waits for the new thread, so it must not hold the mutex that finished renewals need.
+        while route := self._wait_until_due():
+            # A process at its limit of threads, or one that exits, starts none. This thread must still set `lost` in time.
+            with suppress(RuntimeError):
+                threading.Thread(target=self._renew, args=[route], daemon=True).start()
+            with self._changed:
+                # The pause begins after `start`, or a starved process would do nothing but start threads.
+                self._due = max(self._due, _now() + min(self._ttl / 20, FIRST_ATTEMPT_SECONDS))
+
+    def _wait_until_due(self) -> _Route | None:
+        """Returns the route of the next renewal, or None once the lease has ended."""
         with self._changed:
-            while not self._has_ended:
+            while True:
                 self._check_time()
                 if self._has_ended:
-                    return
+                    return None
                 if _now() >= self._due:
                     route = _Route(self.turn, min(self._trusted, ATTEMPT_SECONDS))
-                    # A process at its limit of threads, or one that exits, starts none. This thread must still set `lost` in time.
-                    with suppress(RuntimeError):
-                        threading.Thread(target=self._renew, args=[route], daemon=True).start()
-                    self.turn, self._due = self.turn + 1, _now() + min(self._ttl / 20, FIRST_ATTEMPT_SECONDS)
+                    self.turn += 1
+                    return route
                 wake = self._due if self.lease.lost.is_set() else min(self._due, self.lease.valid_until)
                 # The timeout of `wait` does not count the time for which the machine is suspended.
                 self._changed.wait(min(wake - _now(), 1))

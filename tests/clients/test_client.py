@@ -8,6 +8,7 @@ import io
 import json
 import os
 import pickle
+import queue
 import resource
 import socket
 import ssl
@@ -151,6 +152,17 @@ class ClientTest(unittest.TestCase):
     def test_holder_that_cannot_start_threads_learns_of_its_loss(self):
         with Client(NODE).lock(self.key, ttl=2) as lock, mock.patch.object(threading.Thread, "start", side_effect=RuntimeError):
             self.assertTrue(lock.lost.wait(60))
+
+    def test_renewal_counts_while_a_thread_is_slow_to_start(self):
+        start, has_finished = threading.Thread.start, queue.Queue()
+
+        def start_slowly(thread):
+            start(thread)
+            thread.join(20)
+            has_finished.put(not thread.is_alive())
+
+        with Client(NODE).lease(10), mock.patch.object(threading.Thread, "start", start_slowly):
+            self.assertTrue(has_finished.get(timeout=60))
 
     def test_waiter_that_gives_up_in_an_outage_does_not_wait_for_its_lease(self):
         db = Scripted(NODE, 10**6)
