@@ -2,10 +2,11 @@
 //! 3).
 
 use eraft_base::types::{Index, NodeId};
-use eraft_raft::Position;
+use eraft_raft::{HardState, Position, Raft};
 
 use super::facts::NodeFacts;
 use super::{Check, Kind, Step};
+use crate::assumptions::{Decision, Quorums};
 use crate::diagnosis::Breach;
 use crate::statement;
 
@@ -21,6 +22,7 @@ impl LeaderCompleteness {
     fn judge(
         &mut self,
         step: &Step<'_>,
+        raft: &Raft,
         leader: NodeId,
         log: &NodeFacts,
         index: Index,
@@ -41,8 +43,34 @@ impl LeaderCompleteness {
             committed_in = committed.in_term,
             actual = log.memory.last()
         );
-        Err(step.violation(ID, "a leader lacks a committed entry", message))
+        let vote = HardState { term: log.now.term, vote: Some(leader) };
+        let evidence = quorums(step, raft, vote, index, committed.link.prefix);
+        Err(step.violation(ID, "a leader lacks a committed entry", message.evidence(evidence)))
     }
+}
+
+/// Names the two quorums that should have intersected: the nodes that have the entry at `index`, and those that have cast `vote`.
+fn quorums(step: &Step<'_>, raft: &Raft, vote: HardState, index: Index, prefix: u64) -> [String; 2] {
+    let (mut holders, mut electors) = (Vec::new(), Vec::new());
+    for (id, node) in &step.facts.nodes {
+        if node.holds(index, prefix) {
+            holders.push(*id);
+        }
+        if node.durable_hard == vote || node.pending.iter().any(|write| write.hard == vote) {
+            electors.push(*id);
+        }
+    }
+    let voters = raft.membership().voters.len();
+    let size = |decision| format!("{} of {voters} voters", Quorums::of(raft).size(decision, voters));
+    let (commit, election) = (size(Decision::Commit), size(Decision::Election));
+    [
+        statement!("The entry was persisted on {holders}; a commit is assumed to need {commit}.", holders),
+        statement!(
+            "The leader has the votes of {electors}; an election is assumed to need {election}.",
+            electors
+        ),
+    ]
+    .map(|sentence| sentence.to_string())
 }
 
 impl Check for LeaderCompleteness {
@@ -52,17 +80,15 @@ impl Check for LeaderCompleteness {
 
     fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
         let me = step.me;
-        if !matches!(step.kind, Kind::Stepped { .. }) {
-            return Ok(());
-        }
+        let Kind::Stepped { raft, .. } = step.kind else { return Ok(()) };
         if me.now.leads && !me.led_throughout() {
             let index = step.facts.ledger.committed_before_term(me.now.term);
-            self.judge(step, step.node, me, index)?;
+            self.judge(step, raft, step.node, me, index)?;
         }
         if step.facts.ledger.commit_max() > step.facts.ledger.before {
             for (node, log) in &step.facts.nodes {
                 if log.now.leads && log.now.term > me.now.term {
-                    self.judge(step, *node, log, step.facts.ledger.commit_max())?;
+                    self.judge(step, raft, *node, log, step.facts.ledger.commit_max())?;
                 }
             }
         }

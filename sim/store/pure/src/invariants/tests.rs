@@ -139,12 +139,23 @@ fn a_leader_without_a_committed_entry() {
     let mut one = bench.fresh(ONE);
     let body = append(vec![entry(1, 1, "a")], 1);
     bench.step(&mut one, from(TWO, 1, body), |_| {}).expect("a follower violates nothing");
+    bench.step(&mut one, Input::Persisted(WriteId(2)), |_| {}).expect("its two writes violate nothing");
     bench.members = vec![THREE];
     let hard = HardState { term: Term(1), vote: None };
     let mut three = bench.open(THREE, hard, Vec::new()).expect("a fresh node violates nothing");
     bench.step(&mut three, Input::Timeout(Timer::Election), |_| {}).expect("a candidate violates nothing");
-    let result = bench.step(&mut three, Input::Persisted(WriteId(1)), |_| {});
-    assert_eq!(fingerprint(result), "raft.leader_completeness: a leader lacks a committed entry");
+    let (input, mut effects) = (Input::Persisted(WriteId(1)), Vec::new());
+    three.step(input.clone(), &mut effects);
+    let stepped = Kind::Stepped { input: &input, effects: &effects, raft: &three };
+    let breach = bench.suite.check_step(THREE, 1, stepped).expect_err("n3 lacks the entry");
+    assert_eq!(breach.violation.fingerprint, "raft.leader_completeness: a leader lacks a committed entry");
+    assert_eq!(
+        breach.diagnosis.evidence,
+        [
+            "The entry was persisted on n1; a commit is assumed to need 1 of 1 voters.",
+            "The leader has the votes of n3; an election is assumed to need 1 of 1 voters."
+        ]
+    );
 }
 
 #[test]
