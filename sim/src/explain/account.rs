@@ -20,7 +20,7 @@ use crate::runner::{RunError, RunOptions, Simulate};
 use crate::scenario::fault::seconds;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::INJECTED_FAULT;
-use crate::scene::{Happening, Scene};
+use crate::scene::{Flight, Happening, Scene};
 use crate::words::Occurrence;
 
 /// How many of each kind of event are listed.
@@ -35,6 +35,8 @@ const CHANGES_MAX: usize = 12;
 const MESSAGES_MAX: usize = 14;
 /// The limit for calls if the violation names neither a client nor a key.
 const UNRELATED_CALLS_MAX: usize = 6;
+/// This many of the last lines about each offending client's calls are always listed: the start and the end of one call.
+const OWN_CALLS: usize = 2;
 /// A client's messages from this long before a disputed operation are listed, because their replies may arrive during it.
 const LEAD_IN_US: u64 = 100_000;
 
@@ -120,7 +122,8 @@ impl<'a> Failure<'a> {
             self.messages_between_nodes(),
             self.stall.iter().cloned().collect(),
             self.attempts(),
-            self.calls(calls),
+            self.calls(calls.clone()),
+            self.offending_calls(&calls),
         ]
         .concat();
         events.sort_by_key(|event| event.at_us);
@@ -186,6 +189,39 @@ impl<'a> Failure<'a> {
             Vec::new()
         };
         [self.nearest(related, CALLS_MAX, "related calls and results"), others].concat()
+    }
+
+    /// The operation that the violation is about, however many others follow it. An oracle inside a node knows no client, so the
+    /// operation is then among the requests that the node has not answered yet.
+    fn offending_calls(&self, calls: &[(String, Occurrence)]) -> Vec<Occurrence> {
+        let Self { scene, subjects, .. } = self;
+        // These have their own lines.
+        if self.stall.is_some() || (self.oracle == "kv.linearizable" && !self.disputed.is_empty()) {
+            return Vec::new();
+        }
+        // The other lists end at a disputed result, which may be earlier than the violation of another oracle.
+        let until = subjects.until().min(scene.end);
+        let Diagnosis { clients, nodes, .. } = subjects.diagnosis;
+        let node = nodes.first().filter(|_| clients.is_empty());
+        let open = node.map(|node| calls::open_requests(scene, node, until)).unwrap_or_default();
+        let senders = open.iter().map(|request| scene.lanes.word(request.from));
+        let mut events = Vec::new();
+        for client in clients.iter().map(String::as_str).chain(senders) {
+            let own = calls.iter().filter(|(caller, call)| caller == client && call.at_us <= until);
+            let own = own.map(|(_, call)| call).rev();
+            let related = own.clone().filter(|call| subjects.is_named_in(&call.text));
+            events.extend(own.take(OWN_CALLS).chain(related.take(OWN_CALLS)).cloned());
+        }
+        // Lines of the same moment keep their order.
+        events.reverse();
+        let arrival = |request: &Flight| {
+            let [sender, node] = [request.from, request.to].map(|lane| scene.lanes.word(lane));
+            let text = scene.texts.word(request.text);
+            let text = format!("{node} receives from {sender}: {text} [still open at the violation]");
+            Occurrence { at_us: request.ended, text }
+        };
+        events.extend(open.into_iter().map(arrival));
+        events
     }
 
     /// The messages of the disputed operations, or else of the named clients. If only keys are named, any client may have used them.
@@ -286,7 +322,7 @@ fn node_events(scene: &Scene, subjects: &Subjects<'_>, hits: &[Hit]) -> Vec<Occu
             // A node's first start is not news, and neither is an exit that the sentence of a fault announces.
             "opened" => !started.insert(happening.lane),
             "down" => !hits.iter().any(is_hit),
-            kind => matches!(kind, "truncated" | "snapshot" | "disk error"),
+            kind => matches!(kind, "truncated" | "snapshot" | "disk error" | "unsynced"),
         };
         if is_major && subjects.includes_group_of(node) {
             events.push(describe(scene, happening));
@@ -332,14 +368,33 @@ fn entries(scene: &Scene, subjects: &Subjects<'_>) -> Vec<Occurrence> {
         .filter(|happening| {
             matches!(scene.kinds.word(happening.kind), "log" | "commit" | "applied" | "votes")
         })
-        .map(|happening| describe(scene, happening))
+        .map(|happening| {
+            let mut event = describe(scene, happening);
+            if scene.kinds.word(happening.kind) == "log" {
+                event.text += &match synced_at(scene, happening) {
+                    Some(at_us) => format!(" [synced at {}]", seconds(at_us / 1_000)),
+                    None => " [not synced]".to_owned(),
+                };
+            }
+            event
+        })
         .collect()
+}
+
+/// When the write that begins with `start` was synced, unless its node went down or the run ended first.
+fn synced_at(scene: &Scene, start: &Happening) -> Option<u64> {
+    let text = scene.texts.word(start.text);
+    // The text of an interrupted write has a suffix, so it is not found.
+    let write = scene.spans.iter().find(|span| {
+        span.begin == start.at && span.lanes == [start.lane] && text.ends_with(scene.texts.word(span.text))
+    });
+    write?.end
 }
 
 #[cfg(test)]
 mod tests {
     use eraft::types::{Index, NodeId};
-    use eraft_sim_pure::diagnosis::{Client, Statement};
+    use eraft_sim_pure::diagnosis::{Client, Key, Statement};
     use eraft_sim_pure::statement;
 
     use super::*;
@@ -419,7 +474,62 @@ mod tests {
             account(&scene, &statement!("{client}", client = Client("c1"))),
             ["c1 asks n1: put k1", "n1 answers c1: done [lost]", "c1 asks n2: put k1"]
         );
-        assert!(account(&scene, &statement!("{node}", node = NodeId(1))).is_empty());
+        let of_node = account(&scene, &statement!("{node}", node = NodeId(1)));
+        assert!(of_node.iter().all(|line| line.starts_with("n1 receives")), "{of_node:?}");
+    }
+
+    #[test]
+    fn account_lists_the_open_requests_of_the_named_node_and_their_calls() {
+        let mut scene = Scene::new(["n1", "c1", "c2"].map(str::to_owned));
+        scene.message((1, 2), "c2", "n1", "request", "delivered", "#1 get before the restart");
+        scene.happened(3, "n1", "up", "starts", 0, (0, 0));
+        scene.message((4, 5), "c1", "n1", "request", "delivered", "#1 get k1");
+        scene.message((4, 5), "c2", "n1", "request", "delivered", "#1 get answered");
+        scene.message((6, 7), "n1", "c2", "reply", "lost", "#1 done");
+        scene.message((8, 99), "c2", "n1", "request", "lost", "#2 get lost");
+        let call = |client: &str, at_us| {
+            (client.to_owned(), Occurrence { at_us, text: format!("{client} starts: get k1") })
+        };
+        let calls = [call("c1", 4)].into_iter().chain((10..50).map(|at| call("c2", at))).collect::<Vec<_>>();
+        let earlier = [Asked { lane: 2, end: Some(2), role: Some(Role::Unplaceable), ..Asked::default() }];
+        let of_c1 = |stated: Statement, operations: &[Asked]| {
+            let violation = Violation::new("raft.read_index", stated.text());
+            let subjects = Subjects::of(&scene, &violation, stated.diagnosis(), &[]);
+            let log = Log { calls: calls.clone(), ..Log::default() };
+            let events = Failure::new(&scene, &violation.oracle, subjects, None, operations).events(log, &[]);
+            let texts = events.into_iter().map(|event| event.text);
+            texts
+                .filter(|text| text.starts_with("c1 starts") || text.contains("receives"))
+                .collect::<Vec<_>>()
+        };
+        for operations in [&[][..], &earlier] {
+            assert_eq!(
+                of_c1(statement!("{node}", node = NodeId(1)), operations),
+                ["c1 starts: get k1", "n1 receives from c1: #1 get k1 [still open at the violation]"]
+            );
+        }
+        let with_key = statement!("{client}, {key}", client = Client("c1"), key = Key("k1"));
+        assert_eq!(of_c1(with_key, &[]), ["c1 starts: get k1"]);
+    }
+
+    #[test]
+    fn account_says_which_writes_were_synced_before_a_crash() {
+        let mut scene = Scene::new(["n1".to_owned()]);
+        for (at, write) in [(1_000, "write of A"), (2_000, "write of B")] {
+            scene.happened(at, "n1", "log", &format!("starts a {write}"), 1, (3, 3));
+            scene.begin(at, &["n1"], "write", write, write);
+        }
+        scene.finish(3_000, "write of A", "");
+        eraft_sim_pure::timeline::events::process_ended(&mut scene, 4_000, "n1", true);
+        assert_eq!(
+            account(&scene, &statement!("{index}", index = Index(3))),
+            [
+                "n1 starts a write of A [synced at 0.003 s]",
+                "n1 starts a write of B [not synced]",
+                "n1 loses power",
+                "n1 goes down before it has synced its write of B"
+            ]
+        );
     }
 
     #[test]

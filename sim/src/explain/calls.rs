@@ -28,6 +28,27 @@ pub(super) fn attempts(
     flights.map(|flight| describe(scene, flight)).collect()
 }
 
+/// The requests that the process of `node` has received and not answered before `until`.
+pub(super) fn open_requests<'a>(scene: &'a Scene, node: &str, until: u64) -> Vec<&'a Flight> {
+    let is_node = |lane| scene.lanes.word(lane) == node;
+    let starts = scene.happenings.iter().filter(|it| is_node(it.lane) && scene.kinds.word(it.kind) == "up");
+    let started = starts.map(|it| it.at).filter(|at| *at <= until).max().unwrap_or(0);
+    // A request and its reply begin with the same ID.
+    let id = |flight: &Flight| scene.texts.word(flight.text).split(' ').next();
+    let mut open: Vec<&Flight> = Vec::new();
+    for flight in scene.flights.iter().filter(|it| is_node(it.to) && (started..=until).contains(&it.ended)) {
+        if scene.kinds.word(flight.kind) == "request" && scene.kinds.word(flight.fate) == "delivered" {
+            open.push(flight);
+        }
+    }
+    for reply in scene.flights.iter().filter(|it| is_node(it.from) && it.sent < until) {
+        if scene.kinds.word(reply.kind) == "reply" {
+            open.retain(|it| it.from != reply.to || it.ended > reply.sent || id(it) != id(reply));
+        }
+    }
+    open
+}
+
 /// The messages of these `kinds` between nodes, of which `is_involved` selects one, which were sent in `period`.
 pub(super) fn between_nodes(
     scene: &Scene,

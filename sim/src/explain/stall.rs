@@ -18,6 +18,8 @@ pub(super) const KIND: &str = eraft_sim_pure::timeline::STALL;
 /// The position of the role in a node's state, and its value for a leader.
 pub(super) const ROLE: usize = 2;
 pub(super) const LEADER: u64 = 3;
+/// Timers are rounded to milliseconds, so an operation can appear to start just after its own wait.
+const ROUNDING_US: u64 = 5_000;
 
 /// The moment at which progress stopped.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// Returns `None` unless `violation` is a liveness violation.
+    /// Returns `None` unless `violation` is a liveness violation that was reported after a wait.
     pub(super) fn find(
         scene: &Scene,
         violation: &Violation,
@@ -39,6 +41,7 @@ impl Stall {
         let report = scene.happenings.iter().rfind(|event| scene.kinds.word(event.kind) == "violation")?;
         let client = named.diagnosis.clients.first().and_then(|lane| places::client_of(lane));
         let unanswered = || client.and_then(|client| first_unanswered(scene, history, client));
+        let wait_start = report.at.saturating_sub(phases.acknowledge_ms * 1_000);
         let (latest, found) = match (violation.oracle.as_str(), violation.fingerprint.as_str()) {
             (_, "sim.liveness: no leader") => (fault_phase_end(scene)?, last_leader(scene, named)),
             (_, "sim.liveness: not every shard is served") => {
@@ -47,13 +50,17 @@ impl Stall {
             (AVAILABILITY_PROGRESS, _) => (fault_phase_end(scene)?, None),
             ("shard.no_leak", _) => (fault_phase_end(scene)?, last_migration_step(scene, named)),
             ("sim.no_lost_wakeup", _) => (report.at, unanswered().or_else(|| last_node_event(scene))),
-            ("sim.liveness" | GATEWAY_WATCH_LIVENESS, _) => {
-                (report.at.saturating_sub(phases.acknowledge_ms * 1_000), unanswered())
+            (_, "sim.liveness: no bootstrap") => (0, None),
+            (_, "sim.liveness: not acknowledged") => (wait_start, unanswered()),
+            // The other waits start after the faults. A violation that leaves no time for one was reported immediately.
+            ("sim.liveness" | GATEWAY_WATCH_LIVENESS, _)
+                if wait_start + ROUNDING_US >= fault_phase_end(scene)? =>
+            {
+                (wait_start, unanswered())
             }
             _ => return None,
         };
-        // Timers are rounded to milliseconds, so an operation can appear to start just after its own wait.
-        found.filter(|stall| stall.at <= latest + 5_000).or_else(|| {
+        found.filter(|stall| stall.at <= latest + ROUNDING_US).or_else(|| {
             let lane = scene.lanes.word(report.lane).to_owned();
             Some(Self { at: latest, lane, why: "the wait that timed out starts here".to_owned() })
         })
@@ -209,6 +216,16 @@ mod tests {
         assert_eq!(stall("sim.liveness: not acknowledged", &history), Some((3, "c1".to_owned())));
         assert_eq!(stall("sim.liveness: not acknowledged", &[]), Some((5, "c1".to_owned())));
         assert_eq!(stall("raft.vote_once", &history), None);
+    }
+
+    #[test]
+    fn stall_needs_time_for_a_wait_after_the_faults() {
+        let stall = |faults_end: Option<u64>| {
+            let mut scene = Scene::new(["n1".to_owned()]);
+            faults_end.into_iter().for_each(|end| scene.begin(end * SECOND, &[], "phase", "", "liveness"));
+            find(scene, "sim.liveness:0123", Statement::default(), &[])
+        };
+        assert_eq!([Some(5), Some(20), None].map(stall), [Some((5, "n1".to_owned())), None, None]);
     }
 
     #[test]

@@ -246,9 +246,11 @@ fn of_a_sharded_store_every_node_has_its_state_and_the_shards_are_evidence() {
 }
 
 /// The account of the first failure of `mutant`, after a brief search for a smaller plan, and the path of that plan's artifact.
+/// Options of the campaign may follow the mutant's ID.
 fn account_of(directory: &Path, scenario: &str, mutant: &str, runs_max: &str) -> (String, PathBuf) {
     let (found, small) = (directory.join("found"), directory.join("small.json"));
-    eraft_sim(&["fuzz", scenario, "--seeds", "0..60", "--mutant", mutant, "--out", found.to_str().unwrap()]);
+    let fuzz = ["fuzz", scenario, "--seeds", "0..60", "--out", found.to_str().unwrap(), "--mutant"];
+    eraft_sim(&Vec::from_iter(fuzz.into_iter().chain(mutant.split(' '))));
     let files = std::fs::read_dir(&found).unwrap().map(|entry| entry.unwrap().path());
     let artifact =
         files.filter(|path| path.extension().is_some_and(|end| end == "json")).min().expect("a finding");
@@ -269,6 +271,23 @@ fn account_of_a_stall_starts_where_progress_stopped_and_names_the_new_members() 
     {
         assert!(account.contains(line), "{line}: {account}");
     }
+}
+
+#[test]
+fn account_of_an_immediate_liveness_violation_has_no_stall() {
+    let directory = tempfile::tempdir().unwrap();
+    let (account, _) =
+        account_of(directory.path(), "scenarios/dense/membership.toml", "members.quorum_unchecked", "1");
+    assert!(account.contains("had already stopped") && !account.contains("progress stops"), "{account}");
+}
+
+#[test]
+fn account_of_a_stale_read_has_its_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let (account, _) =
+        account_of(directory.path(), "scenarios/dense/reads.toml", "kv.read_by_lease --no-premises", "1");
+    let is_read = |line: &str| line.contains(" get ") && line.contains("[still open at the violation]");
+    assert!(account.lines().any(is_read), "{account}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use eraft_events::Event;
 use eraft_raft::{Body, Effect, Input, Payload, Position, Raft, Role};
-use eraft_testbed_core::timeline::{STATE_NUMBERS, Scene};
+use eraft_testbed_core::timeline::{STATE_NUMBERS, Scene, Span};
 
 use super::command;
 use super::replicas::{Recorder, payload_words};
@@ -81,6 +81,16 @@ pub fn process_ended(scene: &mut Scene, at: u64, node: &str, lost_power: bool) {
     scene.happened(at, node, "down", why, 0, (0, 0));
     if !scene.is_open(&format!("{node} down")) {
         scene.begin(at, &[node], "down", &format!("{node} down"), why);
+    }
+    let is_pending = |span: &&Span| {
+        span.end.is_none()
+            && scene.kinds.word(span.kind) == "write"
+            && span.lanes.iter().any(|lane| scene.lanes.word(*lane) == node)
+    };
+    let pending: Vec<usize> = scene.spans.iter().filter(is_pending).map(|span| span.text).collect();
+    for write in pending {
+        let text = format!("goes down before it has synced its {}", scene.texts.word(write));
+        scene.happened(at, node, "unsynced", &text, 0, (0, 0));
     }
     scene.lose_writes(at, node);
     recorder(scene, at, node).iter_mut().for_each(Recorder::down);
@@ -170,9 +180,9 @@ fn effect(scene: &mut Scene, at: u64, lane: &str, effect: &Effect) {
                 parts.push(format!("entries {}..{} of term {}", first.index.0, last.index.0, last.term.0));
                 indexes = (indexes.0.min(first.index.0), indexes.1.max(last.index.0));
             }
-            let text = format!("writes {}", parts.join(", "));
+            let text = format!("write of {}", parts.join(", "));
             if indexes.0 <= indexes.1 {
-                scene.happened(at, lane, "log", &text, write.hard.term.0, indexes);
+                scene.happened(at, lane, "log", &format!("starts a {text}"), write.hard.term.0, indexes);
             }
             scene.begin(at, &[lane], "write", &write_name(lane, write.id.0), &text);
         }

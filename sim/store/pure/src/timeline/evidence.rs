@@ -81,7 +81,7 @@ impl<'a> Subjects<'a> {
         let (low, high) = happening.indexes;
         match kind {
             "violation" | STALL => true,
-            "down" | "up" | "opened" | "disk error" => is_named && self.includes_group_of(lane),
+            "down" | "unsynced" | "up" | "opened" | "disk error" => is_named && self.includes_group_of(lane),
             "applied" if self.is_of_shards(happening) || self.is_of_key(scene, happening) => true,
             _ if !self.includes_group_of(lane) || (self.is_own && !is_named) => false,
             "applied" if self.diagnosis.at_us == Some(happening.at) => true,
@@ -180,7 +180,7 @@ pub fn of(scene: &Scene, named: &Subjects<'_>) -> Vec<usize> {
     let is_about_processes = |place: &usize| {
         matches!(
             scene.kinds.word(scene.happenings[*place].kind),
-            "down" | "up" | "opened" | "violation" | STALL
+            "down" | "unsynced" | "up" | "opened" | "violation" | STALL
         )
     };
     let stall = found.iter().copied().find(|place| scene.kinds.word(scene.happenings[*place].kind) == STALL);

@@ -88,7 +88,7 @@ fn families() -> Vec<Family> {
         heartbeats,
         Family::new("snapshots", &["snapshot"], Some(Colour::Purple)),
         Family::new("log", &["applied", "commit", "proposed", "read", "log"], None),
-        Family::new("disk", &["write", "flushed", "compacted"], None),
+        Family::new("disk", &["write", "unsynced", "flushed", "compacted"], None),
     ]
 }
 
