@@ -23,7 +23,7 @@ use crate::sweep::journal::{self, Head, Journal};
 use crate::sweep::plots::{Plots, over_time};
 use crate::sweep::row::{Columns, METRICS, Row, metric_named};
 use crate::sweep::statistics::{HEADER, Sample};
-use crate::sweep::{Experiment, Variant, page, published};
+use crate::sweep::{Experiment, Variant, files, page, published};
 
 const SEEDS_DEFAULT: u64 = 30;
 /// All rows are kept in memory.
@@ -119,7 +119,7 @@ impl Arguments {
                 "a sweep has 1 to {RUNS_MAX} runs in all variants together; give --seeds a range such as 0..100"
             )));
         };
-        let Shard { part, parts, .. } = self.shard.unwrap_or(Shard::WHOLE);
+        let shard @ Shard { part, parts, .. } = self.shard.unwrap_or(Shard::WHOLE);
         let defaults = METRICS_DEFAULT.map(str::to_owned).to_vec();
         let chosen = [&self.metric, &experiment.metrics].into_iter().find(|names| !names.is_empty());
         let metrics = chosen.unwrap_or(&defaults).iter().map(|name| metric_named(name));
@@ -130,7 +130,7 @@ impl Arguments {
             metrics: metrics.collect::<Result<_, _>>().map_err(Failure::usage)?,
             are_metrics_chosen: chosen.is_some(),
             directory: self.out.clone().unwrap_or_else(|| format!("artifacts/sweep-{name}").into()),
-            suffix: if parts == 1 { String::new() } else { format!("-{part}-of-{parts}") },
+            suffix: files::suffix(shard),
         })
     }
 }
@@ -164,8 +164,8 @@ pub(super) fn execute(
             && sweep.samples(&rows, *metric).iter().any(|sample| sample.0.is_empty())
     };
     if metric_named("recovery_ms").is_ok_and(|metric| lacks_recovery(&metric)) {
-        let needs = "recovery_ms needs 20 measured operations before the first fault, and a duration_ms with which each fault \
-                     ends before phases.safety_ms";
+        let needs = "recovery_ms needs 20 measured operations before the first fault, and each fault must end before \
+                     phases.safety_ms, by its duration_ms or by a node.restart";
         facts.push(("warning", needs.to_owned()));
     }
     facts.extend(arguments.mutant.clone().map(|id| ("mutant", id)));
@@ -205,10 +205,11 @@ impl Sweep {
         let recorded = if arguments.resume { journal::read_all(&self.directory, &head)? } else { Vec::new() };
         let mut rows: BTreeMap<(usize, u64), Row> =
             recorded.into_iter().map(|row| ((row.variant, row.seed), row)).collect();
-        if !arguments.resume
-            && let Some(advice) = journal.keep_earlier()?
-        {
-            output::facts(&mut Stream(std::io::stderr().lock()), &[("kept", advice)])?;
+        if !arguments.resume {
+            let shard = arguments.shard.unwrap_or(Shard::WHOLE);
+            for note in files::clear(&self.directory, shard, journal, &self.variants)? {
+                output::facts(&mut Stream(std::io::stderr().lock()), &[("kept", note)])?;
+            }
         }
         let mut writer = journal.create(&head, rows.values())?;
         // All variants advance together, so an interrupted sweep can still be compared.
@@ -232,7 +233,7 @@ impl Sweep {
                 &self.variants,
                 variant,
                 &request,
-                &self.directory.join(format!("variant-{}", variant + 1)),
+                &files::artifacts(&self.directory, variant),
             ))
         };
         let mut written = Ok(());

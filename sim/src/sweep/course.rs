@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::statistics::percentile;
 use crate::observer::{Ending, MeasuredOperation, Measurements};
 use crate::outcome::Hit;
-use crate::scenario::{Model, Scenario};
+use crate::scenario::{FaultKind, Model, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 
 /// The measured period has at most this many intervals, unless a script makes it longer.
@@ -29,20 +29,42 @@ const TIMELY_ROW: usize = 10;
 pub(super) struct Fired<'a> {
     pub fault: &'a FaultEvent,
     pub at: Duration,
+    /// When `node.restart` had started the last of the nodes that the fault has stopped.
+    restarted_at: Option<Duration>,
 }
 
 impl<'a> Fired<'a> {
     /// The faults of `plan` that fired up to `until`.
     pub fn all(plan: &'a Plan, hits: &[Hit], until: Duration) -> Vec<Self> {
+        let fault_of = |hit: &Hit| plan.faults.iter().find(|fault| fault.id == hit.fault);
+        let is_restart = |hit: &&Hit| fault_of(hit).is_some_and(|it| it.kind() == FaultKind::NodeRestart);
         let fired = |hit: &Hit| {
-            let fault = plan.faults.iter().find(|fault| fault.id == hit.fault)?;
-            Some(Self { fault, at: Duration::from_millis(hit.at_ms) })
+            let fault = fault_of(hit)?;
+            let restart_ms = |node| {
+                let restarts = hits.iter().filter(is_restart);
+                restarts
+                    .filter(|it| it.at_ms >= hit.at_ms && it.parties.contains(node))
+                    .map(|it| it.at_ms)
+                    .min()
+            };
+            let stops_nodes = fault.kind().may_last() && !fault.kind().stays_active();
+            let restarts: Option<Vec<u64>> = hit.parties.iter().map(restart_ms).collect();
+            let last_restart_ms = restarts.filter(|_| stops_nodes).and_then(|all| all.into_iter().max());
+            let restarted_at = last_restart_ms.map(Duration::from_millis);
+            Some(Self { fault, at: Duration::from_millis(hit.at_ms), restarted_at })
         };
         hits.iter().filter_map(fired).filter(|it| it.at <= until).collect()
     }
 
     pub fn end(&self) -> Option<Duration> {
-        self.fault.duration_ms.map(|ms| self.at + Duration::from_millis(ms))
+        let planned = self.fault.duration_ms.map(|ms| self.at + Duration::from_millis(ms));
+        planned.into_iter().chain(self.restarted_at).min()
+    }
+
+    /// Like [`Self::end`], but a single event, such as a restart or a connection reset, is over when it has fired.
+    fn over_at(&self) -> Option<Duration> {
+        let kind = self.fault.kind();
+        self.end().or((!kind.may_last() && !kind.stays_active()).then_some(self.at))
     }
 }
 
@@ -138,7 +160,7 @@ impl Recovery {
         // Faults from before the period are part of the baseline.
         let measured = || fired.iter().filter(|it| it.at >= found.start);
         let first_start = measured().map(|it| it.at).min()?;
-        let last_end = measured().map(Fired::end).collect::<Option<Vec<_>>>()?.into_iter().max()?;
+        let last_end = measured().map(Fired::over_at).collect::<Option<Vec<_>>>()?.into_iter().max()?;
         Self::after(&found.operations, first_start..last_end, found.start + found.duration, interval_ms)
     }
 

@@ -91,6 +91,12 @@ impl Journal {
         Ok(Self { path: directory.join(name).with_extension(EXTENSION), _lock: lock })
     }
 
+    /// The rows that can be read, whichever build and settings they are from.
+    pub fn rows(&self) -> impl Iterator<Item = Row> {
+        let mut reader = Reader::open::<Head>(&self.path).ok().map(|(_, reader)| reader);
+        std::iter::from_fn(move || reader.as_mut()?.read().ok()?)
+    }
+
     /// Moves the journal of an earlier sweep aside, and says how to continue that sweep if it was interrupted. Of finished
     /// sweeps only the last is kept, so that a nightly job does not fill the disk.
     pub fn keep_earlier(&self) -> Result<Option<String>, Failure> {

@@ -1,6 +1,7 @@
 //! Sweeps: the variants of a scenario, each run under the same seeds and measured.
 
 mod course;
+pub(crate) mod files;
 pub(crate) mod journal;
 pub(crate) mod page;
 pub(crate) mod plots;

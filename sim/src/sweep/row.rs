@@ -140,6 +140,9 @@ pub(crate) struct Row {
     pub command: String,
     #[serde(default)]
     pub(super) course: Course,
+    /// The file name of a failed run's artifact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) artifact: Option<String>,
 }
 
 /// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
@@ -221,8 +224,10 @@ impl Columns {
             outcome.verdict = Verdict::Pass;
             outcome.violation = None;
         }
+        let mut artifact = None;
         if outcome.verdict == Verdict::Fail {
-            Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
+            let line = Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
+            artifact = line.artifact.and_then(|path| Some(path.file_name()?.to_str()?.to_owned()));
         }
         let sampled = settings_of(request);
         let written: Value = toml::from_str(&request.scenario_text).unwrap_or_default();
@@ -247,6 +252,7 @@ impl Columns {
             settings: self.settings.iter().map(value_of).collect(),
             metrics,
             course,
+            artifact,
             violation: outcome.violation.map(|it| format!("{}: {}", it.oracle, it.message)),
             warning: warnings.text(),
             digest: format!("0x{}", hex::text(outcome.digest)),

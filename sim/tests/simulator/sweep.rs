@@ -74,6 +74,48 @@ fn sweep_resume_rejects_the_runs_of_other_settings() {
 }
 
 #[test]
+fn new_sweep_clears_the_files_of_earlier_sweeps_and_no_others() {
+    let out = tempfile::tempdir().unwrap();
+    let out = out.path();
+    let names = |directory: &str| -> Vec<String> {
+        let entries = std::fs::read_dir(out.join(directory)).unwrap();
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    };
+    let short = [MEASURED, "--seeds", "0..2", "--set", "phases.safety_ms=1700"];
+    for shard in ["1/2", "2/2"] {
+        let failing = ["--shard", shard, "--set", "cluster.nodes=3", "--mutant", "election.vote_not_durable"];
+        assert_eq!(sweep(out, &[&short[..], &failing].concat()).status.code(), Some(1));
+    }
+    let artifacts = names("variant-1");
+    assert!(artifacts.len() == 2 && out.join("index-1-of-2.html").exists(), "shards keep each other's files");
+    let own = ["figure-1-of-2.svg", "variant-1/small.json"];
+    own.iter().for_each(|name| std::fs::write(out.join(name), "mine").unwrap());
+
+    csv(out, &short);
+    let mut left = names("");
+    left.retain(|name| name.contains("-of-2") && !name.ends_with(".old") && !name.ends_with(".lock"));
+    assert_eq!(left, [own[0]]);
+    assert_eq!(names("variant-1"), ["small.json"]);
+    assert!(artifacts.iter().all(|name| out.join("earlier/variant-1").join(name).exists()));
+}
+
+#[test]
+fn recovery_counts_from_the_restart_that_ends_a_crash() {
+    let recovery = |faults: &str| {
+        let faults = format!("faults=[{faults}]");
+        rows(&[MEASURED, "--seeds", "0..1", "--set", &faults]).remove(0)["recovery_ms"].as_f64()
+    };
+    let crash = "{ action = 'node.crash', target = 'n1', at_ms = 2000 }";
+    let restart = "{ action = 'node.restart', target = 'n1', at_ms = 2500 }";
+    let planned =
+        recovery("{ action = 'node.crash', target = 'n1', at_ms = 2000, duration_ms = 500 }").unwrap();
+    let restarted = recovery(&format!("{crash}, {restart}")).unwrap();
+    assert!((planned - restarted).abs() < 250.0, "{planned}, {restarted}");
+    assert!(recovery(restart).is_some_and(|ms| ms > 0.0));
+    assert_eq!(recovery(crash), None);
+}
+
+#[test]
 fn sweep_row_command_repeats_its_digest_without_measuring() {
     let row = rows(&[&VARIED[..], &["--seeds", "7..8"]].concat()).pop().unwrap();
     assert_eq!(row["cluster.nodes"], 3);
