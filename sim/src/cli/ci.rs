@@ -10,12 +10,14 @@ use super::Failure;
 use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
 
-/// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error.
+/// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error, and one with `options`
+/// a suite with a skipped case, which CI systems show beside a pass.
 pub(super) fn junit(
     path: &Path,
     runs: &[Run],
     summary: &Summary,
     unreached_layers: &[String],
+    options: Option<String>,
 ) -> Result<(), Failure> {
     let mut scenarios: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
     for run in runs {
@@ -26,6 +28,11 @@ pub(super) fn junit(
     for layer in unreached_layers {
         let mut suite = Suite::new(layer);
         suite.add_check("not run", Some("the campaign ended before this layer's first seed"));
+        suites.push(suite);
+    }
+    if let Some(options) = options {
+        let mut suite = Suite::new("options");
+        suite.add_check("default oracles and settings", Some(&format!("the campaign ran with {options}")));
         suites.push(suite);
     }
     if summary.is_interrupted {
@@ -100,7 +107,7 @@ mod tests {
         let path = directory.path().join("missing/junit.xml");
         let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
         let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
-        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &[]).unwrap();
+        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &[], None).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(
             text.contains(
@@ -122,7 +129,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("junit.xml");
         let failed = [1, 2].map(|seed| run(seed, Some(Violation::new("raft.vote_once", "n1 voted twice"))));
-        junit(&path, &failed, &Summary::default(), &[]).unwrap();
+        junit(&path, &failed, &Summary::default(), &[], None).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(text.contains(r#"tests="2" skipped="0" errors="0" failures="2" time="1.000""#), "{text}");
         assert!(!text.contains("seeds pass"), "{text}");

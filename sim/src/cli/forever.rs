@@ -70,11 +70,19 @@ struct Desk<'a, W> {
     again: String,
 }
 
+/// The parts of a command line that a [`Campaign`] does not keep.
+#[derive(Default)]
+pub(super) struct Selection {
+    /// The shell words that name the scenarios and settings.
+    pub words: Vec<String>,
+    /// The options for the summary.
+    pub options: Vec<String>,
+}
+
 /// Runs the campaign until it is stopped. With `is_resumed`, continues the campaign in its output directory.
-/// `selection` has the shell words that name its scenarios and settings.
 pub(super) fn execute(
     campaign: &Campaign,
-    selection: Vec<String>,
+    selection: Selection,
     is_resumed: bool,
     ci: &fuzz::Ci,
     simulate: Simulate,
@@ -101,7 +109,7 @@ pub(super) fn execute(
         runs: AtomicU64::new(state.summary().runs),
     };
     let now = Instant::now();
-    let again = command(campaign, selection);
+    let again = command(campaign, selection.words);
     let mut desk = Desk { campaign, simulate, output, out, written: now, said: now, again: again.clone() };
     let ended = desk.work(&watch, &mut state);
     watch.bar.finish_and_clear();
@@ -113,7 +121,7 @@ pub(super) fn execute(
     })?;
     let summary = state.summary();
     let lines = state.findings.iter().map(|finding| Run::from(finding.line.clone()));
-    let statistics = Statistics::default();
+    let statistics = Statistics::default().with_options(Some(selection.options));
     ci.tell(&lines.collect::<Vec<_>>(), &summary, &statistics)?;
     let mut facts = summary::facts(&summary, &statistics, runner::peak_memory_bytes(), ci.details);
     // A continuous campaign does not count them.

@@ -127,9 +127,9 @@ impl Ci {
         if let Some(path) = &self.summary {
             ci::summary(path, &statistics.with(summary))?;
         }
-        self.junit
-            .as_ref()
-            .map_or(Ok(()), |path| ci::junit(path, runs, summary, &statistics.unreached_layers()))
+        self.junit.as_ref().map_or(Ok(()), |path| {
+            ci::junit(path, runs, summary, &statistics.unreached_layers(), statistics.options())
+        })
     }
 }
 
@@ -169,6 +169,14 @@ impl Arguments {
             output::line(&mut Stream(std::io::stderr()), note)?;
         }
         Ok(sources)
+    }
+
+    /// The options that change what a pass means, each as a shell takes it.
+    fn options(&self) -> Vec<String> {
+        let scope = self.premises.scope();
+        let premises = (!scope.has_premises()).then(|| "--no-premises".to_owned());
+        let skips = scope.skipped().into_iter().map(|oracle| format!("--skip {oracle}"));
+        premises.into_iter().chain(skips).chain(self.overrides.words()).collect()
     }
 
     /// Returns the campaign and the header of its results.
@@ -266,7 +274,8 @@ pub(super) fn execute(
     super::end_on_interrupt(&campaign.stop)?;
     if arguments.forever {
         let files = arguments.scenarios.iter().map(|path| shell_word(&path.to_string_lossy()).into_owned());
-        let selection = files.chain(arguments.overrides.words()).collect();
+        let words = files.chain(arguments.overrides.words()).collect();
+        let selection = super::forever::Selection { words, options: arguments.options() };
         return super::forever::execute(
             &campaign,
             selection,
@@ -291,13 +300,13 @@ pub(super) fn execute(
         };
         output::line(&mut Stream(std::io::stderr()), format!("eraft-sim: {what}"))?;
     }
-    let mut writer = Writer::create(&campaign.out, &head, &campaign.done)?;
+    let mut writer = Writer::with_options(&campaign.out, &head, Some(arguments.options()), &campaign.done)?;
     let mut runs = campaign.done.clone();
     let mut trouble = None;
     let mut counted = (0, 0);
     let mut coverage = Coverage::default();
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
-    let mut statistics = Statistics::of(&head, &campaign.done);
+    let mut statistics = Statistics::of(&head, &campaign.done).with_options(Some(arguments.options()));
     let each = |run: &Run| {
         statistics.add(run);
         let line = &run.line;

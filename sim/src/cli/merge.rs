@@ -40,7 +40,8 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     }
     arguments.ci.prepare()?;
     let summary = Summary { is_interrupted: !lacking.is_empty(), ..summarise(&head, &runs) };
-    let statistics = Statistics::of(&head, &runs);
+    let options = arguments.directories.iter().find_map(|it| results::options_in(it).transpose());
+    let statistics = Statistics::of(&head, &runs).with_options(options.transpose()?);
     arguments.ci.tell(&runs, &summary, &statistics)?;
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &statistics.with(&summary))?,
@@ -55,7 +56,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             }
             // Missing shards are reported in the error below.
             let whole = Summary { is_interrupted: false, ..summary.clone() };
-            output::facts(out, &summary::facts(&whole, &statistics, None, arguments.ci.details))?;
+            let mut facts = summary::facts(&whole, &statistics, None, arguments.ci.details);
+            facts.extend(statistics.options().map(|options| ("options", options)));
+            output::facts(out, &facts)?;
         }
     }
     let code = code_of(&summary);

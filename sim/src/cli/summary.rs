@@ -43,6 +43,8 @@ pub(super) struct Statistics {
     partners: BTreeMap<String, BTreeSet<String>>,
     /// Only in the default campaign.
     layers: Option<LayerTotals>,
+    /// The options that change what a pass means: `--no-premises`, `--skip` and `--set`. Older results do not record them.
+    options: Option<Vec<String>>,
 }
 
 impl Statistics {
@@ -51,6 +53,15 @@ impl Statistics {
             Self { layers: head.is_default_campaign().then(LayerTotals::default), ..Self::default() };
         runs.iter().for_each(|run| statistics.add(run));
         statistics
+    }
+
+    pub(super) fn with_options(self, options: Option<Vec<String>>) -> Self {
+        Self { options, ..self }
+    }
+
+    /// The options as a command line has them, unless there are none.
+    pub(super) fn options(&self) -> Option<String> {
+        self.options.as_ref().filter(|options| !options.is_empty()).map(|options| options.join(" "))
     }
 
     pub(super) fn add(&mut self, run: &Run) {
@@ -115,6 +126,7 @@ impl Statistics {
         struct Whole<'a> {
             #[serde(flatten)]
             summary: &'a Summary,
+            options: &'a Option<Vec<String>>,
             pairs_never_combined: Vec<[&'a str; 2]>,
             runs_by_oracle: &'a BTreeMap<String, u64>,
             runs_unproved: u64,
@@ -126,6 +138,7 @@ impl Statistics {
         }
         Whole {
             summary,
+            options: &self.options,
             pairs_never_combined: self.uncombined(),
             runs_by_oracle: &self.exercised,
             runs_unproved: self.unproved,

@@ -469,7 +469,7 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
         let ci = fuzz::Ci::default();
         let code = forever::execute(
             &campaign,
-            Vec::new(),
+            forever::Selection::default(),
             is_resumed,
             &ci,
             simulate,

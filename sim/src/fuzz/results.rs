@@ -125,6 +125,9 @@ struct FirstLine {
     head: Head,
     #[serde(default)]
     build: Build,
+    /// The campaign's `--no-premises`, `--skip` and `--set`, if they are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    options: Option<Vec<String>>,
 }
 
 /// The result of one run, with the statistics that a campaign aggregates.
@@ -211,6 +214,14 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
 pub(crate) fn build_of(path: &Path) -> Result<Build, ResultsError> {
     let (FirstLine { build, .. }, _) = Reader::open(path)?;
     Ok(build)
+}
+
+/// Returns the options that the results in `directory` record. Shards that can be merged have the same.
+#[cfg(madsim)]
+pub(crate) fn options_in(directory: &Path) -> Result<Option<Vec<String>>, ResultsError> {
+    let Some(path) = files(directory)?.into_iter().next() else { return Ok(None) };
+    let (FirstLine { options, .. }, _) = Reader::open(&path)?;
+    Ok(options)
 }
 
 /// Returns the build that wrote the results in `directories`, if there are any. Results of different builds are an error.
@@ -325,7 +336,17 @@ impl Writer {
     /// Creates a results file that contains `runs`. It replaces any existing file only once it is fully
     /// written, so a full disk does not destroy the old results.
     pub fn create(directory: &Path, head: &Head, runs: &[Run]) -> Result<Self, ResultsError> {
-        let first = FirstLine { head: head.clone(), build: Build::current() };
+        Self::with_options(directory, head, None, runs)
+    }
+
+    /// Like [`Self::create`], and records the options of the campaign.
+    pub(crate) fn with_options(
+        directory: &Path,
+        head: &Head,
+        options: Option<Vec<String>>,
+        runs: &[Run],
+    ) -> Result<Self, ResultsError> {
+        let first = FirstLine { head: head.clone(), build: Build::current(), options };
         Ok(Self(results::Writer::create(&directory.join(file_name(head.shard)), &first, runs)?))
     }
 

@@ -225,6 +225,26 @@ fn default_campaign_applies_set_to_its_scenarios() {
 }
 
 #[test]
+fn summaries_record_the_options_that_weaken_a_pass() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
+    let recorded = |line: &str| {
+        sim(directory, &format!("{line} --summary summary.json"), 0);
+        serde_json::from_str::<Value>(&read("summary.json")).unwrap()["options"].clone()
+    };
+    let weakening = "--no-premises --skip kv.model --set network.latency_ms=7";
+    let expected = json!(["--no-premises", "--skip kv.model", "--set 'network.latency_ms=7'"]);
+    for line in [&format!("fuzz --seeds 0..1 --out weak {weakening}"), "merge weak"] {
+        assert_eq!(recorded(&format!("{line} --junit junit.xml")), expected, "{line}");
+        assert!(read("junit.xml").contains("ran with --no-premises --skip kv.model --set "), "{line}");
+    }
+    assert_eq!(recorded(&format!("fuzz --forever --seconds 1 --jobs 1 --out long {weakening}")), expected);
+    assert_eq!(recorded("fuzz --seeds 0..1 --junit junit.xml"), json!([]));
+    assert!(!read("junit.xml").contains("ran with"));
+}
+
+#[test]
 fn no_premises_is_repeated_by_artifacts_and_printed_commands() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
