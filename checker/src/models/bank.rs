@@ -2,7 +2,7 @@
 //! is a single partition.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::model::{Class, Entry, Model};
 
@@ -37,22 +37,36 @@ pub struct Bank {
     initial: BTreeMap<u32, i64>,
     /// The sorted names, whose positions are the account numbers. Empty if the accounts are known by their numbers.
     names: Arc<[String]>,
+    /// Shared by all copies, because the reader adds to it while a checker already holds its copy.
+    strangers: Arc<Mutex<Strangers>>,
+}
+
+/// The names that reads returned although the bank has no such accounts. They are numbered after the bank's own.
+#[derive(Debug, Default)]
+struct Strangers {
+    numbers: BTreeMap<String, u32>,
+    names: BTreeMap<u32, String>,
+}
+
+/// Parses an account number. Other spellings such as `01` are refused, so that different names are different accounts.
+fn canonical_number(name: &str) -> Option<u32> {
+    name.parse::<u32>().ok().filter(|number| number.to_string() == name)
 }
 
 impl Bank {
     /// Creates a bank with exactly these accounts and initial balances, which must not be negative.
     pub fn new(initial: BTreeMap<u32, i64>) -> Bank {
-        Bank { initial, names: Arc::default() }
+        Bank { initial, names: Arc::default(), strangers: Arc::default() }
     }
 
     /// Creates a bank from balances by name. If all names are numbers, they become the account numbers.
     pub(crate) fn named(initial: BTreeMap<String, i64>) -> Bank {
-        let number = |name: &str| name.parse::<u32>().ok().filter(|number| number.to_string() == name);
-        match initial.iter().map(|(name, balance)| Some((number(name)?, *balance))).collect() {
+        match initial.iter().map(|(name, balance)| Some((canonical_number(name)?, *balance))).collect() {
             Some(numbered) => Bank::new(numbered),
             None => Bank {
                 initial: (0..).zip(initial.values().copied()).collect(),
                 names: initial.into_keys().collect(),
+                strangers: Arc::default(),
             },
         }
     }
@@ -63,13 +77,31 @@ impl Bank {
 
     pub(crate) fn number(&self, name: &str) -> Option<u32> {
         if !self.has_names() {
-            return name.parse().ok();
+            return canonical_number(name);
         }
         self.names.binary_search_by(|known| known.as_str().cmp(name)).ok()?.try_into().ok()
     }
 
+    /// Like [`Bank::number`], but also numbers an unknown name, so that the read which returned it is a violation.
+    pub(crate) fn number_in_read(&self, name: &str) -> Option<u32> {
+        let number = self.number(name);
+        if number.is_some() || !self.has_names() {
+            return number;
+        }
+        let mut strangers = self.strangers();
+        let next = u32::try_from(self.names.len() + strangers.names.len()).ok()?;
+        let number = *strangers.numbers.entry(name.to_owned()).or_insert(next);
+        strangers.names.insert(number, name.to_owned());
+        Some(number)
+    }
+
+    fn strangers(&self) -> MutexGuard<'_, Strangers> {
+        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn name(&self, account: u32) -> String {
-        self.names.get(account as usize).cloned().unwrap_or_else(|| account.to_string())
+        let own = self.names.get(account as usize).cloned();
+        own.or_else(|| self.strangers().names.get(&account).cloned()).unwrap_or_else(|| account.to_string())
     }
 
     pub(crate) fn by_name(&self, balances: &BTreeMap<u32, i64>) -> BTreeMap<String, i64> {

@@ -153,6 +153,8 @@ pub struct Kv {
     initial: Option<Value>,
     /// The sorted values that the partition's operations read or compare with. `None` before [`Model::focus`].
     observed: Option<Arc<[Value]>>,
+    /// Whether the history sets the initial values itself, as with `initial_from_reads`. `--initial` is then not allowed.
+    pub(crate) initial_from_reads: bool,
 }
 
 impl Kv {
@@ -163,7 +165,7 @@ impl Kv {
 
     /// Creates a store in which every key has this initial value. `None` means missing.
     pub fn starting_with(initial: Option<Value>) -> Kv {
-        Kv { initial, observed: None }
+        Kv { initial, ..Kv::default() }
     }
 
     /// Returns the initial value of every key.
@@ -316,7 +318,7 @@ impl Model for Kv {
     }
 
     fn starting_at(&self, state: &KvState) -> Option<Kv> {
-        Some(Kv { initial: Some(Value::new(state.bytes()?)), observed: self.observed.clone() })
+        Some(Kv { initial: Some(Value::new(state.bytes()?)), observed: self.observed.clone(), ..*self })
     }
 
     fn focus<'a>(&self, operations: impl Iterator<Item = (&'a KvOp, Option<&'a KvRet>)>) -> Kv {
@@ -328,7 +330,7 @@ impl Model for Kv {
         let mut observed: Vec<Value> = operations.filter_map(observed_by).collect();
         observed.sort_unstable();
         observed.dedup();
-        Kv { initial: self.initial.clone(), observed: Some(observed.into()) }
+        Kv { initial: self.initial.clone(), observed: Some(observed.into()), ..*self }
     }
 
     fn describe(&self, op: &KvOp, ret: Option<&KvRet>) -> String {

@@ -149,10 +149,14 @@ impl AnyHistory {
     /// Checks the history for linearizability.
     #[cfg_attr(not(feature = "cli"), inline)]
     pub fn check(&self, options: &Options) -> Report {
+        let accepts_initial = match self {
+            AnyHistory::Kv(model, _) => !model.initial_from_reads,
+            other => matches!(other, AnyHistory::Register(..)),
+        };
         let mut report = each!(self, model, history => {
             let mut report = check(model, history, options);
             let is_explained = suspect_failed(&mut report, model, history);
-            if !is_explained && matches!(self, AnyHistory::Kv(..) | AnyHistory::Register(..)) {
+            if !is_explained && accepts_initial {
                 suspect_initial(&mut report, model, history);
             }
             report

@@ -157,7 +157,8 @@ impl Source {
                 Ok(AnyHistory::ExpiringKv(model.for_history(&history), history))
             }
             ModelKind::Kv => {
-                let model = Kv::starting_with(initial);
+                let mut model = Kv::starting_with(initial);
+                model.initial_from_reads = initial_from_reads;
                 let history =
                     jsonl::read_events_with(&model, lines, initial_from_reads.then(FirstReads::default))?;
                 Ok(AnyHistory::Kv(model, history))

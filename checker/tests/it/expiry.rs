@@ -181,3 +181,67 @@ fn expiry_verdicts_agree_with_brute_force() {
     }
     assert!(violations > 30, "{violations}");
 }
+
+/// Generates a history whose key has an initial value. The first three calls are overlapping reads, of which some are wrong.
+fn calls_after_first_reads(rng: &mut Rng, expires: bool, has_expiry: bool) -> Vec<Call> {
+    let names = ["get", "get", "put", "cas", "delete", "append", "put-expiring"];
+    let mut stored = present(["a", "b", "-"][rng.below(3)]).map(|value| (value.to_owned(), expires));
+    let mut calls = Vec::new();
+    for process in 0..3 + rng.below(4) {
+        if rng.percent(if expires { 30 } else { 5 }) {
+            stored = None;
+        }
+        let f = if process < 3 { "get" } else { names[rng.below(6 + usize::from(has_expiry))] };
+        let request = request(f, ["a", "b"][rng.below(2)], ["a", "b", "-"][rng.below(3)]);
+        let mut result = execute(&mut stored, &request);
+        if f == "get" && rng.percent(20) {
+            result = json!({"value": present(["a", "b", "ab", "-"][rng.below(4)])});
+        }
+        let (invoked, returned) = match process {
+            0..3 => (process, 10 + rng.below(if process == 1 { 10 } else { 50 })),
+            _ => (10 * process - rng.below(10), 10 * process + 1 + rng.below(12)),
+        };
+        // The last digit makes all times distinct.
+        let completion = (process == 1 || rng.percent(88)).then_some((10 * returned + process, result));
+        calls.push(Call { request, invoked: 10 * invoked + process, completion });
+    }
+    calls
+}
+
+#[test]
+fn first_read_verdicts_agree_with_brute_force() {
+    let mut counts = [0, 0];
+    for seed in 0..histories(1500) {
+        let (has_expiry, expires) = (seed % 3 > 0, seed % 3 > 1);
+        let calls = calls_after_first_reads(&mut Rng(seed), expires, has_expiry);
+        let mut events = Vec::new();
+        for (process, call) in calls.iter().enumerate() {
+            events.push((call.invoked, line(process, "invoke", &call.request)));
+            let Some((time, mut result)) = call.completion.clone() else { continue };
+            if expires && process < 3 {
+                result["f"] = "get-expiring".into();
+            }
+            events.push((time, line(process, "ok", &result)));
+        }
+        events.sort();
+        let header = HEADER.replace("true", &format!(r#"{has_expiry},"initial_from_reads":true"#));
+        let text = events.iter().fold(header, |text, (_, event)| text + event);
+        let is_valid = [None, Some("a"), Some("b"), Some("ab")].iter().any(|initial| {
+            has_order(&initial.map(|value| (value.to_owned(), expires)), &calls.iter().collect::<Vec<_>>())
+        });
+        let is_accepted = match report_in_every_mode(&text).verdict {
+            Verdict::Undecided => panic!("undecided: {text}"),
+            verdict => verdict == Verdict::Linearizable,
+        };
+        // The documented tolerance: "missing" overtakes two different expiring values, which both arrive after a write.
+        let mut first: Vec<_> = calls[..3].iter().filter_map(|call| call.completion.as_ref()).collect();
+        first.sort_by_key(|(time, _)| *time);
+        let is_written_by = |time| calls.iter().any(|call| call.request["f"] != "get" && call.invoked < time);
+        let is_tolerated = matches!(first[..], [(_, missing), (time, one), (_, other)]
+            if expires && missing["value"].is_null() && is_written_by(*time)
+                && one["value"].is_string() && other["value"].is_string() && one != other);
+        assert!(is_accepted == is_valid || is_accepted && is_tolerated, "valid: {is_valid}\n{text}");
+        counts[usize::from(is_valid)] += 1;
+    }
+    assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
+}

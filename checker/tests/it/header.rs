@@ -126,6 +126,45 @@ fn bank_accounts_may_have_names() {
     }
 }
 
+#[test]
+fn bank_events_are_parsed_strictly() {
+    let numbered = NAMED_BANK.replace("rent", "1").replace("savings", "2");
+    let unquoted = numbered.replace(r#""from":"1","to":"2""#, r#""from":1,"to":2"#);
+    let assert_refused = |text: String, message: &str| {
+        let error = read_history(text.as_bytes(), Format::Auto, None).unwrap_err();
+        assert!(error.message.contains(message), "{error}");
+        let error = eraft_checker::follow_jsonl(text.as_bytes(), None, Default::default()).unwrap_err();
+        assert!(error.message.contains(message), "{error}");
+    };
+    for text in [NAMED_BANK, &numbered, &unquoted] {
+        assert_eq!(report_in_every_mode(text).verdict, Verdict::Linearizable, "{text}");
+        for (field, value) in [("amount", "10"), ("moved", "false"), ("to", "1"), ("balances", "{}")] {
+            let twice = text.replace(&format!("{field:?}:"), &format!("{field:?}:{value},{field:?}:"));
+            assert_refused(twice, &format!("duplicate field `{field}`"));
+        }
+    }
+    for name in ["01", "+1"] {
+        let message = format!("the bank has no account {name:?}");
+        assert_refused(numbered.replace(r#""1":30"#, &format!(r#""1":30,"{name}":99"#)), &message);
+        assert_refused(numbered.replace(r#""from":"1""#, &format!(r#""from":"{name}""#)), &message);
+    }
+}
+
+#[test]
+fn read_of_an_unknown_account_is_a_violation() {
+    for (balances, shown) in [
+        (r#""rent":30,"ghost":0,"2":7"#, r#"{"2": 7, "ghost": 0, "rent": 30, "savings": 20}"#),
+        (r#""ghost":30"#, r#"{"ghost": 30, "savings": 20}"#),
+    ] {
+        let text = NAMED_BANK.replace(r#""rent":30"#, balances);
+        let followed = eraft_checker::follow_jsonl(text.as_bytes(), None, Default::default()).unwrap();
+        for report in [report_in_every_mode(&text), followed] {
+            assert_eq!(report.verdict, Verdict::Violation);
+            assert!(report.reason.as_ref().unwrap().contains(shown), "{report:?}");
+        }
+    }
+}
+
 const USED_KEYS: &str = r#"{"format":"eraft-history","version":1,"model":"kv","initial_from_reads":true}
 {"process":1,"type":"invoke","f":"get","key":"a"}
 {"process":2,"type":"invoke","f":"get","key":"a"}
@@ -156,4 +195,25 @@ fn initial_from_reads_trusts_only_the_first_read_of_each_key() {
         let error = read_history(USED_KEYS.replace(right, wrong).as_bytes(), Format::Auto, None).unwrap_err();
         assert!(error.line == line && error.message.contains("initial_from_reads"), "{error}");
     }
+}
+
+#[test]
+fn overlapping_first_reads_must_agree() {
+    let start: String = USED_KEYS.split_inclusive('\n').take(3).collect();
+    let ok = |process, value| format!("{{\"process\":{process},\"type\":\"ok\",\"value\":{value}}}\n");
+    let (old, missing) = (ok(2, r#""old""#), ok(1, "null"));
+    let write = |request| format!("{{\"process\":2,\"type\":\"invoke\",\"key\":\"a\",{request}}}\n");
+    for (events, verdict) in [
+        (format!("{old}{missing}"), Verdict::Violation),
+        (format!("{missing}{old}"), Verdict::Violation),
+        (format!("{old}{}{missing}", write(r#""f":"append","value":"+""#)), Verdict::Violation),
+        (format!("{old}{}{missing}", write(r#""f":"delete""#)), Verdict::Linearizable),
+        (format!("{old}{}", ok(1, r#""old""#)), Verdict::Linearizable),
+    ] {
+        let report = report_in_every_mode(&(start.clone() + &events));
+        assert_eq!(report.verdict, verdict, "{events}");
+        assert!(!report.reason.unwrap_or_default().contains("--initial"), "{events}");
+    }
+    let without = start.replace(r#","initial_from_reads":true"#, "") + &missing + &old;
+    assert!(report_in_every_mode(&without).reason.unwrap().contains("--initial"));
 }

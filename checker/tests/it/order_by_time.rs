@@ -477,3 +477,19 @@ fn merge_decides_a_long_history_whose_clocks_differ_by_many_operations() {
         assert_eq!(verdict(merged), expected);
     }
 }
+
+#[test]
+fn clock_error_hides_no_lost_initial_value() {
+    let start = r#"{"format":"eraft-history","version":1,"model":"kv","initial_from_reads":true}
+{"process":1,"type":"invoke","f":"get","key":"a"}
+{"process":2,"type":"invoke","f":"get","key":"a"}
+{"process":2,"type":"ok","value":"old"}
+{"process":3,"type":"invoke","f":"get","key":"a"}"#;
+    for (process, clock_error) in [(1, 0), (1, 50), (3, 0), (3, 50)] {
+        for (value, expected) in [(json!("old"), Verdict::Linearizable), (Value::Null, Verdict::Violation)] {
+            let text = format!("{start}\n{}", json!({"process": process, "type": "ok", "value": value}));
+            let merged = split_and_merge(&text, clock_error, |_, position| 100 + position);
+            assert_eq!(verdict(merged), expected, "{clock_error}: {text}");
+        }
+    }
+}
