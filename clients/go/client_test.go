@@ -153,6 +153,74 @@ func TestUpdateKeepsTheExpiryUnlessGivenOne(t *testing.T) {
 	equal(t, must(db.GetItem(ctx, key)).TTL > 0, true)
 }
 
+func TestUpdateFailsOnceTheKeyHasLostItsLease(t *testing.T) {
+	db, key := setUp(t)
+	updateAfter := func(rival func() error) ([]byte, error) {
+		once := sync.OnceValue(rival)
+		return db.Update(ctx, key, func(old []byte) ([]byte, error) { return append(old, 'z'), once() })
+	}
+	var lease *eraft.Lease
+	rival := []byte("rival")
+	for _, step := range []struct {
+		lose  func() error
+		value []byte
+	}{
+		{func() error { return db.Revoke(ctx, lease.ID) }, nil},
+		{func() error { return only(db.Delete(ctx, key)) }, nil},
+		{func() error { return db.Put(ctx, key, rival) }, rival},
+		{func() error { return db.Put(ctx, key, rival, eraft.WithLease(must(db.Lease(ctx, time.Hour)).ID)) }, rival},
+	} {
+		lease = must(db.Lease(ctx, time.Hour))
+		equal(t, db.Put(ctx, key, []byte("a"), eraft.WithLease(lease.ID)), nil)
+		hasCode(t, only(updateAfter(step.lose)), "condition_failed")
+		equal(t, must(db.Get(ctx, key)), step.value)
+	}
+	// A conflict under the same lease is no loss.
+	equal(t, string(must(updateAfter(func() error { return db.Append(ctx, key, []byte("y")) }))), "rivalyz")
+}
+
+func TestUpdateTakesOnlyTheAnsweredReadOffTheTTL(t *testing.T) {
+	_, key := setUp(t)
+	asked, failedAt := make(chan string, 1), new(atomic.Pointer[time.Time])
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == "PUT" {
+			asked <- r.URL.Query().Get("ttl")
+			return
+		}
+		time.Sleep(100 * time.Millisecond)
+		if now := time.Now(); failedAt.CompareAndSwap(nil, &now) {
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("Eraft-Ttl-Ms", "600000")
+	}))
+	defer slow.Close()
+	must(must(eraft.New(slow.Listener.Addr().String())).Update(ctx, key, appendZ))
+	taken := 10*time.Minute - must(time.ParseDuration(<-asked))
+	equal(t, []bool{taken >= 100*time.Millisecond, taken <= time.Since(*failedAt.Load())}, []bool{true, true})
+}
+
+func TestRecorderAcceptsALockThatCreatesItsKeyTwice(t *testing.T) {
+	db, key := setUp(t)
+	var wasDeleted atomic.Bool
+	deleteAndLoseReply := func(send func()) {
+		send()
+		wasDeleted.Store(must(db.Delete(ctx, key)))
+		panic(http.ErrAbortHandler)
+	}
+	lock := must(recording(scripted(nil, nil, deleteAndLoseReply)).Lock(ctx, key, []byte("a"), time.Hour))
+	defer lock.Release()
+	equal(t, []any{wasDeleted.Load(), string(must(db.Get(ctx, key)))}, []any{true, "a"})
+}
+
+func TestEmptyOperationIsRejectedBeforeItIsRecorded(t *testing.T) {
+	db, key := setUp(t)
+	ops := []eraft.Op{eraft.Get(key), {}}
+	for _, txn := range []eraft.Txn{{Then: ops}, {Else: ops}} {
+		hasCode(t, only(db.Transact(ctx, txn)), "invalid_request")
+	}
+	equal(t, bytes.Contains(must(os.ReadFile(os.Getenv("HISTORY"))), []byte(key)), false)
+}
+
 func TestZeroSettingsAreRejected(t *testing.T) {
 	db, key := setUp(t)
 	for _, option := range []eraft.WriteOption{eraft.WithIdempotencyKey(""), eraft.WithTTL(0), eraft.WithLease("")} {

@@ -66,7 +66,13 @@ func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 
 // GetItem is like Get, but also returns the key's version.
 func (c *Client) GetItem(ctx context.Context, key string) (*Item, error) {
-	result, err := c.execute(ctx, readItem(key), Txn{Then: []Op{Get(key)}}, nil)
+	return c.getItem(ctx, key, nil)
+}
+
+func (c *Client) getItem(ctx context.Context, key string, sent *time.Time) (*Item, error) {
+	r := readItem(key)
+	r.sent = sent
+	result, err := c.execute(ctx, r, Txn{Then: []Op{Get(key)}}, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +118,8 @@ func swap(key string, expected, value []byte) (request, Txn) {
 }
 
 // Update atomically replaces the value with change(value), and returns the new one. change runs again after a conflict. The key
-// keeps its lease or its remaining time to live, unless WithTTL or WithLease is given.
+// keeps its lease or about its remaining time to live, unless WithTTL or WithLease is given. The error has the code
+// "condition_failed" if the key loses that lease during the call. To change a lock's value, use a transaction with its Guard.
 func (c *Client) Update(ctx context.Context, key string, change func(old []byte) ([]byte, error), options ...WriteOption) ([]byte, error) {
 	u := &update{client: c, key: key, change: change, settings: settingsOf(options)}
 	if u.settings.idempotencyKey != nil {
@@ -135,6 +142,8 @@ type update struct {
 	write    func(context.Context) (Result, error)
 	value    []byte
 	isDone   bool
+	// keptLease is the key's own lease, once a read has shown one.
+	keptLease string
 }
 
 func (u *update) run(ctx context.Context) (Result, error) {
@@ -155,32 +164,42 @@ func (u *update) run(ctx context.Context) (Result, error) {
 			return Result{}, err
 		}
 		u.write, u.isDone = nil, result.Succeeded
-		// The end of the key's own lease is a conflict.
 		var rejection *Error
-		isConflict := errors.As(err, &rejection) && rejection.Code == "lease_not_found" && u.settings.lease == nil
-		if err != nil && !isConflict {
+		if errors.As(err, &rejection) && rejection.Code == "lease_not_found" && u.keptLease != "" {
+			return Result{}, u.leaseLost()
+		}
+		if err != nil {
 			return Result{}, err
 		}
 	}
 	return Result{true, []*Item{{Key: u.key, Value: u.value}}}, nil
 }
 
+func (u *update) leaseLost() error {
+	detail := fmt.Sprintf("cannot update %q: the key no longer has its lease %s; acquire or register it again", u.key, u.keptLease)
+	return &Error{Code: "condition_failed", Detail: detail}
+}
+
 func (u *update) prepare(ctx context.Context) error {
-	old, err := u.client.GetItem(ctx, u.key)
+	// The time counts from when the answered attempt was sent, so the read's latency offsets the write's.
+	readAt, settings := time.Time{}, u.settings
+	old, err := u.client.getItem(ctx, u.key, &readAt)
 	if err != nil {
 		return err
 	}
 	if old == nil {
 		old = &Item{}
 	}
-	readAt, settings := time.Now(), u.settings
+	if u.keptLease != "" && old.Lease != u.keptLease {
+		return u.leaseLost()
+	}
 	if u.value, err = u.change(bytes.Clone(old.Value)); err != nil {
 		return err
 	}
-	switch remaining := max(time.Millisecond, old.TTL-time.Since(readAt)); {
+	switch remaining := max(time.Millisecond, (old.TTL - time.Since(readAt)).Round(time.Millisecond)); {
 	case settings.ttl != nil || settings.lease != nil:
 	case old.Lease != "":
-		settings.lease = &old.Lease
+		settings.lease, u.keptLease = &old.Lease, old.Lease
 	case old.TTL != 0:
 		settings.ttl = &remaining
 	}
@@ -295,6 +314,9 @@ func (s writeSettings) apply(r *request, txn *Txn) error {
 	for _, op := range slices.Concat(txn.Then, txn.Else) {
 		if op.invalid != nil {
 			return op.invalid
+		}
+		if op.kind == "" {
+			return invalid("an Op is empty; create it with Get, Put, Append or Delete")
 		}
 	}
 	return nil

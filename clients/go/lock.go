@@ -42,7 +42,15 @@ func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Du
 }
 
 func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *Lease) (uint64, error) {
-	recorded, err := c.record(ctx, Txn{If: []Compare{HasValue(key, nil)}, Then: []Op{Put(key, value).WithLease(lease.ID)}})
+	creation := Txn{If: []Compare{HasValue(key, nil)}, Then: []Op{Put(key, value).WithLease(lease.ID)}}
+	// The request has no idempotency key, so it creates the key again if that was deleted after the unanswered attempt.
+	recordRepetition := func() error {
+		repetition, err := c.record(ctx, creation)
+		repetition.endUnknown()
+		return err
+	}
+	// The cluster also hands the lock over between two polls, so one operation spans them all.
+	recorded, err := c.record(ctx, creation)
 	if err != nil {
 		return 0, err
 	}
@@ -50,7 +58,7 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 	// The first request does not wait, so that a hung node is left as early as by any other call.
 	for turn, wait := c.turn.Load(), time.Duration(0); ; wait = c.pollTime() {
 		query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(wait)}}
-		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait}
+		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait, beforeRepetition: recordRepetition}
 		answer, err := c.sendFrom(ctx, &turn, r)
 		var state struct{ Token uint64 }
 		if err == nil {

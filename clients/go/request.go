@@ -39,6 +39,10 @@ type request struct {
 	header       http.Header
 	// wait is the time for which the server may hold the request.
 	wait time.Duration
+	// beforeRepetition runs before each attempt that follows one with an unknown outcome.
+	beforeRepetition func() error
+	// sent receives the start of the attempt that was answered.
+	sent *time.Time
 }
 
 type reply struct {
@@ -106,9 +110,17 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 	rejected := map[*node]bool{}
 	var last, unknown, handshake error
 	for ctx.Err() == nil {
+		if last != nil && last == unknown && r.beforeRepetition != nil {
+			if err := r.beforeRepetition(); err != nil {
+				return reply{}, err
+			}
+		}
 		node := c.node(*turn)
 		answer, err := c.attempt(ctx, node, timeout, r)
 		if err == nil {
+			if r.sent != nil {
+				*r.sent = answer.sent
+			}
 			return answer, nil
 		}
 		if r.wait > 0 && last == nil && ctx.Err() != nil {

@@ -172,6 +172,12 @@ class Call:
             else:
                 self._history.complete(process, completion(outcome) if self.is_new(outcome) else {"type": "info"})
 
+    def end_unknown(self) -> None:
+        """Records that the operations which are still pending may take effect at any time."""
+        pending, self._pending = self._pending, []
+        for process, _completion in pending:
+            self._history.complete(process, {"type": "info"})
+
 
 def _expires(it: Item | Op) -> bool:
     return it.lease is not None or it.ttl_ms is not None

@@ -112,6 +112,8 @@ class _Route:
     turn: int = 0
     timeout: float = FIRST_ATTEMPT_SECONDS
     sent: float = 0
+    # Runs before each attempt that follows one with an unknown outcome.
+    before_repetition: Callable[[], None] | None = None
 
 
 # Subclasses override `attempt`, so its signature is fixed.
@@ -197,7 +199,7 @@ class Client:
 
     def get_item(self, key: Key) -> Item | None:
         """Like `get`, but also returns the key's version."""
-        return _then(partial(self._execute, "GET", _path("kv", key) + "?versions", then=[Op("get", key)]), _first_item)
+        return self._get_item(key)
 
     def scan(self, prefix: Key) -> Iterator[tuple[bytes, Item]]:
         """Yields the keys that start with `prefix`, in order. A scan is not a snapshot."""
@@ -307,7 +309,8 @@ class Client:
     def update(self, key: Key, change: Callable[[bytes | None], bytes], *, ttl: Ttl | None = None, lease: str | None = None) -> bytes:
         """Atomically replaces the value with `change(value)`, and returns the new one. `change` runs again after a conflict.
 
-        The key keeps its lease or its remaining time to live, unless `ttl` or `lease` is given.
+        The key keeps its lease or about its remaining time to live, unless `ttl` or `lease` is given. Raises `NotExecuted` with the
+        code "condition_failed" if the key loses that lease during the call. To change a lock's value, use a transaction with its guard.
         """
         return _Update(self, key, change, ttl, lease).run()
 
@@ -321,6 +324,10 @@ class Client:
     ) -> Result:
         """Atomically executes `then` if all comparisons hold, and `otherwise` if one does not."""
         compare, then, otherwise = [*map(_with_bytes, compare)], [*map(_with_bytes, then)], [*map(_with_bytes, otherwise)]
+        for op in (*then, *otherwise):
+            # The checker could not read a history with this name.
+            if op.op not in ("get", "put", "append", "delete"):
+                raise NotExecuted("invalid_request", f"{op.op!r} is not an operation; use get, put, append or delete", temporary=False)
         request = {"compare": [*map(_encode, compare)], "then": [*map(_encode, then)], "else": [*map(_encode, otherwise)]}
         return self._execute("POST", "/v1/txn", json.dumps(request).encode(), idempotency_key, None, compare, then, otherwise)
 
@@ -369,6 +376,9 @@ class Client:
                 raise TimeoutError(f"the lock {key!r} was not acquired within {timeout} s{cause}")
             time.sleep(0.1)
 
+    def _get_item(self, key: Key, route: _Route | None = None) -> Item | None:
+        return _then(partial(self._execute, "GET", _path("kv", key) + "?versions", then=[Op("get", key)], route=route), _first_item)
+
     def _grant(self, ttl: float, key: Key | None, route: _Route, end: float = math.inf) -> str:
         query = urlencode({"ttl": ttl} if key is None else {"ttl": ttl, "key": key})
         reply = self._request("POST", f"/v1/leases?{query}", route=route, end=end, tries_all=end < math.inf)
@@ -393,19 +403,31 @@ class Client:
 
     def _acquire(self, key: Key, value: bytes, lease: Lease, end: float) -> int | None:
         """Returns the fencing token, or None if the time is up or the lease is lost."""
-        call = self._recorder and self._recorder.begin([_has_value(key, None)], [Op("put", key, value, lease.id)], [])
-        route = _Route(self._turn)
-        while True:
-            wait = max(0, min(self._poll_seconds(), end - _now()))
-            path = f"{_path('locks', key)}?lease={lease.id}&wait={round(wait * 1000)}ms"
-            token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end, tries_all=True).body)["token"]
-            if token and call:
-                call.end(Result(True, [None]))
-            if lease.lost.is_set() or not lease.is_alive():
-                return None
-            if token or _now() >= end:
-                return token
-            self._pass_turn(route)
+        creation = [_has_value(key, None)], [Op("put", key, value, lease.id)], ()
+
+        def record_repetition() -> None:
+            # The request has no idempotency key, so it creates the key again if that was deleted after the unanswered attempt.
+            if self._recorder:
+                self._recorder.begin(*creation).end_unknown()
+
+        # The cluster also hands the lock over between two polls, so one operation spans them all.
+        call = self._recorder and self._recorder.begin(*creation)
+        route = _Route(self._turn, before_repetition=record_repetition)
+        try:
+            while True:
+                wait = max(0, min(self._poll_seconds(), end - _now()))
+                path = f"{_path('locks', key)}?lease={lease.id}&wait={round(wait * 1000)}ms"
+                token: int | None = json.loads(self._request("POST", path, value, None, wait, route, end, tries_all=True).body)["token"]
+                if token and call:
+                    call.end(Result(True, [None]))
+                if lease.lost.is_set() or not lease.is_alive():
+                    return None
+                if token or _now() >= end:
+                    return token
+                self._pass_turn(route)
+        finally:
+            if call:
+                call.end_unknown()
 
     def _read_for_history(self, key: bytes) -> Item | None:
         try:
@@ -448,6 +470,7 @@ class Client:
         compare: Sequence[Compare] = (),
         then: Sequence[Op] = (),
         otherwise: Sequence[Op] = (),
+        route: _Route | None = None,
     ) -> Callable[[], Result]:
         """Returns a function that sends and records a request that is equivalent to a transaction. All its calls have one effect."""
         is_write = any(op.op != "get" for op in (*then, *otherwise))
@@ -466,7 +489,7 @@ class Client:
             try:
                 if _now() >= end:
                     raise Unknown("the write is too old to be repeated safely")
-                reply = self._request(method, path, body, headers, end=end)
+                reply = self._request(method, path, body, headers, route=route, end=end)
             except (NotExecuted, Unknown) as error:
                 if not (is_repetition and is_write) and isinstance(error, NotExecuted):
                     if call:
@@ -513,12 +536,17 @@ class Client:
         has_one_attempt = len(self.addresses) == 1 and self.retry_seconds <= FIRST_ATTEMPT_SECONDS
         own.timeout = ATTEMPT_SECONDS if has_one_attempt else FIRST_ATTEMPT_SECONDS
         rejected: dict[int, NotExecuted] = {}
+        is_repetition = False
 
         def attempt() -> Reply:
+            nonlocal is_repetition
+            if is_repetition and own.before_repetition:
+                own.before_repetition()
             position = own.turn % len(self.addresses)
             try:
                 return self._attempt_on(own, method, path, body, headers or {}, wait)
             except (NotExecuted, Unknown) as error:
+                is_repetition = not isinstance(error, NotExecuted | NotSent)
                 if isinstance(error, NotExecuted) and error.code == "tls_failed":
                     # One node may have a bad certificate. If all fail, the client's settings are wrong.
                     rejected[position] = error
@@ -612,6 +640,7 @@ class _Update:
         self._mutex = threading.Lock()
         self._write: Callable[[], Result] | None = None
         self._value, self._is_done = b"", False
+        self._kept_lease: str | None = None
 
     def run(self) -> bytes:
         with self._mutex:
@@ -620,24 +649,31 @@ class _Update:
                 try:
                     self._is_done = self._step(self._write).succeeded
                 except NotExecuted as error:
-                    # The end of the key's own lease is a conflict.
-                    if error.code != "lease_not_found" or self._lease is not None:
-                        self._write = None
-                        raise
+                    self._write = None
+                    if error.code == "lease_not_found" and self._kept_lease:
+                        raise self._lease_lost() from error
+                    raise
                 self._write = None
             return self._value
 
     def _prepare(self) -> Callable[[], Result]:
-        old = self._step(partial(self._client.get_item, self._key))
-        read_at, ttl, lease = _now(), self._ttl, self._lease
+        read, ttl, lease = _Route(self._client._turn), self._ttl, self._lease
+        old = self._step(partial(self._client._get_item, self._key, read))
+        if self._kept_lease and (old is None or old.lease != self._kept_lease):
+            raise self._lease_lost()
         self._value = to_value(self._change(old.value if old else None))
         if old and ttl is None and lease is None:
-            lease = old.lease
+            lease = self._kept_lease = old.lease
             if old.ttl_ms and not lease:
-                ttl = max(0.001, round(old.ttl_ms / 1000 - (_now() - read_at), 3))
+                # The time counts from when the answered attempt was sent, so the read's latency offsets the write's.
+                ttl = max(0.001, round(old.ttl_ms / 1000 - (_now() - read.sent), 3))
         # An equal value may belong to another holder's lease, so the version is compared too.
         expected = _has_value(self._key, old.value if old else None)
         return self._client._prepare_put(self._key, self._value, ttl, lease, None, expected, old.version if old else None)
+
+    def _lease_lost(self) -> NotExecuted:
+        detail = f"cannot update {self._key!r}: the key no longer has its lease {self._kept_lease}; acquire or register it again"
+        return NotExecuted("condition_failed", detail, temporary=False)
 
     def _step(self, call: Callable[[], T]) -> T:
         try:

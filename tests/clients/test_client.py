@@ -18,6 +18,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -73,6 +74,12 @@ def lose_reply(send):
     raise Unknown("the reply was lost")
 
 
+def change_after(rivals, old):
+    while rivals:
+        rivals.pop()()
+    return (old or b"") + b"z"
+
+
 class ClientTest(unittest.TestCase):
     def setUp(self):
         self.key = f"python/{self.id()}"
@@ -124,6 +131,61 @@ class ClientTest(unittest.TestCase):
         rivals = [lambda: db.put(self.key, b"a", lease=lease)]
         db.update(self.key, lambda _: (rivals and rivals.pop()()) or b"b")
         self.assertEqual(db.get_item(self.key).lease, lease)
+
+    def test_update_fails_once_the_key_has_lost_its_lease(self):
+        db = self.db
+        for lose, value in [
+            (db.revoke, None),
+            (lambda _: db.delete(self.key), None),
+            (lambda _: db.put(self.key, b"rival"), b"rival"),
+            (lambda _: db.put(self.key, b"rival", lease=db.grant(600, self.key)), b"rival"),
+        ]:
+            lease = db.grant(600, self.key)
+            db.put(self.key, b"a", lease=lease)
+            rivals = [partial(lose, lease)]
+            with self.assertRaisesRegex(NotExecuted, f"condition_failed.*{lease}"):
+                db.update(self.key, partial(change_after, rivals))
+            self.assertEqual(db.get(self.key), value)
+        # A conflict under the same lease is no loss.
+        self.assertEqual(db.update(self.key, partial(change_after, [partial(db.append, self.key, b"y")])), b"rivalyz")
+
+    def test_update_takes_only_the_answered_read_off_the_ttl(self):
+        def slowly(step, send):
+            now = eraft_http._now
+            self.addCleanup(setattr, eraft_http, "_now", now)
+            eraft_http._now = lambda: now() + 1000
+            return step(send)
+
+        db = Scripted(NODE)
+        db.put(self.key, b"a", ttl=6000)
+        db.script = [partial(slowly, drop), partial(slowly, lambda send: send())]
+        db.update(self.key, lambda old: old)
+        self.assertAlmostEqual(db.get_item(self.key).ttl_ms, 5_000_000, delta=400_000)
+
+    def test_recorder_accepts_a_lock_that_creates_its_key_twice(self):
+        def delete_and_lose_reply(send):
+            send()
+            self.assertTrue(self.db.delete(self.key))
+            raise Unknown("the reply was lost")
+
+        db = Scripted(NODE, history=os.environ["HISTORY"])
+        db.get(self.key)
+        db.script = [None, delete_and_lose_reply]
+        with db.lock(self.key, b"a", ttl=600):
+            self.assertEqual(self.db.get(self.key), b"a")
+
+    def test_recorder_has_one_finished_operation_for_all_polls_of_a_waiter(self):
+        path = Path(os.environ["HISTORY"] + ".waiter")
+        with self.db.lock(self.key, ttl=600), mock.patch.object(eraft_http, "POLL_SECONDS", 0.05):
+            db = Client(NODE, history=path)
+            with self.assertRaises(TimeoutError), db.lock(self.key, ttl=600, timeout=0.3):
+                pass
+        self.assertEqual([json.loads(line)["type"] for line in path.read_text().splitlines()[1:]], ["invoke", "ok", "invoke", "info"])
+
+    def test_misspelled_operation_is_rejected_before_it_is_recorded(self):
+        for branch in ("then", "otherwise"):
+            self.assertRaisesRegex(NotExecuted, "invalid_request", self.db.transact, **{branch: [Op("set", self.key, b"")]})
+        self.assertNotIn(self.key, Path(os.environ["HISTORY"]).read_text())
 
     def test_forked_child_neither_holds_nor_releases_the_lock(self):
         with ExitStack() as stack:
