@@ -87,11 +87,11 @@ pub struct Args {
     #[arg(long, value_name = "TIME", requires = "order_by_time", value_parser = parse_clock_error)]
     pub clock_error: Option<Duration>,
 
-    /// Time limit per file, such as 500ms, 60s or 5m.
+    /// Time limit per file, such as 500ms, 60s or 5m. With --follow, it limits each incremental check instead.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     pub timeout: Duration,
 
-    /// Memory limit for the search, per file, such as 512MiB or 1GiB.
+    /// Memory limit for the search, per file, such as 512MiB or 1GiB. With --follow, it is per partition.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size)]
     pub memory: usize,
 
