@@ -151,9 +151,10 @@ impl Arguments {
                 "--set {skip} would not reach the schedulers; use --skip ORACLE"
             )));
         }
-        let (mut sources, mut unfit) = (Vec::new(), Vec::new());
+        let mut sources = Vec::new();
+        let mut unfit = Vec::new();
         for source in layers::sources() {
-            let changed = layers::with_settings(&source, &[], &self.overrides.set);
+            let changed = layers::with_settings(&source, &self.overrides.set);
             sources.push(changed.unwrap_or_else(|why| {
                 unfit.push((source.scenario.name.clone(), why));
                 source

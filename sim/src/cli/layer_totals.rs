@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::output::shortened;
-use crate::fuzz::schedulers::Scheduler;
+use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Run, layers};
 use crate::outcome::Verdict;
 
@@ -29,7 +29,7 @@ impl LayerTotals {
         totals.not_passed += u64::from(line.verdict != Verdict::Pass);
         totals.seconds += line.wall_seconds;
         let mut add = |name: &str, count: u64| *totals.events.entry(name.to_owned()).or_default() += count;
-        if Scheduler::has_produced(line) {
+        if Batches::has_produced(line) {
             run.judged.iter().for_each(|(name, count)| add(name, *count));
         } else {
             add("faults", line.faults.values().sum());

@@ -14,7 +14,7 @@ use super::{Failure, check_mutant};
 use crate::artifact::RunRequest;
 use crate::diagnosis::{self, Diagnosed, Diagnosis};
 use crate::digest::hex;
-use crate::fuzz::schedulers::Scheduler;
+use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Line, shrink_command};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{RunOptions, Simulate};
@@ -130,7 +130,7 @@ pub(super) fn diagnosed_facts(
 ) -> Vec<(&'static str, String)> {
     let mut facts = vec![("scenario", line.scenario.clone()), ("seed", line.seed.to_string())];
     // A scheduler has no clock, clients or planned faults.
-    if !Scheduler::has_produced(line) {
+    if !Batches::has_produced(line) {
         facts.extend([
             ("digest", hex::text(line.digest)),
             ("simulated", format!("{:.3} s", line.sim_seconds)),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::layer_totals::LayerTotals;
 use super::output::{shortened, top_counts};
 use crate::coverage::Coverage;
-use crate::fuzz::schedulers::Scheduler;
+use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Head, Run, Summary};
 use crate::scenario::oracles::{
     self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, OVERTAKING, TXN_SERIALIZABLE, TXN_UNPROVED,
@@ -68,7 +68,7 @@ impl Statistics {
         if let Some(layers) = &mut self.layers {
             layers.add(run);
         }
-        if Scheduler::has_produced(&run.line) {
+        if Batches::has_produced(&run.line) {
             return;
         }
         for ((oracle, _), (checks, occasions)) in CONDITIONAL.iter().zip(&mut self.applied) {

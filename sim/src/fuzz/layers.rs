@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::results::{DEFAULT_CAMPAIGN, hash_of};
-use super::schedulers::Scheduler;
+use super::schedulers::Batches;
 use super::{Campaign, Head, Run, Source, Summary};
 use crate::runner::{RunError, Simulate};
 use crate::scenario::{Override, Scenario, Variable};
@@ -17,7 +17,7 @@ const CYCLE_SEEDS: usize = 1_000;
 const DENSE: &str = "scenarios/dense/";
 
 enum Subject {
-    Scheduler(Scheduler),
+    Scheduler(Batches),
     Cluster(Box<Source>),
 }
 
@@ -43,9 +43,9 @@ fn parsed(file: &str, text: &str) -> Subject {
 
 static LAYERS: LazyLock<Vec<Layer>> = LazyLock::new(|| {
     vec![
-        Layer { subject: Subject::Scheduler(Scheduler::Raft), percent: 4, cost_ms: 30 },
-        Layer { subject: Subject::Scheduler(Scheduler::Shard), percent: 5, cost_ms: 40 },
-        Layer { subject: Subject::Scheduler(Scheduler::Transactions), percent: 3, cost_ms: 40 },
+        Layer { subject: Subject::Scheduler(Batches::RAFT), percent: 4, cost_ms: 30 },
+        Layer { subject: Subject::Scheduler(Batches::SHARD), percent: 5, cost_ms: 40 },
+        Layer { subject: Subject::Scheduler(Batches::TRANSACTIONS), percent: 3, cost_ms: 40 },
         Layer { subject: scenario!("dense/raft.toml"), percent: 4, cost_ms: 80 },
         Layer { subject: scenario!("dense/reads.toml"), percent: 4, cost_ms: 80 },
         Layer { subject: scenario!("dense/snapshots.toml"), percent: 5, cost_ms: 90 },
@@ -92,37 +92,19 @@ fn varied(source: &Source, index: usize, seed: u64, set: &[Override]) -> Result<
         VARIABLES.iter().filter(|(other, _)| **other != index).map(|(_, it)| it).collect();
     let overrides = VARIABLES.get(&index).map(|own| own.overrides(&others, seed));
     let variation = overrides.unwrap_or_default();
+    let varied = source.with(&variation).map_err(RunError::Internal)?;
+    if set.is_empty() {
+        return Ok(varied);
+    }
     // The settings may contradict the variation, or not fit this scenario at all. The command has reported the latter.
-    let without_settings = || source.with(&variation);
-    with_settings(source, &variation, set)
-        .or_else(|why| {
-            if set.is_empty() {
-                Err(why)
-            } else {
-                with_settings(source, &[], set).or_else(|_| without_settings())
-            }
-        })
-        .map_err(RunError::Internal)
+    let fitting = with_settings(source, &[&variation, set].concat()).or_else(|_| with_settings(source, set));
+    Ok(fitting.unwrap_or(varied))
 }
 
-/// Applies a `variation` and then the user's settings. The oracles of `checks.also` that do not hold with those are dropped, like
-/// the default ones.
-pub(crate) fn with_settings(
-    source: &Source,
-    variation: &[Override],
-    set: &[Override],
-) -> Result<Source, String> {
-    let overrides = [variation, set].concat();
-    source.with(&overrides).or_else(|why| {
-        let with_also = |oracles: Vec<toml::Value>| {
-            let also = Override::parse(&format!("checks.also={}", toml::Value::from(oracles)))?;
-            source.with(&[overrides.as_slice(), &[also]].concat())
-        };
-        let varied: toml::Table = source.with(variation)?.text.parse().map_err(|_| why.clone())?;
-        let also = varied.get("checks").and_then(|checks| checks.get("also")?.as_array()).cloned();
-        let holding = also.into_iter().flatten().filter(|oracle| with_also(vec![oracle.clone()]).is_ok());
-        with_also(holding.collect()).map_err(|_| why)
-    })
+/// Applies `overrides`. The oracles of `checks.also` that do not hold with them are dropped, like the default ones.
+pub(crate) fn with_settings(source: &Source, overrides: &[Override]) -> Result<Source, String> {
+    let holding = Override::dropping_unsound_checks(overrides, &source.text);
+    source.with(&[overrides, holding.as_slice()].concat())
 }
 
 /// Returns the index of the layer of each seed in a cycle.
@@ -145,7 +127,7 @@ fn cycle() -> Vec<usize> {
 /// The names of the layers, as the results of their runs have them.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     LAYERS.iter().map(|layer| match &layer.subject {
-        Subject::Scheduler(scheduler) => scheduler.name(),
+        Subject::Scheduler(batches) => batches.name,
         Subject::Cluster(source) => &source.scenario.name,
     })
 }
@@ -180,7 +162,7 @@ pub(crate) fn fuzz(
         let seed = campaign.seed(position)?;
         let index = cycle[(seed % CYCLE_SEEDS as u64) as usize];
         Some(match &LAYERS[index].subject {
-            Subject::Scheduler(scheduler) => scheduler.run(campaign, seed, scope),
+            Subject::Scheduler(batches) => batches.run(campaign, seed, scope),
             Subject::Cluster(source) => varied(source, index, seed, set)
                 .and_then(|source| super::run_scenario(simulate, campaign, &source.within(scope), seed)),
         })

@@ -8,95 +8,46 @@ use std::time::Instant;
 
 use eraft::mutants::{MutantId, Mutants};
 use eraft_sim_plan::invocation::program;
-use eraft_sim_pure::counterexample::Counterexample;
+use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::scope::Scope;
-use eraft_sim_pure::transactions;
 use eraft_testbed_core::campaign::DETERMINISM;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Campaign, Finished, Line, Run};
 use crate::artifact::finding::Finding;
-use crate::core::{self, CoreViolation, Options};
+use crate::core::Options;
 use crate::outcome::{Verdict, Violation};
 use crate::runner::{self, RunError};
-use crate::shards;
 
+/// A scheduler as a layer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Scheduler {
-    Raft,
-    Shard,
-    Transactions,
-}
-
-/// The result of a batch, which ends at its first violation.
-#[derive(Debug, PartialEq)]
-struct Batch {
-    /// The events that the summary shows, by name.
-    counts: [(&'static str, u64); 3],
-    violation: Option<CoreViolation>,
-}
-
-impl Scheduler {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Raft => "raft_scheduler",
-            Self::Shard => "shard_scheduler",
-            Self::Transactions => "txn_scheduler",
-        }
-    }
-
+pub(crate) struct Batches {
+    scheduler: Scheduler,
+    /// The name in results.
+    pub(super) name: &'static str,
     /// The directory of the tested code, which stands for the scenario file in a result.
-    fn directory(self) -> &'static str {
-        match self {
-            Self::Raft => "src/raft",
-            Self::Shard => "src/machine",
-            Self::Transactions => "src/machine/src/txn",
-        }
-    }
+    directory: &'static str,
+    /// The schedules in one batch.
+    size: u64,
+}
+
+impl Batches {
+    pub(super) const RAFT: Self =
+        Self { scheduler: Scheduler::Raft, name: "raft_scheduler", directory: "src/raft", size: 20 };
+    pub(super) const SHARD: Self =
+        Self { scheduler: Scheduler::Shard, name: "shard_scheduler", directory: "src/machine", size: 5 };
+    pub(super) const TRANSACTIONS: Self = Self {
+        scheduler: Scheduler::Transactions,
+        name: "txn_scheduler",
+        directory: "src/machine/src/txn",
+        size: 40,
+    };
 
     /// Whether `line` is the result of a batch. The run's `judged` then has the batch's counts.
     pub(crate) fn has_produced(line: &Line) -> bool {
-        [Self::Raft, Self::Shard, Self::Transactions]
+        [Self::RAFT, Self::SHARD, Self::TRANSACTIONS]
             .iter()
-            .any(|scheduler| scheduler.directory() == line.scenario_file)
-    }
-
-    fn batch(self, seed: u64, mutants: Mutants, scope: Scope) -> Batch {
-        let options = |seeds_max| Options {
-            seed: seed.wrapping_mul(seeds_max),
-            seeds_max,
-            mutants,
-            ..Options::default()
-        };
-        match self {
-            Self::Raft => {
-                let report = core::run_within(&options(20), scope);
-                let counts = [
-                    ("schedules", report.seeds),
-                    ("elections", report.elections),
-                    ("commits", report.commits),
-                ];
-                Batch { counts, violation: report.violation }
-            }
-            Self::Transactions => {
-                let (total, violation) = transactions::run(&options(40), scope);
-                let counts = [
-                    ("schedules", total.schedules),
-                    ("entries", total.entries),
-                    ("prepares", total.prepares),
-                ];
-                Batch { counts, violation }
-            }
-            Self::Shard => {
-                let report = shards::run_within(&options(5), scope);
-                let counts = [
-                    ("schedules", report.seeds),
-                    ("migrations", report.counts["arrived"]),
-                    ("configs", report.counts["configs"]),
-                ];
-                Batch { counts, violation: report.violation }
-            }
-        }
+            .any(|layer| layer.directory == line.scenario_file)
     }
 
     /// Runs the batch of one seed of the campaign.
@@ -105,7 +56,13 @@ impl Scheduler {
         let id = mutant.as_deref().map(str::parse::<MutantId>).transpose();
         let mutants =
             id.map_err(|error| RunError::Internal(error.to_string()))?.map(Mutants::with).unwrap_or_default();
-        let run_batch = || runner::in_thread(seed, || Ok(self.batch(seed, mutants, scope)));
+        let options = Options {
+            seed: seed.wrapping_mul(self.size),
+            seeds_max: self.size,
+            mutants,
+            ..Options::default()
+        };
+        let run_batch = || runner::in_thread(seed, || Ok(self.scheduler.search(&options, scope)));
 
         let begun = Instant::now();
         let batch = run_batch()?;
@@ -123,8 +80,8 @@ impl Scheduler {
             again += " --check-determinism 100";
         }
         let mut line = Line {
-            scenario: self.name().to_owned(),
-            scenario_file: self.directory().to_owned(),
+            scenario: self.name.to_owned(),
+            scenario_file: self.directory.to_owned(),
             seed,
             digest: xxh3_64(format!("{batch:?}").as_bytes()),
             verdict: if violation.is_some() { Verdict::Fail } else { Verdict::Pass },
@@ -141,14 +98,11 @@ impl Scheduler {
             artifact_error: None,
             leader_after_ms: None,
         };
-        let judged = batch.counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
+        let counts = [("schedules", batch.schedules)].into_iter().chain(batch.counts);
+        let judged = counts.map(|(name, count)| (name.to_owned(), count)).collect();
         Ok(Box::new(move |out: &Path| {
             if let Some(found) = batch.violation {
-                let counterexample = match self {
-                    Self::Raft => Counterexample::of_raft_seed(found.seed, mutants, scope),
-                    Self::Shard => Counterexample::of_shard_seed(found.seed, mutants, scope),
-                    Self::Transactions => Counterexample::of_transaction_seed(found.seed, mutants),
-                };
+                let counterexample = self.scheduler.record(found.seed, mutants, scope);
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok((path, _)) => line.artifact = Some(path),
                     Err(why) => line.artifact_error = Some(why),

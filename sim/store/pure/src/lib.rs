@@ -36,6 +36,8 @@ pub mod places;
 #[doc(hidden)] // shared with eraft-sim
 pub mod reference;
 #[doc(hidden)] // shared with eraft-sim
+pub mod scheduler;
+#[doc(hidden)] // shared with eraft-sim
 pub mod scope;
 pub mod shards;
 #[doc(hidden)] // shared with the other crates of the simulator

@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use eraft_base::mutants::{Layer, Mutants};
-use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
+use eraft_sim_pure::core::{CoreViolation, Options, Verdict};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::diagnosis::report;
 use eraft_sim_pure::invocation::replay_command;
-use eraft_sim_pure::scope::Scope;
-use eraft_sim_pure::{shards, transactions};
+use eraft_sim_pure::scheduler::{Scheduler, Search};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::{files, output, parallel};
@@ -35,8 +35,8 @@ const SHRINK_TIME_MAX: Duration = Duration::from_secs(10);
                   Exit codes: 0 pass · 1 violation · 2 usage error"
 )]
 pub struct Arguments {
-    /// The schedulers to run [default: all].
-    #[arg(value_enum, value_name = "SCHEDULER")]
+    /// The code to test: the Raft core, the sharding state machines, or one shard's transactions, leases and watches [default: all].
+    #[arg(value_parser = scheduler_parser(), value_name = "SCHEDULER")]
     schedulers: Vec<Scheduler>,
     /// The time for each scheduler.
     #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
@@ -60,50 +60,9 @@ pub struct Arguments {
     out: PathBuf,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Scheduler {
-    /// The Raft core.
-    Raft,
-    /// The state machines of the controllers and the shard groups.
-    Shard,
-    /// The transactions, leases and watches of one shard.
-    Transactions,
-}
-
-impl Scheduler {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Raft => "raft",
-            Self::Shard => "shard",
-            Self::Transactions => "transactions",
-        }
-    }
-
-    /// Returns the number of schedules, the verdict and the first violation.
-    fn search(self, options: &Options, scope: Scope) -> (u64, Verdict, Option<CoreViolation>) {
-        match self {
-            Self::Raft => {
-                let report = core::run_within(options, scope);
-                (report.seeds, report.verdict, report.violation)
-            }
-            Self::Shard => {
-                let report = shards::run_within(options, scope);
-                (report.seeds, report.verdict, report.violation)
-            }
-            Self::Transactions => {
-                let (counts, violation) = transactions::run(options, scope);
-                (counts.schedules, if violation.is_some() { Verdict::Fail } else { Verdict::Pass }, violation)
-            }
-        }
-    }
-
-    fn record(self, seed: u64, mutants: Mutants, scope: Scope) -> Counterexample {
-        match self {
-            Self::Raft => Counterexample::of_raft_seed(seed, mutants, scope),
-            Self::Shard => Counterexample::of_shard_seed(seed, mutants, scope),
-            Self::Transactions => Counterexample::of_transaction_seed(seed, mutants),
-        }
-    }
+fn scheduler_parser() -> impl TypedValueParser<Value = Scheduler> {
+    PossibleValuesParser::new(Scheduler::ALL.map(Scheduler::name))
+        .try_map(|name| Scheduler::ALL.into_iter().find(|it| it.name() == name).ok_or("no such scheduler"))
 }
 
 /// Runs the command, and returns its exit code.
@@ -120,10 +79,10 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     };
     let scope = arguments.premises.scope();
     let schedulers =
-        if arguments.schedulers.is_empty() { Scheduler::value_variants() } else { &arguments.schedulers };
+        if arguments.schedulers.is_empty() { &Scheduler::ALL[..] } else { &arguments.schedulers };
     output::line(out, format!("{:<14}{scope}", "checking"))?;
     for scheduler in schedulers {
-        let (schedules, verdict, violation) = scheduler.search(&options, scope);
+        let Search { schedules, verdict, violation, .. } = scheduler.search(&options, scope);
         output::line(
             out,
             format!("{:<14}{} after {}", scheduler.name(), verdict.word(), count(schedules, "schedule")),
@@ -156,7 +115,7 @@ fn explain(
     let smallest = shrunk.map_or_else(|| recorded.clone(), |shrunk| shrunk.counterexample);
     let (mut finding, replay) = Finding::new(smallest, Some(found.seed), arguments.mutant.clone(), mutants)
         .ok_or_else(|| {
-            let (seed, violation) = (found.seed, &found.violation);
+            let CoreViolation { seed, violation, .. } = found;
             Failure::internal(format!(
                 "seed {seed} fails only sometimes, with {}: {}; remove clocks, hash order and global state from the tested code",
                 violation.oracle, violation.message

@@ -6,6 +6,8 @@ use std::fmt;
 
 use toml::{Table, Value};
 
+use super::model::Model;
+
 /// Begins a line that records an override.
 const RECORD: &str = "# --set ";
 
@@ -128,6 +130,21 @@ impl Override {
         Ok(records + &toml::to_string(&root).map_err(|error| error.to_string())?)
     }
 
+    /// A further override that leaves in `checks.also` only the oracles that hold after `overrides`, if some do not.
+    ///
+    /// An invalid scenario needs none, because parsing it reports the error.
+    #[doc(hidden)] // shared with eraft-sim
+    pub fn dropping_unsound_checks(overrides: &[Self], text: &str) -> Option<Self> {
+        let changed = Self::apply_all(overrides, text).ok()?;
+        let model = Model::of("", &changed).ok()?;
+        let table: Table = changed.parse().ok()?;
+        let also = table.get("checks")?.get("also")?.as_array()?;
+        let holds = |oracle: &&Value| oracle.as_str().is_none_or(|id| model.permits(id));
+        let holding: Vec<Value> = also.iter().filter(holds).cloned().collect();
+        let path = vec!["checks".to_owned(), "also".to_owned()];
+        (holding.len() < also.len()).then(|| Self { path, value: holding.into() })
+    }
+
     /// The overrides that [`Self::apply_all`] has recorded in `text`, as arguments of `--set`.
     pub fn recorded_in(text: &str) -> impl Iterator<Item = &str> {
         text.lines().map_while(|line| line.strip_prefix(RECORD))
@@ -172,6 +189,14 @@ mod tests {
         let overrides = [Override::parse("network={ latency_ms = 3 }").unwrap()];
         let table: Table = Override::apply_all(&overrides, "network.jitter_ms = 0").unwrap().parse().unwrap();
         assert_eq!(table, "network = { latency_ms = 3, jitter_ms = 0 }".parse().unwrap());
+    }
+
+    #[test]
+    fn dropping_unsound_checks_keeps_the_oracles_that_still_hold() {
+        let text = "checks.also = ['kv.model', 'raft.premises']";
+        let dropping = |set| Override::dropping_unsound_checks(&[Override::parse(set).unwrap()], text);
+        assert_eq!(dropping("protocol.pre_vote=false"), Override::parse("checks.also=['kv.model']").ok());
+        assert_eq!(dropping("cluster.nodes=5"), None);
     }
 
     #[test]

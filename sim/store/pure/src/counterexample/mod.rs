@@ -13,11 +13,12 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::core::replay::{Matching, Replayed, Step};
 use crate::core::steps as raft;
 pub use crate::core::story::{Event, Label, Line, Story, Transmission};
+use crate::diagnosis::Diagnosis;
 use crate::diagnosis::report::with_rule;
-use crate::diagnosis::{Breach, Diagnosis};
 use crate::invariants::Violation;
 use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
+use crate::scheduler::Scheduler;
 use crate::scope::Scope;
 use crate::shards::{steps as shard, store};
 use crate::transactions;
@@ -65,26 +66,6 @@ enum Plan {
         #[serde(default, skip_serializing_if = "Scope::is_all")]
         scope: Scope,
     },
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Scheduler {
-    Raft,
-    Shard,
-    Transactions,
-}
-
-impl Scheduler {
-    /// Runs one seed as a campaign does.
-    fn run(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Breach> {
-        let options = crate::core::Options { mutants, ..Default::default() };
-        match self {
-            Self::Raft => crate::core::run_seed(seed, &options, scope).1,
-            Self::Shard => crate::shards::run_seed(seed, &options, scope).1,
-            Self::Transactions => crate::transactions::run_seed(seed, mutants).1,
-        }
-    }
 }
 
 /// The result of replaying a counterexample.
@@ -184,28 +165,27 @@ impl Counterexample {
 
     /// The scheduler or model, such as `core raft`, `core shard` or `model election`.
     pub fn source(&self) -> String {
+        match self.origin() {
+            Ok(scheduler) => format!("core {}", scheduler.name()),
+            Err(model) => format!("model {model}"),
+        }
+    }
+
+    /// The scheduler, or else the name of the model.
+    fn origin(&self) -> Result<Scheduler, &str> {
         match &self.0 {
-            Plan::Raft { .. } | Plan::Seed { scheduler: Scheduler::Raft, .. } => "core raft".to_owned(),
-            Plan::Shard { .. } | Plan::Store { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => {
-                "core shard".to_owned()
-            }
-            Plan::Transactions { .. } | Plan::Seed { scheduler: Scheduler::Transactions, .. } => {
-                "core transactions".to_owned()
-            }
-            Plan::Model { name, .. } => format!("model {name}"),
+            Plan::Raft { .. } => Ok(Scheduler::Raft),
+            Plan::Shard { .. } | Plan::Store { .. } => Ok(Scheduler::Shard),
+            Plan::Transactions { .. } => Ok(Scheduler::Transactions),
+            Plan::Seed { scheduler, .. } => Ok(*scheduler),
+            Plan::Model { name, .. } => Err(name),
         }
     }
 
     /// A whole seed of the same scheduler, or `None` for a model.
     #[doc(hidden)]
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
-        let scheduler = match &self.0 {
-            Plan::Raft { .. } => Scheduler::Raft,
-            Plan::Shard { .. } | Plan::Store { .. } => Scheduler::Shard,
-            Plan::Transactions { .. } => Scheduler::Transactions,
-            Plan::Seed { scheduler, .. } => *scheduler,
-            Plan::Model { .. } => return None,
-        };
+        let scheduler = self.origin().ok()?;
         Some(Self(Plan::Seed { scheduler, seed, scope: self.scope() }))
     }
 
@@ -291,7 +271,7 @@ impl Counterexample {
                 let setup =
                     format!("seed {seed} runs as a whole, because the violation has no recorded steps");
                 let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
-                let violation = scheduler.run(*seed, mutants, *scope);
+                let violation = scheduler.run_seed(*seed, mutants, *scope);
                 let replayed =
                     Replayed::<()> { steps: Vec::new(), skipped: Vec::new(), violation, story: Some(story) };
                 Replay::new(replayed, |_| self.0.clone())

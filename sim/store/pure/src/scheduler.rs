@@ -1,0 +1,102 @@
+//! One interface to the three random schedulers, for the commands and the counterexamples that work with any of them.
+
+use eraft_base::mutants::Mutants;
+use serde::{Deserialize, Serialize};
+
+use crate::core::{self, CoreViolation, Options, Verdict};
+use crate::counterexample::Counterexample;
+use crate::diagnosis::Breach;
+use crate::scope::Scope;
+use crate::{shards, transactions};
+
+/// A random scheduler over pure code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scheduler {
+    /// The Raft core.
+    Raft,
+    /// The state machines of the controllers and the shard groups.
+    Shard,
+    /// The transactions, leases and watches of one shard.
+    Transactions,
+}
+
+/// The result of a search, which ends at its first violation.
+#[derive(Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Search {
+    /// The number of seeds that ran.
+    pub schedules: u64,
+    /// The scheduler's most telling events, by name.
+    pub counts: [(&'static str, u64); 2],
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The first violation.
+    pub violation: Option<CoreViolation>,
+}
+
+impl Scheduler {
+    /// All schedulers.
+    pub const ALL: [Self; 3] = [Self::Raft, Self::Shard, Self::Transactions];
+
+    /// The name in commands and artifacts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Raft => "raft",
+            Self::Shard => "shard",
+            Self::Transactions => "transactions",
+        }
+    }
+
+    /// Runs seeds until one fails or a bound of `options` is reached.
+    pub fn search(self, options: &Options, scope: Scope) -> Search {
+        match self {
+            Self::Raft => {
+                let report = core::run_within(options, scope);
+                let counts = [("elections", report.elections), ("commits", report.commits)];
+                Search {
+                    schedules: report.seeds,
+                    counts,
+                    verdict: report.verdict,
+                    violation: report.violation,
+                }
+            }
+            Self::Shard => {
+                let report = shards::run_within(options, scope);
+                let counts =
+                    [("migrations", report.counts["arrived"]), ("configs", report.counts["configs"])];
+                Search {
+                    schedules: report.seeds,
+                    counts,
+                    verdict: report.verdict,
+                    violation: report.violation,
+                }
+            }
+            Self::Transactions => {
+                let (total, violation) = transactions::run(options, scope);
+                let counts = [("entries", total.entries), ("prepares", total.prepares)];
+                let verdict = if violation.is_some() { Verdict::Fail } else { Verdict::Pass };
+                Search { schedules: total.schedules, counts, verdict, violation }
+            }
+        }
+    }
+
+    /// Runs one seed again, and records its steps.
+    pub fn record(self, seed: u64, mutants: Mutants, scope: Scope) -> Counterexample {
+        match self {
+            Self::Raft => Counterexample::of_raft_seed(seed, mutants, scope),
+            Self::Shard => Counterexample::of_shard_seed(seed, mutants, scope),
+            Self::Transactions => Counterexample::of_transaction_seed(seed, mutants),
+        }
+    }
+
+    /// Runs one seed as a search does.
+    pub(crate) fn run_seed(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Breach> {
+        let options = Options { mutants, ..Options::default() };
+        match self {
+            Self::Raft => core::run_seed(seed, &options, scope).1,
+            Self::Shard => shards::run_seed(seed, &options, scope).1,
+            Self::Transactions => transactions::run_seed(seed, mutants).1,
+        }
+    }
+}
