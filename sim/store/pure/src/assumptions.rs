@@ -86,6 +86,16 @@ impl Quorums {
         self.allow_progress(membership, |node| !lost(node))
             && !self.suffice(Decision::Commit, membership, lost)
     }
+
+    /// Like [`Self::tolerate_loss`], if any `fewest` or more of `nodes` may become the voters.
+    pub fn tolerate_loss_among(self, nodes: &[NodeId], fewest: usize, lost: impl Fn(NodeId) -> bool) -> bool {
+        // A group has at most nine nodes. Each bit of a subset's number stands for one of them.
+        let subset = |number: u32| {
+            (0..).zip(nodes).filter(move |(bit, _)| number >> bit & 1 == 1).map(|(_, node)| *node)
+        };
+        let mut numbers = (0..1 << nodes.len()).filter(|number: &u32| number.count_ones() as usize >= fewest);
+        numbers.all(|number| self.tolerate_loss(&Membership::of(subset(number)), &lost))
+    }
 }
 
 /// The rate of a clock that faults would make run at `speed`.
@@ -104,6 +114,15 @@ mod tests {
             (0..voters).rfind(|lost| Quorums::default().tolerate_loss(&group, |node| node.0 <= *lost))
         };
         assert_eq!([1, 2, 3, 4, 5].map(most_lost), [0, 0, 1, 1, 2].map(Some));
+    }
+
+    #[test]
+    fn loss_among_nodes_must_be_tolerated_by_the_smallest_group() {
+        let nodes = [1, 2, 3, 4, 5].map(NodeId);
+        let tolerate =
+            |fewest, lost| Quorums::default().tolerate_loss_among(&nodes, fewest, |node| node.0 <= lost);
+        assert!(tolerate(5, 2) && tolerate(3, 1));
+        assert!(!tolerate(3, 2) && !tolerate(2, 1));
     }
 
     #[test]

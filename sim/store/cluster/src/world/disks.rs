@@ -1,7 +1,6 @@
 //! The rules for faults that destroy data.
 
 use eraft_base::types::NodeId;
-use eraft_raft::Membership;
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::exemptions::Exemption;
 
@@ -16,22 +15,19 @@ impl World {
         if [DiskBitrot, DiskReadError, DiskReplaced].into_iter().any(|kind| self.plans(kind)) { 3 } else { 2 }
     }
 
-    /// Whether node `id` may lose data. It must run on its own disk, and the nodes of its group that have lost data in
-    /// this run must remain a minority.
+    /// Whether node `id` may lose data. It must run on its own disk, and the quorums of its group must tolerate all losses of
+    /// this run.
     pub fn may_lose_data(&self, id: NodeId) -> bool {
         let group = self.nodes_of(Place::of(id));
         // Operators remove no voter from a group of three if the plan destroys data.
-        let size = match self.first_members(Place::of(id)).len() {
+        let fewest_voters = match self.first_members(Place::of(id)).len() {
             first if first < group.len() => first.min(3),
             all => all,
         };
         let rotten = lock(&self.rotten);
-        let others = group.iter().filter(|member| **member != id && rotten.contains(member)).count();
-        let first = Membership::of(self.first_members(Place::of(id)));
         let is_lost = |node| node == id || rotten.contains(&node);
-        // The protocol's quorums may tolerate less than majorities do.
         let is_tolerated =
-            others < (size - 1) / 2 && Quorums::with_knob(self.mutants.knob()).tolerate_loss(&first, is_lost);
+            Quorums::with_knob(self.mutants.knob()).tolerate_loss_among(&group, fewest_voters, is_lost);
         is_tolerated && !self.is_astray(id) && !self.is_recovered(Place::of(id))
     }
 
