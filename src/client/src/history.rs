@@ -169,7 +169,18 @@ impl Recorder {
 
     /// Records that `client` invokes `operation`. Call this before sending any part of the request.
     pub fn invoke(&self, client: u64, operation: &Operation, time_ns: u64) -> OperationHandle {
+        self.invoke_now(client, operation, || time_ns)
+    }
+
+    /// Like [`Self::invoke`], but reads the clock under the lock, so that the times of several threads are in the order of their lines.
+    pub(crate) fn invoke_now(
+        &self,
+        client: u64,
+        operation: &Operation,
+        now_ns: impl FnOnce() -> u64,
+    ) -> OperationHandle {
         let mut state = self.lock();
+        let time_ns = now_ns();
         let process = state.take_process(client, time_ns);
         let event = operation.event(process, time_ns);
         state.write(&event);
@@ -178,10 +189,20 @@ impl Recorder {
 
     /// Records the outcome of an operation, at `time_ns`. Call it after the whole reply has arrived.
     pub fn complete(&self, handle: OperationHandle, outcome: &Outcome, time_ns: u64) {
+        self.complete_now(handle, outcome, || time_ns);
+    }
+
+    /// Like [`Self::complete`], but reads the clock under the lock.
+    pub(crate) fn complete_now(
+        &self,
+        handle: OperationHandle,
+        outcome: &Outcome,
+        now_ns: impl FnOnce() -> u64,
+    ) {
         let OperationHandle { client, process, name, invoked_ns } = handle;
-        // A clock that went back must not make an operation end before it began.
-        let time_ns = time_ns.max(invoked_ns);
         let mut state = self.lock();
+        // A clock that went back must not make an operation end before it began.
+        let time_ns = now_ns().max(invoked_ns);
         match outcome.event(process, name, time_ns) {
             Ok(event) => state.write(&event),
             Err(reason) => state.fail(reason),

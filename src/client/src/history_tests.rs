@@ -188,6 +188,19 @@ fn a_file_gets_what_memory_gets() {
 
 // Threads exist in the real build only; the simulator refuses them.
 #[cfg(not(madsim))]
+/// Regression: a thread that was descheduled after reading the clock made `eraft-check` warn of times that run backwards.
+#[test]
+fn recorder_reads_the_clock_while_no_other_thread_can_write() {
+    let recorder = Recorder::in_memory();
+    let now_ns = || {
+        assert!(recorder.state.try_lock().is_err());
+        1
+    };
+    let handle = recorder.invoke_now(1, &put("a", "1"), now_ns);
+    recorder.complete_now(handle, &done(), now_ns);
+    assert_eq!(text(&recorder).matches("\"time\":1").count(), 2);
+}
+
 #[test]
 fn many_threads_write_whole_lines_and_well_formed_processes() {
     use std::sync::Arc;

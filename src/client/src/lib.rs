@@ -396,7 +396,7 @@ impl Client {
         let recorded = self
             .recorder
             .as_ref()
-            .map(|recorder| recorder.invoke(self.context.options.number, &operation, clock.wall_ns()));
+            .map(|recorder| recorder.invoke_now(self.context.options.number, &operation, || clock.wall_ns()));
         let outcome = self.run(&operation).await;
         if let (Some(recorder), Some(handle)) = (&self.recorder, recorded) {
             let end = match &outcome {
@@ -404,7 +404,7 @@ impl Client {
                 Outcome::Refused(refused) => Recorded::Fail { error: refused.detail.clone() },
                 Outcome::Unknown(detail) => Recorded::Info { error: detail.clone() },
             };
-            recorder.complete(handle, &end, clock.wall_ns());
+            recorder.complete_now(handle, &end, || clock.wall_ns());
         }
         outcome.and_then(|(result, _)| Outcome::Ok(result))
     }
