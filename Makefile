@@ -13,8 +13,9 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 # The commit of the release from which `make test-all` upgrades a cluster.
 PREVIOUS_RELEASE := ae153d3e
-# With huge pages in its allocator, rustc takes about an eighth less CPU time and a fifth more memory.
-demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always
+# With huge pages in its allocator, rustc takes less CPU time and more memory. The kernel must clear each of these pages, so the threads
+# share one arena, which keeps its freed pages.
+demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always,narenas:1,dirty_decay_ms:-1
 
 .PHONY: help help-more setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench release deb deploy-check mutants torture soak
 .PHONY: advisories cross-check manual adapters compatibility fuzz-production fuzz-scenarios programs
