@@ -104,6 +104,7 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("fencing.restart_awaits_controllers", "../dense/restored_groups"),
     // These need a script, whose steps say what has to happen.
     ("lease.queue_starves_others", "../scripted/released_lock_client_gets_its_turn"),
+    ("election.leader_timeout_fixed", "../scripted/leader_dies_on_slow_disks_and_links"),
     ("room.stays_short", "../scripted/quota_is_reached_and_left"),
     ("room.deletes_refused", "../scripted/quota_is_reached_and_left"),
     ("compare.another_entry", "../scripted/bits_turn_unnoticed"),

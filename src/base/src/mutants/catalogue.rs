@@ -110,6 +110,9 @@ catalogue! {
     ElectionTimeoutFixed = "election"."timeout_fixed", caught by "availability.progress" at [Simulation],
         "Election timeouts never grow, so no leader is elected while a vote takes longer than the timeout.",
         seen in "this project: no leader was elected on disks with an fsync of 1.2 s";
+    ElectionLeaderTimeoutFixed = "election"."leader_timeout_fixed", caught by "availability.progress" at [Simulation],
+        "A leader that has committed nothing gives a majority no more time in its next term, so every leader steps down.",
+        seen in "this project: no leader lasted on slow disks and links";
     ElectionNoLeaderStickiness = "election"."no_leader_stickiness", caught by "raft.pre_vote"
         at [Unit, Core, Simulation],
         "A node grants a pre-vote although it still hears its leader, so one follower with a bad link can \

@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use crate::replica::options::Options;
+use eraft_base::mutants::mutate;
 use eraft_base::types::Term;
 use eraft_raft::{Raft, Role};
 
@@ -48,7 +49,8 @@ impl ElectionBackoff {
             self.settled_term = Some(raft.hard().term);
             self.failures = 0;
         }
-        if self.is_new_leader && !raft.is_leader() {
+        let has_failed = self.is_new_leader && !raft.is_leader();
+        if mutate!(raft.config().mutants, has_failed, ElectionLeaderTimeoutFixed => false) {
             self.failed_leaderships = self.failed_leaderships.saturating_add(1);
         }
         if self.failed_leaderships > 0 && raft.log().term_at(raft.commit()) == Some(raft.hard().term) {
