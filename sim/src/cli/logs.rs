@@ -94,7 +94,9 @@ impl Printer {
     fn print(&self, LogLine { at, subject, metadata, text, .. }: LogLine) {
         if self.shows(&subject) {
             AWAITS_LINE.store(false, Ordering::Relaxed);
-            let (seconds, level, target) = (at.as_secs_f64(), metadata.level(), metadata.target());
+            let seconds = at.as_secs_f64();
+            let level = metadata.level();
+            let target = metadata.target();
             let line = format!("{seconds:10.6} {subject:<6} {level:<5} {target}: {text}");
             let _ = output::line(&mut std::io::stderr().lock(), line);
         }

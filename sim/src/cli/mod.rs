@@ -203,7 +203,8 @@ fn read_scenario(path: &Path) -> Result<Source, Failure> {
 }
 
 fn demo_scenario() -> Source {
-    let (file, text) = ("scenarios/demo.toml", include_str!("../../../scenarios/demo.toml"));
+    let file = "scenarios/demo.toml";
+    let text = include_str!("../../../scenarios/demo.toml");
     let scenario = crate::scenario::Scenario::parse(file, text).expect("the tests run this scenario");
     Source { file: file.to_owned(), text: text.to_owned(), scenario }
 }

@@ -14,7 +14,8 @@ impl Build {
     pub(crate) fn current() -> Self {
         // The hash of the sources covers those uncommitted changes that matter.
         let commit = COMMIT.split(' ').next().unwrap_or_default();
-        let (version, sources) = (env!("CARGO_PKG_VERSION"), SOURCES);
+        let version = env!("CARGO_PKG_VERSION");
+        let sources = SOURCES;
         Self(Some(format!("eraft-sim {version} (commit {commit}, sources {sources})")))
     }
 }

@@ -225,8 +225,8 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
         Heal::Majority if !changes && !Exemption::EarlierRelease.applies(needs_all) => {
-            let (quorums, group) =
-                (Quorums::with_knob(world.mutants.knob()), Membership::of(nodes.iter().copied()));
+            let quorums = Quorums::with_knob(world.mutants.knob());
+            let group = Membership::of(nodes.iter().copied());
             let suffices =
                 |count: &usize| quorums.allow_progress(&group, |node| nodes[..*count].contains(&node));
             (1..nodes.len()).find(suffices).unwrap_or(nodes.len())

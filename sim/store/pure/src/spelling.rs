@@ -24,7 +24,8 @@ fn similarity(word: &str, name: &str) -> Option<f64> {
     if word.len().max(name.len()) > TYPO_BYTES_MAX {
         return None;
     }
-    let (word, name) = (word.to_lowercase(), name.to_lowercase());
+    let word = word.to_lowercase();
+    let name = name.to_lowercase();
     // `kill` for `node.kill`, and `safety` for `safety_ms`.
     let word = word.trim_matches(['*', '.']);
     let is_end = name.strip_suffix(word).is_some_and(|rest| rest.ends_with(['.', '_']));

@@ -75,7 +75,8 @@ impl Work {
                     batch.writes.iter().take(KEYS_SHOWN).map(|(key, _)| {
                         format!("\"{}\"", key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii())
                     });
-                let (count, keys) = (batch.writes.len(), keys.collect::<Vec<_>>().join(", "));
+                let count = batch.writes.len();
+                let keys = keys.collect::<Vec<_>>().join(", ");
                 format!("a batch of {count} records for the store `{store}`, starting with {keys}")
             }
             Self::Replace { file, .. } => format!("the replacement of the file `{file}`"),

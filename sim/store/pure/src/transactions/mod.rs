@@ -92,7 +92,8 @@ fn explore(setup: Setup, mutants: Mutants, dice: &mut Dice, steps: &mut Vec<Step
 /// The setup and the steps of `seed`, up to its violation.
 pub(crate) fn record(seed: u64, mutants: Mutants) -> (Setup, Vec<replay::Step<Step>>) {
     let mut dice = Dice::new(seed);
-    let (setup, mut steps) = (Setup::sample(&mut dice), Vec::new());
+    let setup = Setup::sample(&mut dice);
+    let mut steps = Vec::new();
     // A replay of the steps finds the violation again.
     let _ = quiet::catch(|| explore(setup, mutants, &mut dice, &mut steps));
     (setup, (1..).zip(steps).map(|(id, action)| replay::Step { id, action, message: None }).collect())
@@ -106,7 +107,8 @@ pub(crate) fn replay(
     narrates: bool,
 ) -> Replayed<Step> {
     let _limits = Lowered::new(|_| setup.limit);
-    let (mut shard, mut taken) = (None, Vec::new());
+    let mut shard = None;
+    let mut taken = Vec::new();
     let violation = violation_of(|| {
         let breach = |broken| violation(of_shard(broken));
         let shard = shard.insert(Shard::new(setup, mutants).map_err(breach)?);

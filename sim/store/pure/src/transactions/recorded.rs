@@ -120,7 +120,8 @@ fn branch(operations: Vec<Operation>) -> Vec<pb::Operation> {
             Verb::Append => Action::Append,
             Verb::Delete => Action::Delete,
         };
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         with_attachment(pb::Operation { action: action.into(), key, value, lease, ttl_ms, shard: 0 })
     });
     operations.collect()

@@ -86,7 +86,8 @@ fn facts(stored: &Stored) -> Vec<(String, String)> {
         state("the lease clock".to_owned(), format!("is at {} ms", stored.state.clock_ms));
     }
     for name in KEYS {
-        let (key, waiting) = (stored.key(name.as_bytes()), stored.waiting(name.as_bytes()));
+        let key = stored.key(name.as_bytes());
+        let waiting = stored.waiting(name.as_bytes());
         if key.state.value.is_some() {
             state(format!("key {name:?}"), format!("has {}", words::stored_key(&key)));
         }

@@ -63,7 +63,8 @@ fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
 /// Repairs the invalid field of a header block. Returns `None` if there is none.
 fn repair(block: &mut [u8], mut at: usize) -> Option<()> {
     loop {
-        let (start, first) = (at, *block.get(at)?);
+        let start = at;
+        let first = *block.get(at)?;
         let (bits, has_value) = match first {
             0x80.. => (7, false),
             0x40.. => (6, true),
@@ -74,7 +75,8 @@ fn repair(block: &mut [u8], mut at: usize) -> Option<()> {
         let has_name = name_index == 0;
         let mut is_authority = name_index == 1;
         for part in 0..if has_value { 1 + usize::from(has_name) } else { 0 } {
-            let (is_huffman, length) = (*block.get(at)? >= 0x80, integer(block, &mut at, 7)?);
+            let is_huffman = *block.get(at)? >= 0x80;
+            let length = integer(block, &mut at, 7)?;
             // The Huffman code of `#` is 0xffa.
             match (first, is_huffman, block.get(at..at + length)?) {
                 (AUTHORITY, true, [0xff, 0xa0..=0xaf, ..]) | (AUTHORITY, false, [b'#', ..]) => {
@@ -107,8 +109,8 @@ impl Filter {
             && let Some(&[a, b, c, kind, flags, ..]) =
                 self.buffer.get(self.examined..self.examined + FRAME_HEADER_BYTES)
         {
-            let (start, length) =
-                (self.examined + FRAME_HEADER_BYTES, u32::from_be_bytes([0, a, b, c]) as usize);
+            let start = self.examined + FRAME_HEADER_BYTES;
+            let length = u32::from_be_bytes([0, a, b, c]) as usize;
             if kind == HEADERS && length <= FRAME_BYTES_MAX {
                 let Some(block) = self.buffer.get_mut(start..start + length) else { return };
                 let found =
@@ -189,8 +191,8 @@ mod tests {
     /// Passes `input` through the filter in pieces of `size` bytes.
     fn filtered(input: &[u8], size: usize) -> Vec<u8> {
         let ((mut sender, receiver), mut output) = (tokio::io::duplex(size), Vec::new());
-        let (sending, mut receiver) =
-            (async move { sender.write_all(input).await }, filter(Box::new(receiver)));
+        let sending = async move { sender.write_all(input).await };
+        let mut receiver = filter(Box::new(receiver));
         let mut both = Box::pin(futures_util::future::join(sending, receiver.read_to_end(&mut output)));
         while both.as_mut().now_or_never().is_none() {}
         drop(both);
@@ -215,7 +217,8 @@ mod tests {
             [&[b'P'; PREFACE_BYTES][..], &frame(HEADERS, &[b"\x83\x41", value, b"\x84"].concat())].concat()
         };
         assert_eq!(filtered(&connection(b"\x07a:1,b:2"), 7), connection(b"\x07xxxxxxx"));
-        let (list, one) = (b"\x86\x1d\xc0\xfd\x47\x70\x5f", b"\x83\x1d\xc0\xff");
+        let list = b"\x86\x1d\xc0\xfd\x47\x70\x5f";
+        let one = b"\x83\x1d\xc0\xff";
         assert_eq!(huffman::decode(&list[1..]), b"a:1,b:2");
         let repaired = filtered(&connection(list), 7);
         assert_eq!(huffman::decode(&repaired[repaired.len() - 7..][..6]), b"tztZuzt");
@@ -231,7 +234,8 @@ mod tests {
                 [&[b'P'; PREFACE_BYTES][..], &frame(4, &noise), &frame(HEADERS, &block), &frame(0, &block), &frame(HEADERS, &block)].concat()
             };
             for value in [&b"\x02#a"[..], b"\x82\xff\xa1"] {
-                let (input, output) = (connection(AUTHORITY, value), filtered(&connection(AUTHORITY, value), size));
+                let input = connection(AUTHORITY, value);
+                let output = filtered(&connection(AUTHORITY, value), size);
                 let changed = input.iter().zip(&output).filter(|(one, other)| one != other).map(|(one, other)| (*one, *other));
                 prop_assert_eq!((output.len(), changed.collect::<Vec<_>>()), (input.len(), vec![(AUTHORITY, USER_AGENT); 2]));
             }

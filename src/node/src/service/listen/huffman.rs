@@ -27,7 +27,8 @@ pub(super) fn decode(bytes: &[u8]) -> Vec<u8> {
         (start..start + bits)
             .try_fold(0, |code, at| Some(2 * code + usize::from((bytes.get(at / 8)? >> (7 - at % 8)) & 1)))
     };
-    let (mut text, mut at) = (Vec::new(), 0);
+    let mut text = Vec::new();
+    let mut at = 0;
     while let Some((bits, symbol)) = rows()
         .find_map(|(bits, symbols, first)| Some((bits, *symbols.get(read(at, bits)?.checked_sub(first)?)?)))
     {

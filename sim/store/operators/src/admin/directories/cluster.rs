@@ -149,10 +149,8 @@ impl Cluster {
             node,
             Box::pin(async move {
                 let volume = Arc::new(DiskSim::current().volume(node.disk));
-                let (observer, never) = (
-                    logs::with_node_log(service, Arc::new(NoObserver)),
-                    Box::pin(std::future::pending()) as BoxFuture<()>,
-                );
+                let observer = logs::with_node_log(service, Arc::new(NoObserver));
+                let never = Box::pin(std::future::pending()) as BoxFuture<()>;
                 let _ = match service {
                     Service::Kv => {
                         let machine =

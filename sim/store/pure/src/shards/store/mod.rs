@@ -57,7 +57,9 @@ pub(crate) fn replay(
     narrates: bool,
 ) -> Replayed<String> {
     let (setup, all) = sample(seed);
-    let (mut taken, mut steps, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut steps = Vec::new();
+    let mut skipped = Vec::new();
     for named in wanted {
         let step = (named.id as usize).checked_sub(1).and_then(|place| all.get(place));
         match step.filter(|step| step.to_string() == named.action) {
