@@ -116,6 +116,13 @@ mod tests {
         assert_eq!(backoff.factor(), 1, "a follower must start a failover as early as before");
         backoff.is_new_leader = true;
         assert_eq!(backoff.factor(), 2);
+
+        let position = Position { term: Term(2), index: Index(1) };
+        let log = Log::new(Base { position, membership: Membership::of((1..=3).map(NodeId)) });
+        let hard = HardState { term: Term(2), vote: None };
+        backoff.stepped(&Raft::new(Config::new(NodeId(1)), hard, log, Index(1), &mut Vec::new()));
+        backoff.is_new_leader = true;
+        assert_eq!(backoff.factor(), 1, "a commit in the current term ends the backoff");
     }
 
     #[test]
