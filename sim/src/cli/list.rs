@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eraft_sim_pure::oracle_classes::Class;
+use eraft_sim_pure::oracle_classes::{self, Class};
 use serde::Serialize;
 
 use super::Failure;
@@ -84,15 +84,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             .map(|kind| FaultEntry { id: kind.id(), about: kind.about(), parameters: kind.parameters() })
             .collect(),
         buggify: scenario::buggify_catalogue().map(|(id, about)| Entry { id, about }).collect(),
-        invariants: ORACLES
-            .iter()
-            .map(|oracle| OracleEntry {
-                id: oracle.id,
-                about: oracle.about,
-                source: oracle.source,
-                class: Class::of(oracle.id),
-            })
-            .collect(),
+        invariants: oracles(),
         mutants: eraft::mutants::CATALOGUE
             .iter()
             .map(|mutant| MutantEntry {
@@ -111,6 +103,21 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     let errors: Vec<&str> =
         everything.scenarios.iter().filter_map(|scenario| scenario.error.as_deref()).collect();
     if errors.is_empty() { Ok(0) } else { Err(Failure::usage(errors.join("\n"))) }
+}
+
+/// The oracles that a scenario can name, and then those that only the schedulers and models have.
+fn oracles() -> Vec<OracleEntry> {
+    let of_clusters = ORACLES.iter().map(|oracle| OracleEntry {
+        id: oracle.id,
+        about: oracle.about,
+        source: oracle.source,
+        class: Class::of(oracle.id),
+    });
+    let others = oracle_classes::all().filter(|(id, _)| ORACLES.iter().all(|oracle| oracle.id != *id));
+    let about = "checked only by the schedulers or the models";
+    let others =
+        others.map(|(id, class)| OracleEntry { id, about, source: "sim/store/pure", class: Some(class) });
+    of_clusters.chain(others).collect()
 }
 
 fn print(out: &mut impl Write, output: Output, everything: &Everything) -> Result<(), Failure> {
@@ -177,4 +184,14 @@ fn collect(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io:
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_has_every_oracle_that_skip_accepts() {
+        assert_eq!(oracles().len(), oracle_classes::all().count());
+    }
 }

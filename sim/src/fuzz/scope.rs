@@ -14,8 +14,9 @@ const RECORD: &str = "# --skip ";
 /// The scope that turns the checks of the scenario `text` into `checks`.
 fn scope_of(file: &str, text: &str, checks: &[String]) -> Scope {
     let recorded = text.lines().last().and_then(|line| line.strip_prefix(RECORD)).unwrap_or_default();
-    let skipping =
-        recorded.split(',').filter_map(|id| Scope::ALL.skipping(id).ok()).fold(Scope::ALL, Scope::and);
+    // A scenario may end with such a comment of its own.
+    let skipped = recorded.split(',').filter(|id| checks.iter().all(|checked| checked != id));
+    let skipping = skipped.filter_map(|id| Scope::ALL.skipping(id).ok()).fold(Scope::ALL, Scope::and);
     let has_premises =
         |checks: &[String]| checks.iter().any(|id| skipping.includes(id) && !Scope::NO_PREMISES.includes(id));
     let had_premises = || Scenario::parse(file, text).is_ok_and(|written| has_premises(&written.checks));
@@ -52,5 +53,17 @@ impl Campaign {
         let scopes =
             self.sources.iter().map(|source| scope_of(&source.file, &source.text, &source.scenario.checks));
         scopes.fold(Scope::ALL, Scope::and)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scope_ignores_a_comment_about_an_oracle_that_is_checked() {
+        let text = "# --skip kv.linearizable\n";
+        let checks = Scenario::parse("a.toml", text).unwrap().checks;
+        assert_eq!(scope_of("a.toml", text, &checks), Scope::ALL);
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::Breach;
 use crate::oracle_classes::{self, Class};
+use crate::oracles::RAFT_PREMISES;
 use crate::spelling::suggestion;
 
 const _: () = assert!(oracle_classes::COUNT <= u128::BITS as usize, "a scope has one bit for each oracle");
@@ -45,7 +46,9 @@ impl Scope {
             }
             return Err(UnknownOracle { name: name.to_owned(), hint });
         }
-        Ok(Self { skipped: self.skipped | named, ..self })
+        // The Raft premises report under the IDs of the other Raft oracles, so they would still stop a run.
+        let premises = bits().filter(|(id, _)| *id == RAFT_PREMISES && name.starts_with("raft."));
+        Ok(Self { skipped: premises.fold(self.skipped | named, |skipped, (_, bit)| skipped | bit), ..self })
     }
 
     /// The scope that omits what this one or `other` omits.
@@ -174,6 +177,15 @@ mod tests {
         assert!(!scope.includes("lease.expires") && scope.includes("kv.linearizable"));
         assert!(Scope::ALL.skipping("kv.modle").unwrap_err().to_string().contains("did you mean `kv.model`"));
         assert!(Scope::ALL.skipping("*").is_err() && Scope::ALL.skipping("").is_err());
+    }
+
+    #[test]
+    fn skipping_a_raft_oracle_lets_schedules_run_to_their_end() {
+        use eraft_base::mutants::{MutantId, Mutants};
+        let mutants = Mutants::with(MutantId::ElectionNoPreVote);
+        let options = crate::core::Options { mutants, seeds_max: 5, ..Default::default() };
+        let steps = |scope| crate::core::run_within(&options, scope).steps;
+        assert_eq!(steps(Scope::ALL.skipping("raft.pre_vote").unwrap()), steps(Scope::NO_PREMISES));
     }
 
     #[test]

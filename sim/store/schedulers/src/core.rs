@@ -8,14 +8,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use eraft_base::mutants::{Layer, Mutant, Mutants};
 use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
-use eraft_sim_pure::counterexample::Counterexample;
-use eraft_sim_pure::scope::Scope;
+use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::shards;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::{output, parallel};
 
 use crate::checks::Premises;
-use crate::mutants::{self, SHARDED_GROUPS};
+use crate::mutants;
 use crate::output::Output;
 use crate::saved::{Saved, WithArtifact};
 
@@ -61,23 +60,25 @@ enum Machine {
 }
 
 impl Machine {
-    /// The scheduler that runs the code of `mutant`.
-    fn of(mutant: &Mutant) -> Self {
-        if SHARDED_GROUPS.contains(&mutant.group) { Machine::Shard } else { Machine::Raft }
+    fn scheduler(self) -> Scheduler {
+        match self {
+            Self::Raft => Scheduler::Raft,
+            Self::Shard => Scheduler::Shard,
+        }
     }
 }
 
 /// Rejects a mutant in code that the chosen scheduler does not run, because a pass would be meaningless.
 fn check_seen(mutant: &Mutant, machine: Machine) -> Result<(), Failure> {
     mutants::check_layer(mutant, Layer::Core)?;
-    let word = match Machine::of(mutant) {
-        of if of == machine => return Ok(()),
-        Machine::Raft => "raft",
-        Machine::Shard => "shard",
-    };
+    let needed = mutants::scheduler_of(mutant);
+    if needed == machine.scheduler() {
+        return Ok(());
+    }
     Err(Failure::usage(format!(
-        "--mutant: `{}` belongs to another state machine; add --machine {word}",
-        mutant.id
+        "--mutant: `{}` belongs to another state machine; add --machine {}",
+        mutant.id,
+        needed.name()
     )))
 }
 
@@ -97,10 +98,10 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     let scope = arguments.premises.scope();
     let is_json = Output::or_default(arguments.output) == Output::Json;
     let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
-    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants, Scope) -> Counterexample| {
+    let save = |found: Option<&CoreViolation>| {
         found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
             Saved::new(
-                record(seed, mutants, scope),
+                arguments.machine.scheduler().record(seed, mutants, scope),
                 Some(seed),
                 arguments.mutant.clone(),
                 mutants,
@@ -111,7 +112,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     let (mut facts, violation, verdict, saved) = match arguments.machine {
         Machine::Raft => {
             let report = core::run_within(&options, scope);
-            let saved = save(report.violation.as_ref(), Counterexample::of_raft_seed);
+            let saved = save(report.violation.as_ref());
             if is_json {
                 output::json(out, &WithArtifact { report: &report, saved: &saved })?;
             }
@@ -130,7 +131,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
         }
         Machine::Shard => {
             let report = shards::run_within(&options, scope);
-            let saved = save(report.violation.as_ref(), Counterexample::of_shard_seed);
+            let saved = save(report.violation.as_ref());
             if is_json {
                 output::json(out, &WithArtifact { report: &report, saved: &saved })?;
             }

@@ -2,11 +2,17 @@
 
 use eraft_base::mutants::{CATALOGUE, Layer, Mutant};
 use eraft_sim_pure::invocation::program;
+use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::spelling::suggestion;
 use eraft_testbed_core::failure::Failure;
 
 /// Mutants of these groups are seen by the scheduler over the machines of the sharded store.
 pub const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
+
+/// The scheduler that runs the code of `mutant`.
+pub(crate) fn scheduler_of(mutant: &Mutant) -> Scheduler {
+    if SHARDED_GROUPS.contains(&mutant.group) { Scheduler::Shard } else { Scheduler::Raft }
+}
 
 /// Looks up a mutant by its id. An unknown id is an error.
 pub fn mutant(asked: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use eraft_base::mutants::{Layer, Mutants};
+use eraft_base::mutants::{Layer, Mutant, Mutants};
 use eraft_sim_pure::core::{CoreViolation, Options, Verdict};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::diagnosis::report;
@@ -65,10 +65,26 @@ fn scheduler_parser() -> impl TypedValueParser<Value = Scheduler> {
         .try_map(|name| Scheduler::ALL.into_iter().find(|it| it.name() == name).ok_or("no such scheduler"))
 }
 
+/// Rejects a mutant in code that none of `schedulers` runs, because a pass would be meaningless.
+fn check_seen(mutant: &Mutant, schedulers: &[Scheduler]) -> Result<(), Failure> {
+    mutants::check_layer(mutant, Layer::Core)?;
+    let needed = mutants::scheduler_of(mutant);
+    if schedulers.contains(&needed) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "--mutant: `{}` needs the scheduler `{}`; add it, or name none",
+        mutant.id,
+        needed.name()
+    )))
+}
+
 /// Runs the command, and returns its exit code.
 pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
     let mutant = mutants::mutant(arguments.mutant.as_deref())?;
-    mutant.map_or(Ok(()), |mutant| mutants::check_layer(mutant, Layer::Core))?;
+    let schedulers =
+        if arguments.schedulers.is_empty() { &Scheduler::ALL[..] } else { &arguments.schedulers };
+    mutant.map_or(Ok(()), |mutant| check_seen(mutant, schedulers))?;
     let options = Options {
         seed: arguments.seed,
         seeds_max: arguments.seeds_max.unwrap_or(u64::MAX),
@@ -78,8 +94,6 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
         ..Options::default()
     };
     let scope = arguments.premises.scope();
-    let schedulers =
-        if arguments.schedulers.is_empty() { &Scheduler::ALL[..] } else { &arguments.schedulers };
     output::line(out, format!("{:<14}{scope}", "checking"))?;
     for scheduler in schedulers {
         let Search { schedules, verdict, violation, .. } = scheduler.search(&options, scope);
@@ -159,6 +173,13 @@ mod tests {
         let (code, text) = run(directory.path(), "--seeds-max 3");
         assert_eq!((code, text.matches("pass after 3 schedules").count()), (0, 3), "{text}");
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn schedulers_reject_a_mutant_that_they_would_not_run() {
+        let arguments = Arguments::parse_from(["schedulers", "raft", "--mutant", "shardkv.skip_config"]);
+        let failure = execute(&arguments, &mut Vec::new()).unwrap_err();
+        assert!(failure.message.contains("needs the scheduler `shard`"), "{}", failure.message);
     }
 
     #[test]

@@ -72,6 +72,8 @@ impl Model {
         let oracle = match (reply, &expected) {
             _ if is_expected => return Ok(()),
             (_, Reply::Cached(_) | Reply::Refused(RefusedReason::RefusedStaleSequence)) => "kv.exactly_once",
+            // A session that has ended no longer knows which of its requests were executed.
+            (KvReply::Mutation(_), Reply::Refused(RefusedReason::RefusedSessionExpired)) => "kv.exactly_once",
             // The result of an earlier write with the same idempotency key, or its rejection.
             (_, Reply::Executed(result))
                 if result.index != position

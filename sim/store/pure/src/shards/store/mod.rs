@@ -168,7 +168,7 @@ mod tests {
     fn store_workload_detects_mutants_and_minimizes_the_steps() {
         for (mutant, oracle) in [
             (MutantId::KvNoDedup, "kv.exactly_once"),
-            (MutantId::KvEvictedExecuted, "kv.sessions_bounded"),
+            (MutantId::KvEvictedExecuted, "kv.exactly_once"),
             (MutantId::GatewayIdempotencyKeyIgnored, "kv.exactly_once"),
             (MutantId::ShardkvNeverDeletes, "shard.gc"),
         ] {
