@@ -193,9 +193,10 @@ pub(super) fn of(action: &Action) -> Injection {
             let running: Vec<NodeId> = fired.nodes().filter(|id| run.world.is_up(*id)).collect();
             let clocks = running.iter().filter_map(|id| run.world.clock_of(*id));
             // A jump exceeds any bound on the drift.
-            if eraft_sim_pure::assumptions::CLOCK_DRIFT_MAX.is_none() {
-                clocks.for_each(|clock| clock.jump(Duration::from_millis(jump_ms)));
+            if eraft_sim_pure::assumptions::CLOCK_DRIFT_MAX.is_some() {
+                return false;
             }
+            clocks.for_each(|clock| clock.jump(Duration::from_millis(jump_ms)));
             // A running node reads its clock constantly, so the jump always has an effect.
             !running.is_empty()
         }),

@@ -110,6 +110,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     let configuration = world.plan.configuration.clone();
     run.operators.bootstrap().await;
     has_bootstrapped.store(true, Ordering::Relaxed);
+    world.limit_loss(false);
     run.clients.start_clients();
     let idle_client = run.clients.start_idle_client().await;
     let old_client = run.prepare_degraded_phase().await;
@@ -128,7 +129,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
 
     faults.abort();
     world.watcher.end_measurements();
-    if world.limit_loss() {
+    if world.limit_loss(true) {
         // The links of active faults still have the earlier rate.
         run.set_links();
     }
@@ -142,15 +143,17 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     run.enlarge_small_disks().await;
     let healthy: Vec<Vec<NodeId>> =
         (0..).zip(world.places()).map(|(number, (_, nodes))| heal(&run, number, nodes)).collect();
+    let backoff_began = world.time.elapsed();
     if world.has_heavy_loss() {
         outwait_election_backoff(world, &healthy).await;
     }
+    let backoff = world.time.elapsed() - backoff_began;
     world.phases.enter(Phase::Liveness);
     run.admin.finish_autoscaling().await;
     let healed_at = world.time.elapsed();
     let mut leader_after = None;
     for healthy in &healthy {
-        leader_after = leader(world, healed_at, healthy).await;
+        leader_after = leader(world, healed_at, healthy).await.map(|waited| backoff + waited);
     }
     world.finish_recovery().await;
     let applied_when_healed: Vec<Index> =
@@ -203,7 +206,7 @@ fn bound_bootstrap(world: &World) {
         world.watcher.report(Breach::of_kind("sim.liveness", "no bootstrap", message));
     } else if waited > BOOTSTRAP_WITHIN {
         world.points.end();
-        world.limit_loss();
+        world.limit_loss(true);
     }
 }
 

@@ -376,10 +376,10 @@ impl World {
         self.plan.configuration.network.loss > crate::schedule::LASTING_LOSS_MAX
     }
 
-    /// Lowers `network.loss` to a rate at which the bounds of liveness hold. Returns whether the links have changed.
+    /// Lowers `network.loss` to a rate at which the bounds of liveness hold, or restores it. Returns whether the links have changed.
     #[doc(hidden)]
-    pub fn limit_loss(&self) -> bool {
-        if !self.has_heavy_loss() || self.is_loss_limited.swap(true, Ordering::Relaxed) {
+    pub fn limit_loss(&self, is_limited: bool) -> bool {
+        if !self.has_heavy_loss() || self.is_loss_limited.swap(is_limited, Ordering::Relaxed) == is_limited {
             return false;
         }
         self.net.set_links(self.quiet_link());

@@ -24,7 +24,7 @@ struct Leader {
     stalled_since: Option<Duration>,
     /// When it exited or stepped down.
     deposed_at: Option<Duration>,
-    /// The start of the first fault that it may not have survived.
+    /// The start of the fault that it may not have survived.
     hit_at: Option<Duration>,
 }
 
@@ -120,10 +120,12 @@ impl Failovers {
     pub fn fault_started(&mut self, now: Duration) {
         let Some(leader) = &mut self.leader else { return };
         let worked_until = leader.worked_until(now);
-        let has_survived_earlier_faults = leader.hit_at.is_none_or(|hit_at| hit_at < worked_until);
+        let silence = now.saturating_sub(worked_until);
+        // Replies that were in flight arrive after the fault that stops a leader, so the cause is the fault nearest to its last sign of work.
+        let is_nearest = leader.hit_at.is_none_or(|hit_at| silence < worked_until.saturating_sub(hit_at));
         // Heartbeats are at most half an election timeout apart. After a longer silence, this fault is not the cause.
-        let was_working = now.saturating_sub(worked_until) <= self.patience / 2;
-        if has_survived_earlier_faults && was_working {
+        let was_working = silence <= self.patience / 2;
+        if is_nearest && was_working {
             leader.hit_at = Some(now);
         }
     }
@@ -133,5 +135,32 @@ impl Failovers {
         let leader = self.leader.as_ref()?;
         let is_lost = leader.deposed_at.is_some() || now - leader.worked_until(now) > self.patience;
         is_lost.then(|| leader.lost_at(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The start of the failover of a leader whose last reply came at 2002 ms, after faults at these times.
+    fn lost_at_ms(earlier_ms: u64, later_ms: u64) -> Option<u128> {
+        let leader = Leader {
+            node: NodeId(1),
+            term: Term(1),
+            heard: BTreeMap::from([(NodeId(2), Duration::from_millis(2_002))]),
+            applied: Index::default(),
+            stalled_since: None,
+            deposed_at: None,
+            hit_at: Some(Duration::from_millis(earlier_ms)),
+        };
+        let mut failovers = Failovers { leader: Some(leader), ..Failovers::new(Duration::from_millis(600)) };
+        failovers.fault_started(Duration::from_millis(later_ms));
+        failovers.unfinished_since(Duration::from_secs(3)).map(|since| since.as_millis())
+    }
+
+    #[test]
+    fn failover_starts_at_the_fault_nearest_to_the_last_reply() {
+        assert_eq!(lost_at_ms(2_000, 2_250), Some(2_002));
+        assert_eq!(lost_at_ms(1_000, 2_030), Some(2_030));
     }
 }

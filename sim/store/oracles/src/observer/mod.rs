@@ -72,9 +72,7 @@ use ledger::Ledger;
 #[doc(hidden)]
 pub use lost::Loss;
 #[doc(hidden)]
-#[doc(hidden)]
-pub use meter::{Ending, MeasuredOperation};
-pub use meter::{Measurements, Traffic};
+pub use meter::{Ending, MeasuredOperation, Measurements, Traffic};
 #[doc(hidden)]
 pub use overtaking::Overtaker;
 pub use seen::Seen;
