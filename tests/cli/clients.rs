@@ -17,12 +17,14 @@ fn succeed(command: &mut Command) {
 
 fn run_suite(suite: &mut Command) {
     let directory = tempfile::tempdir().unwrap();
-    let (certs, history) = (directory.path().join("certs"), directory.path().join("history.jsonl"));
+    let certs = directory.path().join("certs");
+    let history = directory.path().join("history.jsonl");
     for arguments in [&["ca"][..], &["node", "n1"], &["client", "app"]] {
         succeed(eraft().arg("cert").args(arguments).arg("--out").arg(&certs));
     }
     succeed(eraft().args(["cert", "ca", "--out"]).arg(certs.join("other")));
-    let (plain, secure) = (Single::start(&directory.path().join("plain")), addresses(free_ports(1), 1));
+    let plain = Single::start(&directory.path().join("plain"));
+    let secure = addresses(free_ports(1), 1);
     let mut command = serve(1, &secure, &directory.path().join("secure"));
     for (flag, file) in [("--tls-ca", "ca.crt"), ("--tls-cert", "n1.crt"), ("--tls-key", "n1.key")] {
         command.arg(flag).arg(certs.join(file));
@@ -98,7 +100,8 @@ for target in sys.argv[1:]:
     if !installed(&["python3:grpc_tools"]) {
         return;
     }
-    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(2));
+    let db = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
     let node = Single::start_at(db.path(), port + 1);
     node.run(&["put", "k", "green"]).printed("OK\n");
     let mapped = format!("ipv6:[::ffff:127.0.0.1]:{port},[::ffff:127.0.0.1]:{}", port + 1);

@@ -239,7 +239,8 @@ impl<'a> Failure<'a> {
             );
         }
         let of_operation = |operation: &&Asked| {
-            let (client, end) = (self.scene.lanes.word(operation.lane), operation.end.unwrap_or(self.until));
+            let client = self.scene.lanes.word(operation.lane);
+            let end = operation.end.unwrap_or(self.until);
             let attempts =
                 calls::attempts(self.scene, operation.begin.saturating_sub(LEAD_IN_US)..=end, |name| {
                     name == client
@@ -561,7 +562,8 @@ mod tests {
             ..Asked::default()
         };
         let write = Asked { lane: 1, role: Some(Role::Conflict), is_judged: true, ..Asked::default() };
-        let (operations, diagnosis) = ([read, write], Diagnosis::default());
+        let operations = [read, write];
+        let diagnosis = Diagnosis::default();
         let subjects =
             Subjects::of(&scene, &Violation::new("kv.linearizable", "it"), &diagnosis, &operations);
         let events =

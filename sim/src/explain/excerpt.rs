@@ -40,7 +40,9 @@ pub(super) fn around(
     // Each excerpt has its distance from the focus, the number of events that it stands for, and its lines.
     let mut excerpts = Vec::new();
     for mut series in similar.into_values() {
-        let (first, last, count) = (series[0].1.clone(), series[series.len() - 1].1.clone(), series.len());
+        let first = series[0].1.clone();
+        let last = series[series.len() - 1].1.clone();
+        let count = series.len();
         let is_identical = series
             .iter()
             .all(|(_, event)| without_request_id(&event.text) == without_request_id(&first.text));
@@ -58,7 +60,8 @@ pub(super) fn around(
         excerpts.push((distance, count, series));
     }
     excerpts.sort_by_key(|(distance, _, lines)| (*distance, lines[0].0));
-    let (mut kept, mut omitted) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut omitted = 0;
     for (_, count, lines) in excerpts {
         if kept.len() < count_max { kept.extend(lines) } else { omitted += count }
     }

@@ -27,9 +27,11 @@ impl Head {
     pub fn of(variants: &[Variant], mutant: Option<&str>) -> Self {
         // Comments and [sweep], with its published values, change no run.
         let settings = |text: &str| Override::apply_all(&[], text).unwrap_or_else(|_| text.to_owned());
+        // A row has a column for each overridden key.
+        let keys = |variant: &Variant| Vec::from_iter(variant.overrides.iter().map(Override::key));
         let parts: Vec<_> = variants
             .iter()
-            .map(|it| (&it.name, settings(&it.source.text), &it.source.scenario.checks, mutant))
+            .map(|it| (&it.name, settings(&it.source.text), keys(it), &it.source.scenario.checks, mutant))
             .collect();
         Self { build: Build::current(), variants: xxh3_64(format!("{parts:?}").as_bytes()) }
     }
@@ -100,13 +102,17 @@ impl Journal {
     /// Moves the journal of an earlier sweep aside, and says how to continue that sweep if it was interrupted. Of finished
     /// sweeps only the last is kept, so that a nightly job does not fill the disk.
     pub fn keep_earlier(&self) -> Result<Option<String>, Failure> {
+        // No other build's sweep can be continued, and release 0.1.7 did not mark a journal as finished.
+        let can_resume =
+            Reader::open::<Head>(&self.path).is_ok_and(|(head, _)| head.build == Build::current());
         if let Some(kept) = results::keep_interrupted(&self.path)? {
-            return Ok(Some(format!(
+            let advice = format!(
                 "the last sweep in --out was interrupted; its journal was moved to {}; to continue it, rename that file to {} \
                  and use --resume",
                 kept.display(),
                 self.path.display()
-            )));
+            );
+            return Ok(can_resume.then_some(advice));
         }
         match fs::rename(&self.path, self.path.with_extension(format!("{EXTENSION}.old"))) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failure(&self.path, error)),
@@ -129,14 +135,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn journal_of_an_earlier_release_is_read() {
+    fn journal_of_an_earlier_release_is_read_and_kept_but_not_resumed() {
         let directory = tempfile::tempdir().unwrap();
         let old = include_str!("../../tests/data/old-sweep.journal");
         fs::write(directory.path().join("runs.journal"), old).unwrap();
-        let head: Head = serde_json::from_str(old.lines().next().unwrap()).unwrap();
-        let rows = read_all(directory.path(), &head).unwrap();
-        let found: Vec<_> = rows.iter().map(|row| (row.seed, row.metrics[0])).collect();
+        let journal = Journal::claim(directory.path(), "runs").unwrap();
+        let found: Vec<_> = journal.rows().map(|row| (row.seed, row.metrics[0])).collect();
         assert_eq!(found, [(0, Some(2_500.0)), (1, Some(2_500.0))]);
+
+        let refusal = read_all(directory.path(), &Head::of(&[], None)).err().unwrap().message;
+        assert!(refusal.contains("these rows are from") && refusal.contains("0.1."), "{refusal}");
+        assert_eq!(journal.keep_earlier().unwrap(), None);
+        assert_eq!(fs::read_to_string(directory.path().join("runs.journal.1")).unwrap(), old);
     }
 
     #[test]

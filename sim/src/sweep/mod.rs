@@ -141,12 +141,12 @@ impl Experiment {
                     "the variant `{name}` sets {key} twice; set it in only one of the file's variants, --set and --vary"
                 ));
             }
-            // Published values describe a variant as the file has it, so they do not apply once --vary has changed it.
+            // Published values describe a variant as the file has it, so they do not apply once --set or --vary has changed it.
             let settings = |overrides: &[Override]| {
                 Override::apply_all(overrides, &source.text).ok()?.parse::<toml::Table>().ok()
             };
             let is_as_written =
-                settings(&overrides) == settings(&overrides[..overrides.len() - varied.len()]);
+                settings(&overrides) == settings(&overrides[..overrides.len() - fixed.len() - varied.len()]);
             let published = if is_as_written { published.clone() } else { Published::default() };
             let source = source.with(&overrides).map_err(|why| match self.variants.is_empty() {
                 true => why,

@@ -280,8 +280,7 @@ impl Columns {
         };
         let mut values =
             vec![variants[row.variant].name.as_str().into(), row.seed.into(), row.verdict.word().into()];
-        // A row from an older journal lacks the newer metrics.
-        let metrics = (0..METRICS.len()).map(|index| number(row.metrics.get(index).unwrap_or(&None)));
+        let metrics = row.metrics.iter().map(number);
         values.extend(row.settings.iter().cloned().chain(metrics));
         values.extend([
             row.violation.clone().into(),

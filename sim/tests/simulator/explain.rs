@@ -248,7 +248,8 @@ fn of_a_sharded_store_every_node_has_its_state_and_the_shards_are_evidence() {
 /// The account of the first failure of `mutant`, after a brief search for a smaller plan, and the path of that plan's artifact.
 /// Options of the campaign may follow the mutant's ID.
 fn account_of(directory: &Path, scenario: &str, mutant: &str, runs_max: &str) -> (String, PathBuf) {
-    let (found, small) = (directory.join("found"), directory.join("small.json"));
+    let found = directory.join("found");
+    let small = directory.join("small.json");
     let fuzz = ["fuzz", scenario, "--seeds", "0..60", "--out", found.to_str().unwrap(), "--mutant"];
     eraft_sim(&Vec::from_iter(fuzz.into_iter().chain(mutant.split(' '))));
     let files = std::fs::read_dir(&found).unwrap().map(|entry| entry.unwrap().path());
@@ -313,9 +314,11 @@ fn demo_failure_is_a_missed_write_on_which_the_timeline_opens() {
         let line = account.lines().find(|line| line.contains(clause)).expect(clause);
         (line.split(' ').nth(1).unwrap().parse::<f64>().unwrap() * 1e3) as i64
     };
-    let (written, read) = (millis("starts: put"), millis("has the disputed result"));
+    let written = millis("starts: put");
+    let read = millis("has the disputed result");
     let (left, right) = view(&document(&browser, &page, ""));
-    let (left, right) = (left / 1_000, right / 1_000);
+    let left = left / 1_000;
+    let right = right / 1_000;
     assert!(
         left <= written && read <= right && right - left < 2 * (read - written),
         "{left}..{right}: {account}"

@@ -430,4 +430,28 @@ fn sweep_compares_published_values_only_with_the_variant_as_written() {
         table.contains("=5\tlatency_p50_ms\tmean\t20") && !table.contains("=9\tlatency_p50_ms\tmean"),
         "{table}"
     );
+    let changed =
+        text(&sweep(out.path(), &[&arguments[..5], &["--set", "network.latency_ms=9"]].concat()).stdout);
+    assert!(changed.contains("latency_p50_ms") && !changed.contains("latency_p50_ms\tmean\t20"), "{changed}");
+}
+
+#[test]
+fn sweep_does_not_resume_rows_with_other_columns() {
+    let out = tempfile::tempdir().unwrap();
+    // The file has this latency too, so only the columns differ.
+    csv(out.path(), &[MEASURED, "--seeds", "0..1", "--set", "network.latency_ms=5"]);
+    assert_eq!(sweep(out.path(), &[MEASURED, "--seeds", "0..2", "--resume"]).status.code(), Some(2));
+}
+
+#[test]
+fn sweep_measures_heavy_loss_also_after_a_slow_bootstrap() {
+    let settings = [
+        "cluster={ ctrlers = 3, groups = 1 }",
+        "phases={ safety_ms = 130000, measure_from_ms = 0 }",
+        "workload.think_ms=200",
+    ];
+    let mut arguments = vec![MEASURED, "--seeds", "0..1", "--vary", "network.loss=0.3,0.9"];
+    arguments.extend(settings.into_iter().flat_map(|setting| ["--set", setting]));
+    let throughput = Vec::from_iter(rows(&arguments).iter().map(|row| row["throughput"].as_f64().unwrap()));
+    assert!(throughput[1] < throughput[0], "{throughput:?}");
 }

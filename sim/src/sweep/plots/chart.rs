@@ -39,6 +39,9 @@ pub(super) fn color(series: usize) -> &'static str {
     COLORS[series % COLORS.len()]
 }
 
+/// The labels of an axis have nine decimals, so it spans at least this much.
+const RESOLUTION: f64 = 1e-8;
+
 pub(super) struct Axis {
     title: String,
     ticks: Vec<(f64, String)>,
@@ -57,7 +60,7 @@ impl Axis {
 
     /// A linear axis that includes `low` and `high`.
     pub fn linear(title: &str, low: f64, high: f64, are_whole: bool) -> Self {
-        let span = if high > low { high - low } else { 1.0 };
+        let span = if high > low { (high - low).max(RESOLUTION) } else { 1.0 };
         let unit = 10f64.powf((span / 8.0).log10().floor());
         let steps = [1.0, 2.0, 5.0].map(|factor| factor * unit);
         let step = steps.into_iter().find(|step| span / step <= 8.0).unwrap_or(10.0 * unit);
@@ -66,11 +69,11 @@ impl Axis {
         Self::with_ticks(title.to_owned(), ticks.map(|tick| tick as f64 * step).collect(), false)
     }
 
-    /// An axis from zero, or a logarithmic one if `values` are far apart. Returns `None` if there are none.
+    /// An axis from zero, or a logarithmic one if `values` are positive and far apart. Returns `None` if there are none.
     pub fn covering(title: &str, values: impl Iterator<Item = f64> + Clone) -> Option<Self> {
         let high = values.clone().reduce(f64::max)?;
-        let low = values.clone().filter(|value| *value > 0.0).fold(high, f64::min);
-        if low > 0.0 && high / low > LOGARITHMIC_FROM {
+        let low = values.clone().fold(high, f64::min);
+        if low >= RESOLUTION && high / low > LOGARITHMIC_FROM {
             let exponents = low.log10().floor() as i32..=high.log10().ceil() as i32;
             let ticks = exponents.map(|exponent| 10f64.powi(exponent)).collect();
             return Some(Self::with_ticks(format!("{title}, logarithmic scale"), ticks, true));
@@ -295,11 +298,19 @@ mod tests {
 
     #[test]
     fn axis_contains_its_values() {
-        for (low, high) in [(0.0, 0.0), (0.0, 0.003), (5.0, 5.0), (0.0, 8.0), (12.0, 15_000.0), (1e9, 3e9)] {
+        for (low, high) in
+            [(0.0, 0.0), (0.0, 5e-324), (0.0, 0.003), (5.0, 5.0), (0.0, 8.0), (12.0, 15_000.0), (1e9, 3e9)]
+        {
             let axis = Axis::covering("", [low, high].into_iter()).unwrap();
             assert!(axis.ends.0 <= low && high <= axis.ends.1 && axis.ticks.len() <= 10, "{low} {high}");
             assert_eq!(axis.share(0.0), 0.0);
         }
+    }
+
+    #[test]
+    fn axis_keeps_zero_apart_from_small_values() {
+        let axis = Axis::covering("", [0.0, 0.001, 0.1].into_iter()).unwrap();
+        assert!(axis.share(0.0) < axis.share(0.001));
     }
 
     #[test]
