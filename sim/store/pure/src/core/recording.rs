@@ -162,7 +162,7 @@ fn narrate_event(story: &mut Story, number: u64, id: NodeId, event: &Event) {
         Event::Compact { through } => format!("{id} compacts its log through index {through}"),
         Event::Crash { writes_kept, loses_state } => {
             let state = if *loses_state { ", and loses its state machine" } else { "" };
-            format!("{id} {}{state}", crate::diagnosis::words::crash(*writes_kept))
+            format!("{id} crashes with {} on disk{state}", words::count(*writes_kept, "pending write"))
         }
         Event::Start => format!("{id} restarts"),
         Event::ReplaceDisk => format!("{id} crashes, and its disk is replaced by an empty one"),

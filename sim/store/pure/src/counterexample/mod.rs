@@ -114,6 +114,8 @@ impl Replay {
     }
 
     /// A hash of every step, the state changes that it caused and the messages that it sent.
+    ///
+    /// It hashes their descriptions, so a released artifact no longer replays exactly if one is reworded.
     pub fn digest(&self) -> u64 {
         let lines = self.story.lines.iter().flat_map(|line| [&line.text].into_iter().chain(&line.effects));
         let mut hasher = Xxh3Default::new();

@@ -10,12 +10,6 @@ pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The effect of a crash that keeps the first `kept` of a node's pending writes.
-pub(crate) fn crash(kept: usize) -> String {
-    let except = if kept == 0 { String::new() } else { format!(" after the first {kept}") };
-    format!("crashes and loses any unsynced writes{except}")
-}
-
 /// `a, b and c`, or `empty` if there are no `items`.
 pub(crate) fn list<T: Mention>(items: impl IntoIterator<Item = T>, empty: &str) -> Statement {
     let items = Vec::from_iter(items);

@@ -87,7 +87,7 @@ impl Check for AckDurable {
                         |node| step.facts.nodes.get(&node).is_some_and(|facts| facts.holds(commit, prefix));
                     if !Quorums::of(raft).suffice(Decision::Commit, members_before(raft, effects), holds) {
                         let message = statement!(
-                            "leader {node} commits entry {commit} in term {term} before a quorum of the voters has persisted it; it is durable on {holders}",
+                            "leader {node} commits entry {commit} in term {term} before a majority of the voters has persisted it; it is durable on {holders}",
                             node = step.node,
                             commit,
                             term = me.now.term,

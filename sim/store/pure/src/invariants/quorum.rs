@@ -69,7 +69,7 @@ impl Quorum {
             && !quorums.suffice(Decision::Election, members, |node| node == own_id || votes.contains(&node))
         {
             let message = statement!(
-                "{node} becomes the leader of term {term}{cause} without a quorum of the voters {voters}; besides its own, it has received votes for that term from: {votes}",
+                "{node} becomes the leader of term {term}{cause} without a majority of the voters {voters}; besides its own, it has received votes for that term from: {votes}",
                 node = own_id,
                 term = me.now.term,
                 cause = deciding_vote(step),

@@ -159,7 +159,7 @@ impl Ghost {
             && !Quorums::of(raft).suffice(Decision::Election, before.membership(), has_voted)
         {
             let message = statement!(
-                "{id} becomes the leader of term {term} with only the votes of {voted} in that term, which are not a quorum of its {members}",
+                "{id} becomes the leader of term {term} with only the votes of {voted} in that term, which are no majority of its {members}",
                 id,
                 term,
                 voted =
@@ -267,7 +267,7 @@ impl Ghost {
         });
         if let Some(lost) = lost {
             let message = statement!(
-                "after a step of {node}, the committed {entry} is not on the disks of a quorum of {members}; the disks that have it: {stored}",
+                "after a step of {node}, the committed {entry} is not on the disks of a majority of {members}; the disks that have it: {stored}",
                 node = raft.id(),
                 entry = lost.entry.position(),
                 members = words::sets(&lost.members),

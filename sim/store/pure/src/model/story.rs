@@ -9,7 +9,7 @@ use super::state::{Action, Event, Fate, Packet, State};
 use super::steps::Narrate;
 use crate::core::story::{self, Label, Story};
 use crate::core::words;
-use crate::diagnosis::words::crash;
+use crate::diagnosis::words::count;
 
 fn node_lanes(nodes: u64) -> Vec<String> {
     (1..=nodes).map(|node| NodeId(node).to_string()).collect()
@@ -42,7 +42,7 @@ impl Narrate for Group {
             Fate::Dies(kept) => {
                 let subject =
                     if action.event == Event::Nothing { event } else { format!("{event}; then {node}") };
-                format!("{subject} {}, and restarts", crash(kept))
+                format!("{subject} crashes with {} on disk, and restarts", count(kept, "pending write"))
             }
         };
         story.step(node, text);
