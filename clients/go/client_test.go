@@ -179,26 +179,6 @@ func TestUpdateFailsOnceTheKeyHasLostItsLease(t *testing.T) {
 	equal(t, string(must(updateAfter(func() error { return db.Append(ctx, key, []byte("y")) }))), "rivalyz")
 }
 
-func TestUpdateTakesOnlyTheAnsweredReadOffTheTTL(t *testing.T) {
-	_, key := setUp(t)
-	asked, failedAt := make(chan string, 1), new(atomic.Pointer[time.Time])
-	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == "PUT" {
-			asked <- r.URL.Query().Get("ttl")
-			return
-		}
-		time.Sleep(100 * time.Millisecond)
-		if now := time.Now(); failedAt.CompareAndSwap(nil, &now) {
-			panic(http.ErrAbortHandler)
-		}
-		w.Header().Set("Eraft-Ttl-Ms", "600000")
-	}))
-	defer slow.Close()
-	must(must(eraft.New(slow.Listener.Addr().String())).Update(ctx, key, appendZ))
-	taken := 10*time.Minute - must(time.ParseDuration(<-asked))
-	equal(t, []bool{taken >= 100*time.Millisecond, taken <= time.Since(*failedAt.Load())}, []bool{true, true})
-}
-
 func TestRecorderAcceptsALockThatCreatesItsKeyTwice(t *testing.T) {
 	db, key := setUp(t)
 	var wasDeleted atomic.Bool

@@ -66,13 +66,7 @@ func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 
 // GetItem is like Get, but also returns the key's version.
 func (c *Client) GetItem(ctx context.Context, key string) (*Item, error) {
-	return c.getItem(ctx, key, nil)
-}
-
-func (c *Client) getItem(ctx context.Context, key string, sent *time.Time) (*Item, error) {
-	r := readItem(key)
-	r.sent = sent
-	result, err := c.execute(ctx, r, Txn{Then: []Op{Get(key)}}, nil)
+	result, err := c.execute(ctx, readItem(key), Txn{Then: []Op{Get(key)}}, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -181,9 +175,7 @@ func (u *update) leaseLost() error {
 }
 
 func (u *update) prepare(ctx context.Context) error {
-	// The time counts from when the answered attempt was sent, so the read's latency offsets the write's.
-	readAt, settings := time.Time{}, u.settings
-	old, err := u.client.getItem(ctx, u.key, &readAt)
+	old, err := u.client.GetItem(ctx, u.key)
 	if err != nil {
 		return err
 	}
@@ -193,6 +185,8 @@ func (u *update) prepare(ctx context.Context) error {
 	if u.keptLease != "" && old.Lease != u.keptLease {
 		return u.leaseLost()
 	}
+	// The time counts from the reply, so that the key expires late rather than early.
+	readAt, settings := time.Now(), u.settings
 	if u.value, err = u.change(bytes.Clone(old.Value)); err != nil {
 		return err
 	}

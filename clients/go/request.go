@@ -41,8 +41,6 @@ type request struct {
 	wait time.Duration
 	// beforeRepetition runs before each attempt that follows one with an unknown outcome.
 	beforeRepetition func() error
-	// sent receives the start of the attempt that was answered.
-	sent *time.Time
 }
 
 type reply struct {
@@ -118,9 +116,6 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 		node := c.node(*turn)
 		answer, err := c.attempt(ctx, node, timeout, r)
 		if err == nil {
-			if r.sent != nil {
-				*r.sent = answer.sent
-			}
 			return answer, nil
 		}
 		if r.wait > 0 && last == nil && ctx.Err() != nil {

@@ -199,7 +199,7 @@ class Client:
 
     def get_item(self, key: Key) -> Item | None:
         """Like `get`, but also returns the key's version."""
-        return self._get_item(key)
+        return _then(partial(self._execute, "GET", _path("kv", key) + "?versions", then=[Op("get", key)]), _first_item)
 
     def scan(self, prefix: Key) -> Iterator[tuple[bytes, Item]]:
         """Yields the keys that start with `prefix`, in order. A scan is not a snapshot."""
@@ -376,9 +376,6 @@ class Client:
                 raise TimeoutError(f"the lock {key!r} was not acquired within {timeout} s{cause}")
             time.sleep(0.1)
 
-    def _get_item(self, key: Key, route: _Route | None = None) -> Item | None:
-        return _then(partial(self._execute, "GET", _path("kv", key) + "?versions", then=[Op("get", key)], route=route), _first_item)
-
     def _grant(self, ttl: float, key: Key | None, route: _Route, end: float = math.inf) -> str:
         query = urlencode({"ttl": ttl} if key is None else {"ttl": ttl, "key": key})
         reply = self._request("POST", f"/v1/leases?{query}", route=route, end=end, tries_all=end < math.inf)
@@ -470,7 +467,6 @@ class Client:
         compare: Sequence[Compare] = (),
         then: Sequence[Op] = (),
         otherwise: Sequence[Op] = (),
-        route: _Route | None = None,
     ) -> Callable[[], Result]:
         """Returns a function that sends and records a request that is equivalent to a transaction. All its calls have one effect."""
         is_write = any(op.op != "get" for op in (*then, *otherwise))
@@ -489,7 +485,7 @@ class Client:
             try:
                 if _now() >= end:
                     raise Unknown("the write is too old to be repeated safely")
-                reply = self._request(method, path, body, headers, route=route, end=end)
+                reply = self._request(method, path, body, headers, end=end)
             except (NotExecuted, Unknown) as error:
                 if not (is_repetition and is_write) and isinstance(error, NotExecuted):
                     if call:
@@ -657,16 +653,16 @@ class _Update:
             return self._value
 
     def _prepare(self) -> Callable[[], Result]:
-        read, ttl, lease = _Route(self._client._turn), self._ttl, self._lease
-        old = self._step(partial(self._client._get_item, self._key, read))
+        old = self._step(partial(self._client.get_item, self._key))
+        read_at, ttl, lease = _now(), self._ttl, self._lease
         if self._kept_lease and (old is None or old.lease != self._kept_lease):
             raise self._lease_lost()
         self._value = to_value(self._change(old.value if old else None))
         if old and ttl is None and lease is None:
             lease = self._kept_lease = old.lease
             if old.ttl_ms and not lease:
-                # The time counts from when the answered attempt was sent, so the read's latency offsets the write's.
-                ttl = max(0.001, round(old.ttl_ms / 1000 - (_now() - read.sent), 3))
+                # The time counts from the reply, so that the key expires late rather than early.
+                ttl = max(0.001, round(old.ttl_ms / 1000 - (_now() - read_at), 3))
         # An equal value may belong to another holder's lease, so the version is compared too.
         expected = _has_value(self._key, old.value if old else None)
         return self._client._prepare_put(self._key, self._value, ttl, lease, None, expected, old.version if old else None)

@@ -149,19 +149,6 @@ class ClientTest(unittest.TestCase):
         # A conflict under the same lease is no loss.
         self.assertEqual(db.update(self.key, partial(change_after, [partial(db.append, self.key, b"y")])), b"rivalyz")
 
-    def test_update_takes_only_the_answered_read_off_the_ttl(self):
-        def slowly(step, send):
-            now = eraft_http._now
-            self.addCleanup(setattr, eraft_http, "_now", now)
-            eraft_http._now = lambda: now() + 1000
-            return step(send)
-
-        db = Scripted(NODE)
-        db.put(self.key, b"a", ttl=6000)
-        db.script = [partial(slowly, drop), partial(slowly, lambda send: send())]
-        db.update(self.key, lambda old: old)
-        self.assertAlmostEqual(db.get_item(self.key).ttl_ms, 5_000_000, delta=400_000)
-
     def test_recorder_accepts_a_lock_that_creates_its_key_twice(self):
         def delete_and_lose_reply(send):
             send()
