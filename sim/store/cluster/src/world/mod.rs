@@ -409,7 +409,8 @@ impl World {
             bytes: net.sent_bytes(),
             fsyncs: disk.writes_so_far(),
         });
-        self.watcher.measure_failovers(Duration::from_millis(self.election_timeout_ms().1));
+        let heartbeat = Duration::from_millis(self.plan.configuration.cluster.heartbeat_ms);
+        self.watcher.measure_failovers(Duration::from_millis(self.election_timeout_ms().1), heartbeat);
     }
 
     /// Keeps madsim's list of tasks from growing: counting the tasks prunes it.

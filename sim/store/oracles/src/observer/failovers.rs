@@ -47,13 +47,15 @@ impl Leader {
 pub(super) struct Failovers {
     /// The longest election timeout. A leader that shows no sign of work for this long is lost.
     patience: Duration,
+    /// The time between a leader's heartbeats.
+    heartbeat: Duration,
     leader: Option<Leader>,
     pub finished: Vec<Range<Duration>>,
 }
 
 impl Failovers {
-    pub fn new(patience: Duration) -> Self {
-        Self { patience, leader: None, finished: Vec::new() }
+    pub fn new(patience: Duration, heartbeat: Duration) -> Self {
+        Self { patience, heartbeat, leader: None, finished: Vec::new() }
     }
 
     /// Notes a step of a member.
@@ -121,11 +123,15 @@ impl Failovers {
         let Some(leader) = &mut self.leader else { return };
         let worked_until = leader.worked_until(now);
         let silence = now.saturating_sub(worked_until);
-        // Replies that were in flight arrive after the fault that stops a leader, so the cause is the fault nearest to its last sign of work.
-        let is_nearest = leader.hit_at.is_none_or(|hit_at| silence < worked_until.saturating_sub(hit_at));
+        // Replies that were in flight arrive after the fault that stops a leader, so they do not prove that it survived. An earlier fault
+        // stays the cause if the next reply is overdue, and the leader has been silent for longer than it outlasted that fault.
+        let is_overdue = silence > self.heartbeat * 3 / 2;
+        let has_survived_earlier_faults = leader
+            .hit_at
+            .is_none_or(|hit_at| hit_at < worked_until && (!is_overdue || silence < worked_until - hit_at));
         // Heartbeats are at most half an election timeout apart. After a longer silence, this fault is not the cause.
         let was_working = silence <= self.patience / 2;
-        if is_nearest && was_working {
+        if has_survived_earlier_faults && was_working {
             leader.hit_at = Some(now);
         }
     }
@@ -153,14 +159,18 @@ mod tests {
             deposed_at: None,
             hit_at: Some(Duration::from_millis(earlier_ms)),
         };
-        let mut failovers = Failovers { leader: Some(leader), ..Failovers::new(Duration::from_millis(600)) };
+        let mut failovers = Failovers {
+            leader: Some(leader),
+            ..Failovers::new(Duration::from_millis(600), Duration::from_millis(50))
+        };
         failovers.fault_started(Duration::from_millis(later_ms));
         failovers.unfinished_since(Duration::from_secs(3)).map(|since| since.as_millis())
     }
 
     #[test]
-    fn failover_starts_at_the_fault_nearest_to_the_last_reply() {
+    fn failover_starts_at_a_later_fault_only_if_the_leader_survived_the_earlier_one() {
         assert_eq!(lost_at_ms(2_000, 2_250), Some(2_002));
-        assert_eq!(lost_at_ms(1_000, 2_030), Some(2_030));
+        assert_eq!(lost_at_ms(2_000, 2_030), Some(2_030));
+        assert_eq!(lost_at_ms(1_000, 2_250), Some(2_250));
     }
 }

@@ -298,11 +298,14 @@ impl Watcher {
             Some(Meter::new(state.groups.keys().copied().collect(), window, has_clients, Box::new(probe)));
     }
 
-    /// Also measures failovers. Call this after [`Self::measure`], with the longest election timeout.
-    pub fn measure_failovers(&self, election_timeout: Duration) {
+    /// Also measures failovers. Call this after [`Self::measure`], with the longest election timeout and the heartbeat interval.
+    pub fn measure_failovers(&self, election_timeout: Duration, heartbeat: Duration) {
         if let Some(meter) = &mut self.lock().meter {
-            meter.failovers =
-                meter.terms.keys().map(|group| (*group, Failovers::new(election_timeout))).collect();
+            meter.failovers = meter
+                .terms
+                .keys()
+                .map(|group| (*group, Failovers::new(election_timeout, heartbeat)))
+                .collect();
         }
     }
 
