@@ -41,6 +41,12 @@ fn artifact(directory: &Path, line: &str) -> Value {
 }
 
 #[test]
+fn scheduler_artifact_of_the_last_release_replays_exactly() {
+    let replayed = sim(Path::new(env!("CARGO_MANIFEST_DIR")), "replay tests/data/old-scheduler.json", 0);
+    assert_eq!(row(&replayed, "digest check"), "same as in the artifact");
+}
+
+#[test]
 fn failure_prints_commands_that_replay_shrink_and_explain_it() {
     for (line, step) in
         [(RAFT, "election timer fires"), (SHARD, "applies config"), (MODEL, "sends OpenSession")]
