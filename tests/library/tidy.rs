@@ -121,6 +121,7 @@ const PURE_SIM_LAYERS: Layers = &[
     &["statement", "diagnosis", "scope"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
+    &["scheduler"],
     &["counterexample", "timeline"],
 ];
 

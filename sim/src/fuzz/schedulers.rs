@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use eraft::mutants::{MutantId, Mutants};
 use eraft_sim_plan::invocation::program;
+use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign::DETERMINISM;
@@ -102,7 +103,7 @@ impl Batches {
         let judged = counts.map(|(name, count)| (name.to_owned(), count)).collect();
         Ok(Box::new(move |out: &Path| {
             if let Some(found) = batch.violation {
-                let counterexample = self.scheduler.record(found.seed, mutants, scope);
+                let counterexample = Counterexample::of_seed(self.scheduler, found.seed, mutants, scope);
                 match Finding::save(counterexample, Some(found.seed), mutant, mutants, out) {
                     Ok((path, _)) => line.artifact = Some(path),
                     Err(why) => line.artifact_error = Some(why),

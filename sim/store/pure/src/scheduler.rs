@@ -4,7 +4,6 @@ use eraft_base::mutants::Mutants;
 use serde::{Deserialize, Serialize};
 
 use crate::core::{self, CoreViolation, Options, Verdict};
-use crate::counterexample::Counterexample;
 use crate::diagnosis::Breach;
 use crate::scope::Scope;
 use crate::{shards, transactions};
@@ -78,15 +77,6 @@ impl Scheduler {
                 let verdict = if violation.is_some() { Verdict::Fail } else { Verdict::Pass };
                 Search { schedules: total.schedules, counts, verdict, violation }
             }
-        }
-    }
-
-    /// Runs one seed again, and records its steps.
-    pub fn record(self, seed: u64, mutants: Mutants, scope: Scope) -> Counterexample {
-        match self {
-            Self::Raft => Counterexample::of_raft_seed(seed, mutants, scope),
-            Self::Shard => Counterexample::of_shard_seed(seed, mutants, scope),
-            Self::Transactions => Counterexample::of_transaction_seed(seed, mutants),
         }
     }
 

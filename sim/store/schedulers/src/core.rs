@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use eraft_base::mutants::{Layer, Mutant, Mutants};
 use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
+use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scheduler::Scheduler;
 use eraft_sim_pure::shards;
 use eraft_testbed_core::failure::Failure;
@@ -101,7 +102,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     let save = |found: Option<&CoreViolation>| {
         found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
             Saved::new(
-                arguments.machine.scheduler().record(seed, mutants, scope),
+                Counterexample::of_seed(arguments.machine.scheduler(), seed, mutants, scope),
                 Some(seed),
                 arguments.mutant.clone(),
                 mutants,

@@ -103,7 +103,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
         )?;
         out.flush()?;
         if let Some(found) = violation {
-            let recorded = scheduler.record(found.seed, options.mutants, scope);
+            let recorded = Counterexample::of_seed(*scheduler, found.seed, options.mutants, scope);
             explain(&recorded, &found, arguments, options.mutants, out)?;
         }
         if verdict != Verdict::Pass {

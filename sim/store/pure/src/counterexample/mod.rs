@@ -128,6 +128,15 @@ impl Replay {
 }
 
 impl Counterexample {
+    /// Records a seed of any scheduler.
+    pub fn of_seed(scheduler: Scheduler, seed: u64, mutants: Mutants, scope: Scope) -> Self {
+        match scheduler {
+            Scheduler::Raft => Self::of_raft_seed(seed, mutants, scope),
+            Scheduler::Shard => Self::of_shard_seed(seed, mutants, scope),
+            Scheduler::Transactions => Self::of_transaction_seed(seed, mutants),
+        }
+    }
+
     /// Records a seed of the Raft scheduler.
     pub fn of_raft_seed(seed: u64, mutants: Mutants, scope: Scope) -> Self {
         let (setup, recorded) = raft::record(seed, mutants, scope);
