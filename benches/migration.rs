@@ -14,10 +14,9 @@ fn main() {
 
 #[cfg(all(not(madsim), target_os = "linux"))]
 mod bench {
-    use std::io::{BufRead as _, BufReader};
     use std::net::SocketAddr;
     use std::path::Path;
-    use std::process::{Child, Command, Stdio};
+    use std::process::Command;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     use std::time::{Duration, Instant};
@@ -27,11 +26,12 @@ mod bench {
     use eraft::machine::ctrler::shard_of;
     use eraft::proto::ctrler::{Move, change::Change};
     use eraft::types::{NodeId, ShardId};
+    use eraft_launcher::{Up, without_settings};
     use futures_util::StreamExt as _;
     use tokio::task::JoinSet;
     use tokio::time::sleep;
 
-    use super::common::{dies_with_us, eraft, free_ports, status_at, surroundings, without_settings};
+    use super::common::{eraft, free_ports, status_at, surroundings};
 
     /// The group of each shard at the start. Shard 0 moves.
     const OWNERS: [u64; 3] = [100, 100, 101];
@@ -64,7 +64,7 @@ mod bench {
 
     /// A cluster that `eraft up` runs.
     struct Cluster {
-        up: Child,
+        _up: Up,
         port: u16,
     }
 
@@ -75,16 +75,10 @@ mod bench {
             let is_live = !is_baseline || baseline.is_some();
             let given = baseline.or_else(|| std::env::var_os("ERAFT"));
             let mut command = given.map_or_else(eraft, |path| without_settings(Command::new(path)));
-            command.args(["up", "-o", "json", "--groups", "2", "--shards", &OWNERS.len().to_string()]);
-            command.args(["--port-base", &port.to_string(), "--data"]).arg(home);
             command.env("ERAFT_NO_LIVE_MIGRATION", (!is_live).to_string());
             command.envs(std::env::var("DUTY_PERCENT").map(|duty| ("ERAFT_MIGRATION_DUTY_PERCENT", duty)));
-            let mut up =
-                dies_with_us(&mut command).stdout(Stdio::piped()).spawn().expect("the binary starts");
-            let mut ready = String::new();
-            BufReader::new(up.stdout.as_mut().expect("piped")).read_line(&mut ready).expect("a line");
-            assert!(!ready.is_empty(), "the cluster did not start");
-            Self { up, port }
+            let shape = ["--groups", "2", "--shards", &OWNERS.len().to_string()];
+            Self { _up: Up::start(command, &shape, port, home).expect("the cluster starts"), port }
         }
 
         /// The addresses of the controllers at place 0, and of the groups after them.
@@ -117,14 +111,6 @@ mod bench {
         async fn assign(&self, shard: u64, group: u64) {
             self.client().change(Change::Move(Move { shard, group })).await.into_result().expect("a move");
             self.await_state(group, shard, |state| matches!(state, "Serving" | "GCing")).await;
-        }
-    }
-
-    impl Drop for Cluster {
-        fn drop(&mut self) {
-            // SAFETY: kill has no preconditions; the child was not waited for.
-            unsafe { libc::kill(self.up.id().cast_signed(), libc::SIGTERM) };
-            let _ = self.up.wait();
         }
     }
 

@@ -1,33 +1,31 @@
 //! Three processes of a store on this machine, with new data, and the time that they take of its processors.
 
-use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use eraft_launcher::{Member, Process, Service, free_ports, serve, usage};
 use tempfile::TempDir;
 
 /// The members of each cluster.
-const MEMBERS: usize = 3;
+const MEMBERS: u16 = 3;
 /// A member that does not listen this long after its start has failed.
 const START_MAX: Duration = Duration::from_secs(20);
 
 pub struct Cluster {
     /// Where the members serve clients.
     pub addresses: Vec<SocketAddr>,
-    processes: Vec<Child>,
+    processes: Vec<Process>,
     /// Data and logs, deleted at the end.
     directory: TempDir,
 }
 
 /// Returns addresses on which nobody listens.
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, String> {
-    // All are held until the last one is known, so that they differ.
-    let listeners: Result<Vec<_>, _> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    let addresses = listeners.and_then(|listeners| listeners.iter().map(TcpListener::local_addr).collect());
-    addresses.map_err(|error| format!("finding free ports: {error}"))
+fn free_addresses(count: u16) -> Result<Vec<SocketAddr>, String> {
+    let first = free_ports(count).map_err(|error| format!("finding free ports: {error}"))?;
+    Ok((first..first + count).map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect())
 }
 
 impl Cluster {
@@ -66,10 +64,10 @@ impl Cluster {
     pub fn eraft(path: &Path, more: &[String], data: &Path) -> Result<Self, String> {
         let mut cluster = Self::new(data)?;
         let members: Vec<_> = cluster.addresses.iter().map(SocketAddr::to_string).collect();
-        for id in 1..=MEMBERS {
-            let mut command = Command::new(path);
-            command.args(["serve", "kv", "--id", &id.to_string(), "--cluster", &members.join(",")]);
-            command.arg("--db").arg(cluster.directory.path()).args(more);
+        for id in 1..=u64::from(MEMBERS) {
+            let member = Member::Listed { id, cluster: &members.join(",") };
+            let mut command = serve(Command::new(path), Service::Kv, member, cluster.directory.path());
+            command.args(more);
             cluster.start(command, &id.to_string())?;
         }
         Ok(cluster)
@@ -108,11 +106,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn start(&mut self, mut command: Command, name: &str) -> Result<(), String> {
-        let log = File::create(self.directory.path().join(format!("{name}.log")));
-        let log = log.and_then(|log| Ok((log.try_clone()?, log))).map_err(|error| error.to_string())?;
+    fn start(&mut self, command: Command, name: &str) -> Result<(), String> {
         let program = command.get_program().to_owned();
-        let process = command.stdout(log.0).stderr(log.1).spawn();
+        let process = Process::start(command, &self.directory.path().join(format!("{name}.log")));
         self.processes.push(process.map_err(|error| format!("starting {}: {error}", program.display()))?);
         Ok(())
     }
@@ -136,52 +132,33 @@ impl Cluster {
         let mut members = self.addresses.iter().zip(&mut self.processes);
         let (_, process) =
             members.find(|(own, _)| **own == address).ok_or(format!("{address} is not a member"))?;
-        process.kill().map_err(|error| format!("killing the member at {address}: {error}"))
+        process
+            .signal(rustix::process::Signal::KILL)
+            .then_some(())
+            .ok_or(format!("the member at {address} has already exited"))
+    }
+
+    fn measure<T>(&self, of: impl Fn(u32) -> io::Result<T>) -> Result<Vec<T>, String> {
+        self.processes.iter().map(|process| of(process.id()).map_err(|error| error.to_string())).collect()
     }
 
     /// The total resident memory of all members.
     pub fn resident_bytes(&self) -> Result<u64, String> {
-        let of = |process: &Child| {
-            let path = format!("/proc/{}/statm", process.id());
-            let statm = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-            let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
-            Ok(pages.ok_or(format!("{path}: unexpected format"))? * rustix::param::page_size() as u64)
-        };
-        self.processes.iter().map(of).sum()
+        Ok(self.measure(|pid| usage::memory_bytes(pid, "VmRSS"))?.into_iter().sum())
     }
 
     /// The highest resident memory that any one member has had.
     pub fn peak_bytes(&self) -> Result<u64, String> {
-        self.processes.iter().try_fold(0, |peak, process| {
-            let path = format!("/proc/{}/status", process.id());
-            let status = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-            let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-            let kib = kib.and_then(|kib| kib.parse::<u64>().ok()).ok_or(format!("{path}: no VmHWM"))?;
-            Ok(peak.max(kib << 10))
-        })
+        Ok(self.measure(|pid| usage::memory_bytes(pid, "VmHWM"))?.into_iter().fold(0, u64::max))
     }
 
     /// The total CPU time that all members have used so far.
     pub fn processor_time(&self) -> Result<Duration, String> {
-        self.processes.iter().map(|process| processor_time(process.id().to_string())).sum()
+        Ok(self.measure(usage::processor_time)?.into_iter().sum())
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
-/// The CPU time that `process` (a PID or `self`) has used so far, with a resolution of 10 ms.
-pub fn processor_time(process: impl AsRef<OsStr>) -> Result<Duration, String> {
-    let path = Path::new("/proc").join(process.as_ref()).join("stat");
-    let stat = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    // The name in parentheses may hold spaces. User and system time are the 12th and 13th field after it.
-    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11).take(2);
-    let ticks: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();
-    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+/// The CPU time that a process has used so far.
+pub fn processor_time(pid: u32) -> Result<Duration, String> {
+    usage::processor_time(pid).map_err(|error| error.to_string())
 }

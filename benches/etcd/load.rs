@@ -112,9 +112,9 @@ pub async fn measure<S: Store>(
         lanes.spawn(work(client.clone(), kind, data, number, begin, end));
     }
     tokio::time::sleep_until(begin.into()).await;
-    let before = (processor_time("self")?, cluster.processor_time()?);
+    let before = (processor_time(std::process::id())?, cluster.processor_time()?);
     tokio::time::sleep_until(end.into()).await;
-    let after = (processor_time("self")?, cluster.processor_time()?);
+    let after = (processor_time(std::process::id())?, cluster.processor_time()?);
     let mut latencies = Vec::new();
     while let Some(lane) = lanes.join_next().await {
         latencies.extend(lane.map_err(|error| error.to_string())??);

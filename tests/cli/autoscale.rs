@@ -14,9 +14,9 @@ use eraft::client::store::{Op, Store, Transaction};
 use eraft::process::tls::{self, Files, Own};
 use eraft_checker::transactions::{Consistency, Verdict};
 use eraft_checker::{Format, Options, Source};
+use eraft_launcher::dies_with_us;
 use serde_json::{Value, json};
 
-use crate::common::dies_with_us;
 use crate::support::{
     PATIENCE, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_for, wait_until,
 };

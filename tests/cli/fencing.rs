@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_launcher::without_settings;
 use serde_json::Value;
 
-use crate::common::{status_at, without_settings};
+use crate::common::status_at;
 use crate::support::{Said, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_until};
 
 /// A group of real nodes on consecutive ports.

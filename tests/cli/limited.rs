@@ -7,9 +7,9 @@ use std::time::Duration;
 use eraft::client::store::Store;
 use eraft::process::tls::{Files, Own};
 use eraft::proto::kv::{self as pb, done, kv_client::KvClient, reply, request};
+use eraft_launcher::without_settings;
 use prost::Message as _;
 
-use crate::common::without_settings;
 use crate::gateway::gateway;
 use crate::http::{connect_tls, with_tls};
 use crate::support::{PATIENCE, Said, Server, addresses, eraft, free_ports, run, serve, serve_as};

@@ -47,7 +47,7 @@ impl Page {
         shell.arg("--no-first-run").arg(format!("--user-data-dir={}", profile.path().display()));
         shell.arg("about:blank").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         #[cfg(target_os = "linux")]
-        crate::common::dies_with_us(&mut shell);
+        eraft_launcher::dies_with_us(&mut shell);
         let mut browser = shell.spawn().expect("a shell");
         let to = browser.stdin.take().expect("piped");
         let from = BufReader::new(browser.stdout.take().expect("piped"));

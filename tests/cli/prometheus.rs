@@ -44,7 +44,7 @@ fn prometheus_takes_the_metrics_of_a_sharded_cluster_without_a_warning() {
     prometheus.arg(format!("--web.listen-address=127.0.0.1:{page}"));
     prometheus.stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
     #[cfg(target_os = "linux")]
-    crate::common::dies_with_us(&mut prometheus);
+    eraft_launcher::dies_with_us(&mut prometheus);
     let mut prometheus = prometheus.spawn().expect("it starts");
     wait_for("it listens", || std::net::TcpStream::connect(("127.0.0.1", page)).ok());
     wait_for("all nodes are up", || {

@@ -54,7 +54,7 @@ fn rebalance_lowers_the_peak_of_a_zipf_load_respects_pins_and_then_moves_nothing
         "--prefix",
         &prefix,
     ]);
-    let mut bench = crate::common::dies_with_us(&mut bench).stdout(Stdio::null()).spawn().unwrap();
+    let mut bench = eraft_launcher::dies_with_us(&mut bench).stdout(Stdio::null()).spawn().unwrap();
 
     let options = ["rebalance", "--by", "requests", "--window", "1s", "--threshold", "25", "-o", "json"];
     let measure = || {

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 
+pub use eraft_launcher::address_list as addresses;
 use serde_json::Value;
 
 pub use super::common::{PATIENCE, eraft, free_ports, wait_for, wait_until};
@@ -76,11 +77,6 @@ pub fn http(port: u16, request: &str, headers: &[&str], body: &str) -> (u16, Str
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     (code.expect("a status"), body.to_owned())
-}
-
-/// `127.0.0.1:P,127.0.0.1:P+1,…`
-pub fn addresses(first: u16, count: u16) -> String {
-    (first..first + count).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
 }
 
 /// A server process. It is killed when the test is over.

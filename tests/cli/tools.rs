@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::process::Command;
 
-use crate::common::without_settings;
+use eraft_launcher::without_settings;
 
 /// Returns a command that connects to loopback addresses directly, even if the environment names a proxy.
 pub fn tool(program: impl Into<OsString>) -> Command {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use eraft_launcher::without_settings;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::without_settings;
 use crate::fencing::{Group, Load, ask, await_status, serves};
 use crate::support::{Said, Server, addresses, free_ports, run, wait_for, wait_until};
 

@@ -1,19 +1,21 @@
 //! Nodes as processes on loopback, which can be killed and started again.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
 use eraft::client::{Client, ClientOptions};
 use eraft::history::Recorder;
 use eraft::proto::admin::Status;
 use eraft::types::NodeId;
+use eraft_launcher::{Member, Process, Service, serve, without_settings};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::common::{dies_with_us, free_addresses, status_at, surroundings, wait_for, without_settings};
+use super::common::{free_addresses, status_at, surroundings, wait_for};
 use super::records::{self, Record};
 use super::shim;
 
@@ -22,6 +24,8 @@ const DEADLINE_MS: u64 = 60_000;
 
 /// A cluster in a directory of its own. Its processes end when it is dropped.
 pub struct Cluster {
+    /// This comes first, so that the processes end before their directory is removed.
+    running: BTreeMap<u64, Process>,
     home: TempDir,
     pub nodes: BTreeMap<NodeId, SocketAddr>,
     /// The nodes that new clients are told of.
@@ -30,7 +34,6 @@ pub struct Cluster {
     arguments: Vec<&'static str>,
     /// Whether nodes run with the shim.
     is_recorded: bool,
-    running: BTreeMap<u64, Child>,
     /// The number of times that each node was started.
     starts: BTreeMap<u64, u64>,
     /// For each node that joined a group: the member that it asked. A node that founded a group by itself has its own
@@ -95,21 +98,21 @@ impl Cluster {
 
     /// The shim's records of the last process of node `id`.
     pub fn shim_log(&self, id: u64) -> PathBuf {
-        let start = self.starts.get(&id).copied().unwrap_or(0);
-        self.home.path().join(format!("n{id}.{start}.records"))
+        self.file_of_last_start(id, "records")
     }
 
     pub fn records(&self, id: u64) -> Vec<Record> {
         records::read(&self.shim_log(id))
     }
 
-    fn output(&self, id: u64, what: &str) -> PathBuf {
-        self.home.path().join(format!("n{id}.{what}"))
+    fn file_of_last_start(&self, id: u64, extension: &str) -> PathBuf {
+        let start = self.starts.get(&id).copied().unwrap_or(0);
+        self.home.path().join(format!("n{id}.{start}.{extension}"))
     }
 
-    /// The text that the last process of node `id` wrote to standard error.
+    /// The text that the last process of node `id` wrote to standard error and standard output.
     pub fn stderr(&self, id: u64) -> String {
-        String::from_utf8_lossy(&fs::read(self.output(id, "err")).unwrap_or_default()).into_owned()
+        Process::output(&self.file_of_last_start(id, "log"))
     }
 
     /// Starts node `id` without waiting for it.
@@ -121,21 +124,25 @@ impl Cluster {
     pub fn start_program(&mut self, program: &Path, id: u64, orders: &shim::Orders) {
         assert!(!self.running.contains_key(&id), "n{id} runs");
         *self.starts.entry(id).or_default() += 1;
-        let mut command = without_settings(Command::new(program));
-        let addresses: Vec<String> = self.nodes.values().map(ToString::to_string).collect();
-        command.args(["serve", "kv"]);
-        match self.joined.get(&id) {
-            None => command.args(["--id", &id.to_string(), "--cluster", &addresses.join(",")]),
-            Some(through) if *through == id => command.args(["--id", "1", "--cluster", &self.address(id)]),
-            Some(through) => command.args(["--join", &self.address(*through)]),
+        let all = self.address_list();
+        let through = self.joined.get(&id).map(|through| (*through, self.address(*through)));
+        let member = match &through {
+            None => Member::Listed { id, cluster: &all },
+            Some((through, own)) if *through == id => Member::Listed { id: 1, cluster: own },
+            Some((_, other)) => Member::Joining(other),
         };
-        command.arg("--db").arg(self.disk(id).join("db")).args(&self.arguments);
+        let mut command =
+            serve(without_settings(Command::new(program)), Service::Kv, member, &self.disk(id).join("db"));
+        command.args(&self.arguments);
         if self.is_recorded {
             shim::load(&mut command, &self.disk(id), &self.shim_log(id), orders);
         }
-        let file = |what| File::create(self.output(id, what)).expect("a file for its output");
-        command.stdin(Stdio::null()).stdout(file("out")).stderr(file("err"));
-        self.running.insert(id, dies_with_us(&mut command).spawn().expect("the binary starts"));
+        let process = Process::start(command, &self.file_of_last_start(id, "log"));
+        self.running.insert(id, process.expect("the binary starts"));
+    }
+
+    fn address_list(&self) -> String {
+        Vec::from_iter(self.nodes.values().map(ToString::to_string)).join(",")
     }
 
     pub fn start_all(&mut self) {
@@ -146,11 +153,10 @@ impl Cluster {
 
     /// Waits until node `id` listens. Returns its exit status if it ends before.
     pub fn listens(&mut self, id: u64) -> Result<(), ExitStatus> {
-        let output = self.output(id, "out");
         wait_for("a node listens or ends", || {
             // The status is read first: if the node has ended, its whole output is there.
             let ended = self.ended(id);
-            let listens = fs::read_to_string(&output).is_ok_and(|text| text.contains("listens on"));
+            let listens = self.stderr(id).contains("listens on");
             if listens { Some(Ok(())) } else { ended.map(Err) }
         })
     }
@@ -164,39 +170,32 @@ impl Cluster {
 
     /// The exit status of node `id`, if it has ended.
     pub fn ended(&mut self, id: u64) -> Option<ExitStatus> {
-        let status = self.running.get_mut(&id)?.try_wait().expect("a child");
+        let status = self.running.get_mut(&id)?.ended();
         if status.is_some() {
             self.running.remove(&id);
         }
         status
     }
 
-    fn signal(&self, id: u64, signal: i32) {
-        if let Some(child) = self.running.get(&id) {
-            // SAFETY: kill has no preconditions; the process is a child that was not waited for.
-            unsafe { libc::kill(child.id().cast_signed(), signal) };
-        }
-    }
-
     /// Kills all nodes with `kill -9`, as nearly at the same time as possible.
     pub fn kill_all(&mut self) {
-        let ids: Vec<u64> = self.running.keys().copied().collect();
-        ids.iter().for_each(|id| self.signal(*id, libc::SIGKILL));
-        for id in ids {
-            let status = self.running.remove(&id).expect("it runs").wait().expect("a child");
+        for process in self.running.values_mut() {
+            process.signal(Signal::KILL);
+        }
+        for (id, mut process) in std::mem::take(&mut self.running) {
+            let status = process.wait().expect("a child");
             assert_eq!(status.code(), None, "n{id} ended by itself: {}", self.stderr(id));
         }
     }
 
     /// Kills one node.
     pub fn kill(&mut self, id: u64) {
-        self.signal(id, libc::SIGKILL);
-        self.running.remove(&id).expect("it runs").wait().expect("a child");
+        self.running.remove(&id).expect("it runs").kill();
     }
 
     /// Stops node `id` in order.
     pub fn stop(&mut self, id: u64) {
-        self.signal(id, libc::SIGTERM);
+        self.running.get_mut(&id).expect("it runs").terminate();
         let status = wait_for("a node stops", || self.ended(id));
         assert!(status.success(), "{status}: {}", self.stderr(id));
     }
@@ -220,9 +219,8 @@ impl Cluster {
 
     /// The status of all nodes; `None` if none answers.
     fn status(&self) -> Option<serde_json::Value> {
-        let addresses: Vec<String> = self.nodes.values().map(ToString::to_string).collect();
         let mut command = Command::new(env!("CARGO_BIN_EXE_eraft"));
-        command.args(["status", "-o", "json", "--cluster", &addresses.join(",")]);
+        command.args(["status", "-o", "json", "--cluster", &self.address_list()]);
         serde_json::from_slice(&command.output().expect("the binary starts").stdout).ok()
     }
 
@@ -246,15 +244,6 @@ impl Cluster {
             states.iter().all(|(applied, _)| *applied == states[0].0).then_some(states)
         });
         assert!(states.iter().all(|state| *state == states[0]), "applied and hash differ: {states:?}");
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in self.running.values_mut() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use eraft::client::Outcome;
 use eraft::history::Recorder;
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_launcher::Up;
 
 use super::alone;
 use super::cluster::Cluster;
@@ -159,18 +160,12 @@ fn clusters_and_backups_of_all_earlier_formats_open_whole() {
 /// Runs the cluster whose data is in `data`, and returns its keys and values.
 fn keys_of(data: &Path, shape: &str, address: &str) -> Vec<String> {
     let port = free_ports(9);
-    let mut up = Command::new(env!("CARGO_BIN_EXE_eraft"));
-    up.args(["up", shape, "--port-base", &port.to_string(), "--data"]).arg(data);
-    let mut up = up.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary starts");
-    let found = wait_for("the cluster serves", || {
+    let _up = Up::start(super::common::eraft(), &[shape], port, data).expect("the cluster starts");
+    wait_for("the cluster serves", || {
         let mut scan = Command::new(env!("CARGO_BIN_EXE_eraft"));
         scan.args(["scan", "--timeout", "5s", "-o", "plain", address, &format!("127.0.0.1:{port}")]);
         let output = scan.output().expect("the binary starts");
         let text = String::from_utf8(output.stdout).expect("text");
         output.status.success().then(|| text.lines().map(str::to_owned).collect::<Vec<_>>())
-    });
-    // SAFETY: kill has no preconditions; the process is a child that was not waited for.
-    unsafe { libc::kill(up.id().cast_signed(), libc::SIGTERM) };
-    up.wait().expect("a child");
-    found
+    })
 }

@@ -1,4 +1,4 @@
-//! Nodes that can be started and ended. Each has a runtime of its own, and all of its tasks end with that.
+//! A key-value group inside the test's process, whose nodes can be started and ended.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,13 +8,14 @@ use eraft::client::{Client, ClientOptions};
 use eraft::env::observe::NoObserver;
 use eraft::machine::kv::KvMachine;
 use eraft::proto::admin::Status;
-use eraft::replica::{Identity, Options, Service};
+use eraft::replica::{Options, Service};
 use eraft::service::node::{NodeError, NodeOptions, serve};
 use eraft::storage::Volume;
 use eraft::types::NodeId;
 use tokio::runtime::Runtime;
 
-use super::common::{PATIENCE, free_addresses, status_at, surroundings};
+use super::common::in_process::{Nodes, identity};
+use super::common::{free_addresses, status_at, surroundings};
 use super::volume::Watched;
 
 /// Options under which the log holds less than a few keys: a state cannot be built from it, and a new follower cannot
@@ -34,7 +35,7 @@ pub fn short_log() -> Options {
 pub struct Group {
     pub nodes: BTreeMap<NodeId, SocketAddr>,
     pub options: Options,
-    running: BTreeMap<u64, Runtime>,
+    running: Nodes,
     /// The runtime of clients and status requests.
     pub here: Runtime,
 }
@@ -42,7 +43,7 @@ pub struct Group {
 impl Group {
     pub fn new(count: u64, options: Options) -> Self {
         let here = Runtime::new().expect("a runtime");
-        Self { nodes: free_addresses(count), options, running: BTreeMap::new(), here }
+        Self { nodes: free_addresses(count), options, running: Nodes::default(), here }
     }
 
     pub fn start(&mut self, id: u64, volume: &Watched) {
@@ -50,11 +51,8 @@ impl Group {
     }
 
     pub fn start_on(&mut self, id: u64, volume: Arc<dyn Volume>) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.expect("a runtime");
         let process = self.process(id, volume);
-        runtime.spawn(async move { panic!("n{id} ended: {:?}", process.await) });
-        self.running.insert(id, runtime);
+        self.running.start(id, |_| process);
     }
 
     /// The future that runs a node. It ends if the node cannot go on.
@@ -63,13 +61,7 @@ impl Group {
         id: u64,
         volume: Arc<dyn Volume>,
     ) -> impl Future<Output = Result<(), NodeError>> + Send + use<> {
-        let identity = Identity {
-            cluster_id: "test".into(),
-            service: Service::Kv,
-            id: NodeId(id),
-            nodes: self.nodes.clone(),
-        };
-        let mut options = NodeOptions::new(identity);
+        let mut options = NodeOptions::new(identity(Service::Kv, id, &self.nodes));
         options.replica = self.options.clone();
         // The clock is created inside the runtime, because it starts a timer there.
         async move {
@@ -81,7 +73,7 @@ impl Group {
 
     /// Ends the node with all of its tasks, as a crash of its process does.
     pub fn end(&mut self, id: u64) {
-        self.running.remove(&id).expect("it runs").shutdown_timeout(PATIENCE);
+        self.running.end(id);
     }
 
     /// The status of node `id`; `None` if it does not answer.

@@ -1,5 +1,4 @@
-//! Controllers and groups whose nodes can be started and ended. Each node has a runtime of its own, and all of its
-//! tasks end with that.
+//! Controllers and groups inside the test's process, whose nodes can be started and ended.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,16 +13,16 @@ use eraft::machine::view::{KeyRange, PageLimit};
 use eraft::proto::admin::Status;
 use eraft::proto::ctrler as pb;
 use eraft::proto::ctrler::change::Change;
-use eraft::replica::{Identity, Service};
+use eraft::replica::Service;
 use eraft::service::node::{self, NodeOptions};
 use eraft::service::shardkv::{self, GroupOptions};
 use eraft::storage::Volume as _;
 use eraft::storage::memory::MemoryVolume;
 use eraft::types::{ConfigNum, GroupId, NodeId, ShardId};
 use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
 
-use super::common::{PATIENCE, free_addresses, status_at, surroundings, wait_for};
+use super::common::in_process::{CLUSTER_ID, Nodes, identity};
+use super::common::{free_addresses, status_at, surroundings, wait_for};
 
 /// The number that stands for the controllers in `members`.
 pub const CTRLERS: u64 = 0;
@@ -33,13 +32,7 @@ pub const CTRLERS: u64 = 0;
 struct Members {
     nodes: BTreeMap<NodeId, SocketAddr>,
     volumes: BTreeMap<u64, MemoryVolume>,
-    running: BTreeMap<u64, Running>,
-}
-
-struct Running {
-    runtime: Runtime,
-    stop: oneshot::Sender<()>,
-    ended: oneshot::Receiver<()>,
+    running: Nodes,
 }
 
 pub struct Cluster {
@@ -64,7 +57,7 @@ impl Cluster {
         for group in std::iter::once(&CTRLERS).chain(groups) {
             let nodes = free_addresses(3);
             let volumes = nodes.keys().map(|id| (id.0, MemoryVolume::default())).collect();
-            cluster.members.insert(*group, Members { nodes, volumes, running: BTreeMap::new() });
+            cluster.members.insert(*group, Members { nodes, volumes, running: Nodes::default() });
             (1..=3).for_each(|id| cluster.start(*group, id));
         }
         cluster
@@ -74,47 +67,39 @@ impl Cluster {
         let ctrlers = self.members[&CTRLERS].nodes.clone();
         let members = self.members.get_mut(&group).expect("there is such a group");
         let service = if group == CTRLERS { Service::Ctrler } else { Service::Shard(GroupId(group)) };
-        let nodes = members.nodes.clone();
-        let identity = Identity { cluster_id: "test".to_owned(), service, id: NodeId(id), nodes };
-        let (volume, tune) = (Arc::new(members.volumes[&id].clone()), self.tune);
-        let ((stop, stopped), (tell, ended)) = (oneshot::channel::<()>(), oneshot::channel());
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.expect("a runtime");
-        // The clock is created inside the runtime, because it starts a timer there.
-        runtime.spawn(async move {
-            let (around, observer) = (surroundings(), Arc::new(NoObserver));
-            let stopped = async {
-                let _ = stopped.await;
-            };
-            let ended = if group == CTRLERS {
-                let machine = CtrlerMachine::default();
-                node::serve(machine, NodeOptions::new(identity), volume, around, observer, None, stopped)
-                    .await
+        let identity = identity(service, id, &members.nodes);
+        let volume = Arc::new(members.volumes[&id].clone());
+        let tune = self.tune;
+        members.running.start(id, |stopped| async move {
+            let observer = Arc::new(NoObserver);
+            if group == CTRLERS {
+                let options = NodeOptions::new(identity);
+                node::serve(
+                    CtrlerMachine::default(),
+                    options,
+                    volume,
+                    surroundings(),
+                    observer,
+                    None,
+                    stopped,
+                )
+                .await
             } else {
                 let mut options = GroupOptions::new(identity, ctrlers);
                 tune(&mut options);
-                shardkv::serve(options, volume, around, observer, None, stopped).await
-            };
-            ended.unwrap_or_else(|error| panic!("n{id} of group {group} ended: {error}"));
-            let _ = tell.send(());
+                shardkv::serve(options, volume, surroundings(), observer, None, stopped).await
+            }
         });
-        members.running.insert(id, Running { runtime, stop, ended });
     }
 
     /// Ends the node with all of its tasks, as a crash of its process does.
     pub fn end(&mut self, group: u64, id: u64) {
-        let running = &mut self.members.get_mut(&group).expect("there is such a group").running;
-        running.remove(&id).expect("it runs").runtime.shutdown_timeout(PATIENCE);
+        self.members.get_mut(&group).expect("there is such a group").running.end(id);
     }
 
     /// Stops all nodes of `group` in order, so that everything they have applied is in their stores.
     pub fn stop_all(&mut self, group: u64) {
-        let members = self.members.get_mut(&group).expect("there is such a group");
-        for running in std::mem::take(&mut members.running).into_values() {
-            running.stop.send(()).expect("it runs");
-            self.here.block_on(running.ended).expect("it ends in order");
-            running.runtime.shutdown_timeout(PATIENCE);
-        }
+        self.members.get_mut(&group).expect("there is such a group").running.stop_all();
     }
 
     pub fn end_all(&mut self, group: u64) {
@@ -147,7 +132,7 @@ impl Cluster {
     ) -> Client {
         let _inside = self.here.enter();
         let mut options = ClientOptions::new(self.members[&CTRLERS].nodes.clone());
-        options.cluster_id = "test".to_owned();
+        options.cluster_id = CLUSTER_ID.to_owned();
         change(&mut options);
         Client::sharded(options, surroundings(), recorder)
     }
@@ -196,7 +181,7 @@ impl Cluster {
 
     /// Returns the status of each running node of `group`.
     pub fn statuses(&self, group: u64) -> Vec<Status> {
-        self.members[&group].running.keys().filter_map(|id| self.status(group, *id)).collect()
+        self.members[&group].running.ids().filter_map(|id| self.status(group, id)).collect()
     }
 
     /// Waits until every node of `groups` has adopted the latest config, every shard is at its owner, and no data of it
@@ -221,7 +206,7 @@ impl Cluster {
     /// Counts the pairs under `prefix` in the state store of a node that has ended, without the help of its records.
     pub fn stored_pairs(&self, group: u64, id: u64, prefix: &[u8]) -> usize {
         let members = &self.members[&group];
-        assert!(!members.running.contains_key(&id), "a node that runs has its store open");
+        assert!(members.running.ids().all(|running| running != id), "a node that runs has its store open");
         let volume = &members.volumes[&id];
         let stores = self.run(volume.list()).expect("a list");
         let states: Vec<&String> = stores.iter().filter(|store| store.starts_with("state")).collect();

@@ -5,9 +5,7 @@
 //! eRaft sent a shard as one message (B6), through one entry of its log (B28), as a map in memory.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,10 +17,11 @@ use eraft::proto::admin::ShardStatus;
 use eraft::proto::ctrler::change::Change;
 use eraft::proto::ctrler::{Group, Groups, Move};
 use eraft::types::{GroupId, NodeId, ShardId};
+use eraft_launcher::{Member, Process, Service, serve};
 use tokio::task::JoinSet;
 
 use super::cluster::ExpectOk as _;
-use super::common::{dies_with_us, eraft, forget_peak, resident_bytes, status_at, surroundings};
+use super::common::{eraft, forget_peak, resident_bytes, status_at, surroundings};
 
 /// The size of the shard that moves; `SHARD_MIB` changes it.
 const SHARD_MIB: u64 = 200;
@@ -38,25 +37,15 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A node's process, and its options.
 struct Node {
-    child: Child,
+    child: Process,
     address: SocketAddr,
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 impl Node {
-    fn start(home: &std::path::Path, address: SocketAddr, service: &[&str]) -> Self {
-        let mut command = eraft();
-        command.arg("serve").args(service).args(["--id", "1", "--cluster", &address.to_string()]);
-        command.arg("--db").arg(home);
-        let errors = File::create(home.join(format!("{}.err", address.port()))).expect("a file");
-        command.stdout(Stdio::null()).stderr(errors);
-        Self { child: dies_with_us(&mut command).spawn().expect("the binary starts"), address }
+    fn start(home: &std::path::Path, address: SocketAddr, service: Service<'_>) -> Self {
+        let command = serve(eraft(), service, Member::Listed { id: 1, cluster: &address.to_string() }, home);
+        let log = home.join(format!("{}.log", address.port()));
+        Self { child: Process::start(command, &log).expect("the binary starts"), address }
     }
 
     /// Returns the node's status of `shard`.
@@ -124,10 +113,10 @@ fn eraft_b06_b28_a_large_shard_moves_in_bounded_memory_while_both_sides_serve() 
             listeners.iter().map(|listener| listener.local_addr().expect("its address")).collect()
         };
         let ctrlers = addresses[0].to_string();
-        let _ctrler = Node::start(home.path(), addresses[0], &["ctrler"]);
-        let group = |gid| ["shard", "--gid", gid, "--ctrlers", &ctrlers];
-        let source = Node::start(home.path(), addresses[1], &group("1"));
-        let target = Node::start(home.path(), addresses[2], &group("2"));
+        let _ctrler = Node::start(home.path(), addresses[0], Service::Ctrler);
+        let group = |group| Service::Shard { group, ctrlers: &ctrlers };
+        let source = Node::start(home.path(), addresses[1], group(1));
+        let target = Node::start(home.path(), addresses[2], group(2));
         let mut options = ClientOptions::new(BTreeMap::from([(NodeId(1), addresses[0])]));
         options.deadline_ms = 60_000;
         let client = Arc::new(Client::sharded(options, surroundings(), None));

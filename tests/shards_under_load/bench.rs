@@ -5,10 +5,10 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_launcher::dies_with_us;
 use serde_json::Value;
 
 use super::cluster::eraft;
-use super::common::dies_with_us;
 
 /// The length of the benchmark. It is interrupted long before its end.
 const SECONDS: &str = "600";

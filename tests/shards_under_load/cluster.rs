@@ -1,16 +1,15 @@
 //! A sharded cluster that `eraft up` has started, with a third group beside it. All of their nodes can be killed.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
+use eraft_launcher::{Member, Process, Service, Up, address_list, serve};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::common::{dies_with_us, free_ports, wait_for, wait_until};
+use super::common::{free_ports, wait_for, wait_until};
 
 /// The number of nodes in each group, and of controllers.
 const REPLICAS: u16 = 3;
@@ -27,13 +26,13 @@ pub struct Node {
 }
 
 pub struct Cluster {
+    /// The nodes that this test has started. The processes come first, so that they end before their directory is removed.
+    others: Vec<(Node, Process)>,
+    _up: Up,
     home: TempDir,
     port: u16,
-    up: Child,
     /// The nodes in the output of `up`.
     nodes: Vec<Value>,
-    /// The nodes that this test has started.
-    others: Vec<(Node, Child)>,
     /// The number of the latest config.
     config: u64,
 }
@@ -43,16 +42,12 @@ impl Cluster {
     pub fn start() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         let port = free_ports(4 * REPLICAS);
-        let mut command = eraft();
-        command.args(["up", "-o", "json", "--port-base", &port.to_string(), "--data"]).arg(home.path());
         let begun = Instant::now();
-        let mut up = dies_with_us(&mut command).stdout(Stdio::piped()).spawn().expect("the binary starts");
-        let mut line = String::new();
-        BufReader::new(up.stdout.take().expect("piped")).read_line(&mut line).expect("a line");
-        let ready: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let up = Up::start(eraft(), &[], port, home.path()).expect("the cluster starts");
+        let ready: Value = serde_json::from_str(&up.ready).expect("JSON");
         println!("ready after {:?}", begun.elapsed());
         let nodes = ready["nodes"].as_array().expect("nodes").clone();
-        Self { home, port, up, nodes, others: Vec::new(), config: 1 }
+        Self { home, port, _up: up, nodes, others: Vec::new(), config: 1 }
     }
 
     /// A directory that is removed with the cluster.
@@ -61,7 +56,7 @@ impl Cluster {
     }
 
     pub fn ctrlers(&self) -> String {
-        addresses(self.port)
+        address_list(self.port, REPLICAS)
     }
 
     /// The group with its addresses, as `GID=A,B,C`.
@@ -70,7 +65,7 @@ impl Cluster {
     }
 
     fn addresses_of(&self, group: u64) -> String {
-        addresses(self.port + REPLICAS * (1 + (group - 100) as u16))
+        address_list(self.port + REPLICAS * (1 + (group - 100) as u16), REPLICAS)
     }
 
     pub fn start_group(&mut self, group: u64) {
@@ -81,19 +76,14 @@ impl Cluster {
 
     /// Starts a node.
     pub fn restart(&mut self, node: Node) {
-        let mut command = eraft();
-        command.args(["serve", &node.service, "--id", &node.id.to_string(), "--db"]).arg(self.home.path());
-        let cluster = match node.group {
-            0 => self.ctrlers(),
-            group => {
-                command.args(["--gid", &group.to_string(), "--ctrlers", &self.ctrlers()]);
-                self.addresses_of(group)
-            }
+        let ctrlers = self.ctrlers();
+        let (service, cluster) = match node.group {
+            0 => (Service::Ctrler, self.ctrlers()),
+            group => (Service::Shard { group, ctrlers: &ctrlers }, self.addresses_of(group)),
         };
-        command.args(["--cluster", &cluster]);
-        let log = File::create(self.home.path().join(format!("again-{}-{}.log", node.group, node.id)));
-        let child = dies_with_us(&mut command).stdout(Stdio::null()).stderr(log.expect("a file")).spawn();
-        self.others.push((node, child.expect("the binary starts")));
+        let command = serve(eraft(), service, Member::Listed { id: node.id, cluster: &cluster }, self.home());
+        let log = self.home().join(format!("again-{}-{}.log", node.group, node.id));
+        self.others.push((node, Process::start(command, &log).expect("the binary starts")));
     }
 
     /// Runs a command to the controllers, which must make the next config.
@@ -198,12 +188,8 @@ impl Cluster {
     /// Kills a node with `kill -9`.
     pub fn kill(&mut self, node: &Node) {
         println!("kill -9 of {node:?}");
-        let own = |(other, _): &(Node, Child)| other == node;
-        if let Some(place) = self.others.iter().position(own) {
-            let (_, mut child) = self.others.remove(place);
-            child.kill().expect("it runs");
-            child.wait().expect("a child");
-            return;
+        if let Some(place) = self.others.iter().position(|(other, _)| other == node) {
+            return self.others.remove(place).1.kill();
         }
         let listed = self.nodes.iter().find(|other| node.is_mate(other) && other["id"] == node.id);
         let pid = listed.and_then(|node| node["pid"].as_u64()).expect("a process of `up`");
@@ -242,23 +228,9 @@ impl Node {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let children = std::iter::once(&mut self.up).chain(self.others.iter_mut().map(|(_, child)| child));
-        for child in children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 /// The binary, with a bound that lets moves last.
 pub fn eraft() -> Command {
     let mut command = super::common::eraft();
     command.env("ERAFT_PULL_BYTES_PER_SECOND_MAX", PULL_BYTES_PER_SECOND.to_string());
     command
-}
-
-fn addresses(first: u16) -> String {
-    (first..first + REPLICAS).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
 }

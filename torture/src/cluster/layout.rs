@@ -3,22 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::OwnedFd;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use eraft::types::NodeId;
+use eraft_launcher::free_ports;
 use eraft_sim::scenario::Cluster;
 use eraft_sim::scenario::places::{self, Place};
-
-/// The first port that is given out. The range is below the ports that systems give to outgoing connections, so that a node
-/// finds its own port free again after a restart. It is above that of `tests/common`, where a port without a listener may
-/// stand for a node that is down.
-const PORT_FIRST: u16 = 21_000;
-/// The blocks of ports, and the ports of each.
-const BLOCKS: u16 = 125;
-const BLOCK_PORTS: u16 = 80;
 
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,10 +58,10 @@ impl Layout {
         let (mut nodes, mut listeners) = (BTreeMap::new(), BTreeMap::new());
         for (place, ids) in places::of(cluster) {
             for (number, id) in (1..).zip(ids) {
-                let (probe, listen) = free_port()?;
-                // Closing is not enough: a process that another thread is starting has a copy of the socket until its exec.
-                let _ = TcpStream::from(OwnedFd::from(probe)).shutdown(Shutdown::Both);
-                let (listener, address) = free_port()?;
+                let first = free_ports(2)?;
+                let [listen, address] =
+                    [first, first + 1].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+                let listener = TcpListener::bind(address)?;
                 nodes.insert(id, Node { id, place, number, listen, address });
                 listeners.insert(id, listener);
             }
@@ -129,47 +120,6 @@ impl Layout {
     }
 }
 
-/// Ports that this process has for itself, so that other runs cannot take the port of a node that is down. A process claims a
-/// block by holding the UDP port with the block's first number until it ends.
-struct Block {
-    first: u16,
-    /// How many were given out.
-    given: u16,
-    _own: UdpSocket,
-}
-
-impl Block {
-    /// Takes a block that no process has.
-    fn take() -> io::Result<Self> {
-        // Processes begin at different places, only to find one sooner.
-        let begin = (std::process::id() % u32::from(BLOCKS)) as u16;
-        let firsts = (0..BLOCKS).map(|number| PORT_FIRST + (begin + number) % BLOCKS * BLOCK_PORTS);
-        let mut free = firsts.filter_map(|first| {
-            let own = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?;
-            Some(Self { first, given: 0, _own: own })
-        });
-        free.next().ok_or_else(|| io::ErrorKind::AddrInUse.into())
-    }
-}
-
-/// Binds a free port. Each port is given out once.
-fn free_port() -> io::Result<(TcpListener, SocketAddr)> {
-    static TAKEN: Mutex<Vec<Block>> = Mutex::new(Vec::new());
-    let mut blocks = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-    loop {
-        let Some(block) = blocks.last_mut().filter(|block| block.given < BLOCK_PORTS) else {
-            blocks.push(Block::take()?);
-            continue;
-        };
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, block.first + block.given));
-        block.given += 1;
-        // Another program may listen there.
-        if let Ok(listener) = TcpListener::bind(address) {
-            return Ok((listener, address));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,13 +135,6 @@ mod tests {
         let node = layout.numbered(Place::parse("g101").unwrap(), 2).unwrap();
         assert_eq!((node.name().as_str(), node.directory(Path::new("db"))), ("g101n2", "db/g101/n2".into()));
         assert_eq!(layout.list(Place::Ctrlers).split(',').count(), 3);
-    }
-
-    #[test]
-    fn no_other_process_gets_a_port_of_a_block_that_is_taken() {
-        let (one, other) = (Block::take().unwrap(), Block::take().unwrap());
-        assert!(one.first.abs_diff(other.first) >= BLOCK_PORTS);
-        assert!(UdpSocket::bind((Ipv4Addr::LOCALHOST, one.first)).is_err());
     }
 
     #[test]

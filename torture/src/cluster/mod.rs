@@ -15,6 +15,7 @@ use std::time::Duration;
 use eraft::env::link::Party;
 use eraft::mutants::Mutants;
 use eraft::types::NodeId;
+use eraft_launcher::{Member, Service, serve};
 use eraft_sim::scenario::places::Place;
 use tokio::time::{Instant, sleep};
 
@@ -253,29 +254,16 @@ impl Cluster {
 
     fn command(&self, id: NodeId, joins: Option<&str>) -> Command {
         let node = &self.layout.nodes()[&id];
-        let mut command = eraft(&self.setup.eraft);
-        command.arg("serve");
-        match node.place {
-            Place::Alone => command.arg("kv"),
-            Place::Ctrlers => command.arg("ctrler"),
-            Place::Group(group) => command.args([
-                "shard",
-                "--gid",
-                &group.to_string(),
-                "--ctrlers",
-                &self.layout.list(Place::Ctrlers),
-            ]),
+        let ctrlers = self.layout.list(Place::Ctrlers);
+        let service = match node.place {
+            Place::Alone => Service::Kv,
+            Place::Ctrlers => Service::Ctrler,
+            Place::Group(group) => Service::Shard { group: group.0, ctrlers: &ctrlers },
         };
-        match joins {
-            Some(members) => command.args(["--join", members]),
-            None => {
-                command.args(["--id", &node.number.to_string(), "--cluster", &self.layout.list(node.place)])
-            }
-        };
-        command
-            .args(["--listen", &node.listen.to_string(), "--db"])
-            .arg(self.db_of(id))
-            .args(&self.setup.arguments);
+        let cluster = self.layout.list(node.place);
+        let member = joins.map_or(Member::Listed { id: node.number, cluster: &cluster }, Member::Joining);
+        let mut command = serve(eraft(&self.setup.eraft), service, member, &self.db_of(id));
+        command.args(["--listen", &node.listen.to_string()]).args(&self.setup.arguments);
         command.envs(self.setup.variables.iter().map(|(name, value)| (name, value)));
         if let Some(shim) = &self.setup.shim {
             let disk = if joins.is_some() { self.db_of(id) } else { self.directory(id) };
