@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::{self, CoreViolation, Options, Verdict};
 use crate::diagnosis::Breach;
 use crate::scope::Scope;
-use crate::{shards, transactions};
+use crate::shards;
+use crate::transactions;
 
 /// A random scheduler over pure code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
