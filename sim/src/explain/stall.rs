@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::evidence::Subjects;
 use crate::outcome::Violation;
 use crate::recorded::Line;
-use crate::scenario::oracles::{AVAILABILITY_PROGRESS, GATEWAY_WATCH_LIVENESS};
+use crate::scenario::oracles::{AVAILABILITY_CLIENTS, AVAILABILITY_PROGRESS, GATEWAY_WATCH_LIVENESS};
 use crate::scenario::{Phases, places};
 use crate::scene::{Sample, Scene};
 use crate::words::Occurrence;
@@ -30,7 +30,7 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// Returns `None` unless `violation` is a liveness violation that was reported after a wait.
+    /// Returns `None` unless `violation` is about liveness or a slow call, and was reported after a wait.
     pub(super) fn find(
         scene: &Scene,
         violation: &Violation,
@@ -47,6 +47,7 @@ impl Stall {
             (_, "sim.liveness: not every shard is served") => {
                 (report.at.saturating_sub(phases.settle_ms * 1_000), last_migration_step(scene, named))
             }
+            (AVAILABILITY_CLIENTS, _) => return slow_call(scene, history, client?, report.at),
             (AVAILABILITY_PROGRESS, _) => (fault_phase_end(scene)?, None),
             ("shard.no_leak", _) => (fault_phase_end(scene)?, last_migration_step(scene, named)),
             ("sim.no_lost_wakeup", _) => (report.at, unanswered().or_else(|| last_node_event(scene))),
@@ -92,17 +93,44 @@ fn fault_phase_end(scene: &Scene) -> Option<u64> {
     scene.spans.iter().find(|span| scene.kinds.word(span.kind) == "phase").map(|span| span.begin)
 }
 
+/// The lines of `client` in `history`, each with its process and its time in `scene`.
+fn lines_of(scene: &Scene, history: &[u8], client: u64) -> Vec<(u64, Option<u64>, Line)> {
+    let own = |line: &[u8]| {
+        let line: Line = serde_json::from_slice(line).ok()?;
+        let process = line.process?;
+        let is_own = scene.clients.get(usize::try_from(process).ok()?) == Some(&client);
+        is_own.then(|| (process, line.time.map(|time_ns| scene.moment(time_ns)), line))
+    };
+    history.split(|byte| *byte == b'\n').filter_map(own).collect()
+}
+
+/// The longest operation of `client` that ended when its slowness was `reported`.
+fn slow_call(scene: &Scene, history: &[u8], client: u64, reported: u64) -> Option<Stall> {
+    let mut open = BTreeMap::new();
+    let mut ended = Vec::new();
+    for (process, at, line) in lines_of(scene, history, client) {
+        match at {
+            Some(at) if line.kind == "invoke" => {
+                _ = open.insert(process, (at, format!("{} {}", line.f, line.key)))
+            }
+            _ => ended.extend(
+                open.remove(&process).filter(|_| at.is_some_and(|at| at.abs_diff(reported) <= ROUNDING_US)),
+            ),
+        }
+    }
+    let (at, operation) = ended.into_iter().min()?;
+    Some(Stall {
+        at,
+        why: format!("{operation} starts here and takes too long"),
+        lane: places::client_name(client),
+    })
+}
+
 /// The first operation of `client` that was open during or after its last success, and did not succeed.
 fn first_unanswered(scene: &Scene, history: &[u8], client: u64) -> Option<Stall> {
     let mut open: BTreeMap<u64, (u64, String)> = BTreeMap::new();
     let mut failed = Vec::new();
-    for line in history.split(|byte| *byte == b'\n') {
-        let Ok(line) = serde_json::from_slice::<Line>(line) else { continue };
-        let Some(process) = line.process else { continue };
-        if usize::try_from(process).ok().and_then(|process| scene.clients.get(process)) != Some(&client) {
-            continue;
-        }
-        let at = line.time.map(|time_ns| scene.moment(time_ns));
+    for (process, at, line) in lines_of(scene, history, client) {
         match (line.kind.as_str(), at) {
             ("invoke", Some(at)) => _ = open.insert(process, (at, format!("{} {}", line.f, line.key))),
             ("ok", _) => {
@@ -216,6 +244,21 @@ mod tests {
         assert_eq!(stall("sim.liveness: not acknowledged", &history), Some((3, "c1".to_owned())));
         assert_eq!(stall("sim.liveness: not acknowledged", &[]), Some((5, "c1".to_owned())));
         assert_eq!(stall("raft.vote_once", &history), None);
+    }
+
+    #[test]
+    fn stall_of_a_slow_call_is_its_start() {
+        let history = [
+            r#"{"process":0,"type":"invoke","f":"get","key":"a","time":1000000000}"#,
+            r#"{"process":0,"type":"ok","f":"get","time":20000000000}"#,
+            r#"{"process":0,"type":"invoke","f":"put","key":"a","time":28000000000}"#,
+            r#"{"process":0,"type":"ok","f":"put","time":35000000000}"#,
+        ];
+        let stall = |history| {
+            find(scene(), "availability.clients", Statement::default().about(Client("c1")), history)
+        };
+        assert_eq!(stall(&history[..]), Some((28, "c1".to_owned())));
+        assert_eq!(stall(&history[..2]), None);
     }
 
     #[test]

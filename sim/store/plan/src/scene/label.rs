@@ -218,7 +218,13 @@ fn of_request(request: &kv::Request) -> String {
         Some(Operation::Scan(scan)) => format!("scan {}", String::from_utf8_lossy(&scan.prefix)),
         Some(Operation::Step(step)) => command::of_step(step),
         Some(Operation::Lookup(_)) => "read versions or keys".to_owned(),
-        Some(Operation::Poll(_)) => "poll for events".to_owned(),
+        Some(Operation::Poll(poll)) => {
+            let after = poll
+                .after
+                .as_ref()
+                .map_or("from now on".to_owned(), |it| format!("after event {}", it.number));
+            format!("poll for events of \"{}\" {after}", String::from_utf8_lossy(&poll.prefix))
+        }
         Some(Operation::Members(_)) => "poll for the members".to_owned(),
         Some(Operation::Changes(_)) => "poll for changed keys".to_owned(),
         Some(Operation::Pull(pull)) => format!("pull shard {} {}", pull.shard, of_move(pull.by)),
@@ -290,8 +296,10 @@ fn of_done(done: &kv::Done) -> String {
         Some(Did::Scan(scan)) => &format!("scan returns {} pairs", scan.pairs.len()),
         Some(Did::Changes(changes)) if changes.reset => "reset, so any key may have changed,",
         Some(Did::Changes(changes)) => &format!("{} changed keys", changes.keys.len()),
-        Some(Did::Events(events)) if events.next.is_none() => "the events are gone",
-        Some(Did::Events(events)) => &format!("{} events", events.events.len()),
+        Some(Did::Events(txn::Events { next: None, .. })) => "the events are gone",
+        Some(Did::Events(txn::Events { events, next: Some(next) })) => {
+            return format!("{} events, up to event {}", events.len(), next.number);
+        }
         Some(Did::Reported(_)) => "report recorded",
         Some(Did::Confirmed(_)) => "handover confirmed",
         Some(Did::Read(_)) => "query done",
