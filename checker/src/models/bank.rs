@@ -38,12 +38,12 @@ pub struct Bank {
     /// The sorted names, whose positions are the account numbers. Empty if the accounts are known by their numbers.
     names: Arc<[String]>,
     /// Shared by all copies, because the reader adds to it while a checker already holds its copy.
-    strangers: Arc<Mutex<Strangers>>,
+    unknown_accounts: Arc<Mutex<UnknownAccounts>>,
 }
 
 /// The names that reads returned although the bank has no such accounts. They are numbered after the bank's own.
 #[derive(Debug, Default)]
-struct Strangers {
+struct UnknownAccounts {
     numbers: BTreeMap<String, u32>,
     names: BTreeMap<u32, String>,
 }
@@ -56,7 +56,7 @@ fn canonical_number(name: &str) -> Option<u32> {
 impl Bank {
     /// Creates a bank with exactly these accounts and initial balances, which must not be negative.
     pub fn new(initial: BTreeMap<u32, i64>) -> Bank {
-        Bank { initial, names: Arc::default(), strangers: Arc::default() }
+        Bank { initial, names: Arc::default(), unknown_accounts: Arc::default() }
     }
 
     /// Creates a bank from balances by name. If all names are numbers, they become the account numbers.
@@ -66,7 +66,7 @@ impl Bank {
             None => Bank {
                 initial: (0..).zip(initial.values().copied()).collect(),
                 names: initial.into_keys().collect(),
-                strangers: Arc::default(),
+                unknown_accounts: Arc::default(),
             },
         }
     }
@@ -88,20 +88,21 @@ impl Bank {
         if number.is_some() || !self.has_names() {
             return number;
         }
-        let mut strangers = self.strangers();
-        let next = u32::try_from(self.names.len() + strangers.names.len()).ok()?;
-        let number = *strangers.numbers.entry(name.to_owned()).or_insert(next);
-        strangers.names.insert(number, name.to_owned());
+        let mut unknown_accounts = self.unknown_accounts();
+        let next = u32::try_from(self.names.len() + unknown_accounts.names.len()).ok()?;
+        let number = *unknown_accounts.numbers.entry(name.to_owned()).or_insert(next);
+        unknown_accounts.names.insert(number, name.to_owned());
         Some(number)
     }
 
-    fn strangers(&self) -> MutexGuard<'_, Strangers> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unknown_accounts(&self) -> MutexGuard<'_, UnknownAccounts> {
+        self.unknown_accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn name(&self, account: u32) -> String {
         let own = self.names.get(account as usize).cloned();
-        own.or_else(|| self.strangers().names.get(&account).cloned()).unwrap_or_else(|| account.to_string())
+        own.or_else(|| self.unknown_accounts().names.get(&account).cloned())
+            .unwrap_or_else(|| account.to_string())
     }
 
     pub(crate) fn by_name(&self, balances: &BTreeMap<u32, i64>) -> BTreeMap<String, i64> {

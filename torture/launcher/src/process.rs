@@ -82,7 +82,7 @@ impl Process {
 
     /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
-        // An error means that it has ended.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

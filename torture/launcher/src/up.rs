@@ -30,7 +30,7 @@ impl Up {
         let log = NamedTempFile::new()?;
         let mut process = Process::start(eraft, log.path())?;
         loop {
-            // The status is read first: if the process has ended, its whole output is there.
+            // The status is read first: once the process has exited, the log is complete.
             let ended = process.ended();
             let output = Process::output(log.path());
             if let Some(ready) =
@@ -39,7 +39,7 @@ impl Up {
                 return Ok(Self { process, log, ready: ready.to_owned() });
             }
             if let Some(status) = ended {
-                return Err(io::Error::other(format!("`eraft up` has ended with {status}: {output}")));
+                return Err(io::Error::other(format!("`eraft up` exited with {status}: {output}")));
             }
             std::thread::sleep(LOOK_EVERY);
         }
@@ -53,7 +53,7 @@ impl Up {
     /// Shuts the cluster down, and waits for that.
     pub fn stop(&mut self) {
         self.process.terminate();
-        // An error means that it has ended.
+        // An error means that the process has already exited.
         let _ = self.process.wait();
     }
 }
