@@ -64,10 +64,12 @@ impl NamedEvent {
         };
         let balances =
             self.balances.map(|all| all.into_iter().map(balance).collect::<Result<_, FieldError>>());
-        let (from, to) = (self.rest.remove("from"), self.rest.remove("to"));
+        let from = self.rest.remove("from");
+        let to = self.rest.remove("to");
         let rest = Event::deserialize(Value::Object(self.rest))
             .map_err(|error| FieldError::new("", error.to_string()))?;
-        let (from, to) = (account("from", from)?, account("to", to)?);
+        let from = account("from", from)?;
+        let to = account("to", to)?;
         Ok(Event { from, to, balances: balances.transpose()?, ..rest })
     }
 }

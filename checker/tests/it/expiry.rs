@@ -68,7 +68,8 @@ fn expiry_explains_only_the_loss_of_an_expiring_value() {
     ] {
         let text = consecutive(steps);
         assert_eq!(report_in_every_mode(&text).verdict, Verdict::Violation, "{steps}");
-        let (history, mut small) = (read_history(text.as_bytes(), Format::Auto, None).unwrap(), Vec::new());
+        let history = read_history(text.as_bytes(), Format::Auto, None).unwrap();
+        let mut small = Vec::new();
         history.minimize(&Options::default()).unwrap().write(&mut small).unwrap();
         assert_eq!(report_in_every_mode(str::from_utf8(&small).unwrap()).verdict, Verdict::Violation);
     }
@@ -110,9 +111,10 @@ type Stored = Option<(String, bool)>;
 
 /// Executes a request independently of the model.
 fn execute(stored: &mut Stored, request: &Json) -> Json {
-    let (f, value) = (request["f"].as_str().unwrap(), request["value"].as_str().unwrap_or_default());
-    let (current, written) =
-        (json!(stored.as_ref().map(|it| &it.0)), (value.to_owned(), f.ends_with("-expiring")));
+    let f = request["f"].as_str().unwrap();
+    let value = request["value"].as_str().unwrap_or_default();
+    let current = json!(stored.as_ref().map(|it| &it.0));
+    let written = (value.to_owned(), f.ends_with("-expiring"));
     match f {
         "get" => return json!({"value": current}),
         "delete" => return json!({"deleted": stored.take().is_some()}),
@@ -139,7 +141,8 @@ fn has_order(stored: &Stored, calls: &[&Call]) -> bool {
         return true;
     };
     let can_be_next = |next: usize| {
-        let (mut stored, mut rest) = (stored.clone(), calls.to_vec());
+        let mut stored = stored.clone();
+        let mut rest = calls.to_vec();
         let call = rest.remove(next);
         let result = execute(&mut stored, &call.request);
         call.invoked < deadline
@@ -155,7 +158,10 @@ fn expiry_verdicts_agree_with_brute_force() {
         ["get", "get", "get", "put", "put-expiring", "cas", "cas-expiring", "delete", "append"];
     let mut violations = 0;
     for seed in 0..histories(600) {
-        let (mut rng, mut stored, mut calls, mut events) = (Rng(seed), None, Vec::new(), Vec::new());
+        let mut rng = Rng(seed);
+        let mut stored = None;
+        let mut calls = Vec::new();
+        let mut events = Vec::new();
         for process in 0..8 {
             // This store also loses permanent values.
             if rng.percent(30) {
@@ -164,10 +170,11 @@ fn expiry_verdicts_agree_with_brute_force() {
             let request =
                 request(NAMES[rng.below(9)], ["a", "b"][rng.below(2)], ["a", "b", "-"][rng.below(3)]);
             let result = execute(&mut stored, &request);
-            let (invoked, returned) =
-                (100 + 10 * process - rng.below(12), 100 + 10 * process + 1 + rng.below(12));
+            let invoked = 100 + 10 * process - rng.below(12);
+            let returned = 100 + 10 * process + 1 + rng.below(12);
             // Invocations have even times, so that none coincides with a completion.
-            let (invoked, completion) = (2 * invoked, rng.percent(88).then_some((2 * returned + 1, result)));
+            let invoked = 2 * invoked;
+            let completion = rng.percent(88).then_some((2 * returned + 1, result));
             events.push((invoked, line(process, "invoke", &request)));
             events.extend(completion.iter().map(|(time, result)| (*time, line(process, "ok", result))));
             calls.push(Call { request, invoked, completion });
@@ -212,7 +219,8 @@ fn calls_after_first_reads(rng: &mut Rng, expires: bool, has_expiry: bool) -> Ve
 fn first_read_verdicts_agree_with_brute_force() {
     let mut counts = [0, 0];
     for seed in 0..histories(1500) {
-        let (has_expiry, expires) = (seed % 3 > 0, seed % 3 > 1);
+        let has_expiry = seed % 3 > 0;
+        let expires = seed % 3 > 1;
         let calls = calls_after_first_reads(&mut Rng(seed), expires, has_expiry);
         let mut events = Vec::new();
         for (process, call) in calls.iter().enumerate() {

@@ -88,7 +88,8 @@ fn unknown_header_field_is_rejected() {
 /// Returns the report of `text`, after comparing its verdict with those of following it and of a rewritten copy.
 pub fn report_in_every_mode(text: &str) -> Report {
     let history = read_history(text.as_bytes(), Format::Auto, None).unwrap();
-    let (report, mut written) = (history.check(&Options::default()), Vec::new());
+    let report = history.check(&Options::default());
+    let mut written = Vec::new();
     history.write(&mut written).unwrap();
     let again = read_history(&written[..], Format::Auto, None).unwrap().check(&Options::default());
     let followed = eraft_checker::follow_jsonl(text.as_bytes(), None, Default::default()).unwrap();
@@ -201,7 +202,8 @@ fn initial_from_reads_trusts_only_the_first_read_of_each_key() {
 fn overlapping_first_reads_must_agree() {
     let start: String = USED_KEYS.split_inclusive('\n').take(3).collect();
     let ok = |process, value| format!("{{\"process\":{process},\"type\":\"ok\",\"value\":{value}}}\n");
-    let (old, missing) = (ok(2, r#""old""#), ok(1, "null"));
+    let old = ok(2, r#""old""#);
+    let missing = ok(1, "null");
     let write = |request| format!("{{\"process\":2,\"type\":\"invoke\",\"key\":\"a\",{request}}}\n");
     for (events, verdict) in [
         (format!("{old}{missing}"), Verdict::Violation),

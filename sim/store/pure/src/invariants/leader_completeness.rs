@@ -51,7 +51,8 @@ impl LeaderCompleteness {
 
 /// Names the two quorums that should have intersected: the nodes that have the entry at `index`, and those that have cast `vote`.
 fn quorums(step: &Step<'_>, raft: &Raft, vote: HardState, index: Index, prefix: u64) -> [String; 2] {
-    let (mut holders, mut electors) = (Vec::new(), Vec::new());
+    let mut holders = Vec::new();
+    let mut electors = Vec::new();
     for (id, node) in &step.facts.nodes {
         if node.holds(index, prefix) {
             holders.push(*id);
@@ -62,7 +63,8 @@ fn quorums(step: &Step<'_>, raft: &Raft, vote: HardState, index: Index, prefix: 
     }
     let voters = raft.membership().voters.len();
     let size = |decision| format!("{} of {voters} voters", Quorums::of(raft).size(decision, voters));
-    let (commit, election) = (size(Decision::Commit), size(Decision::Election));
+    let commit = size(Decision::Commit);
+    let election = size(Decision::Election);
     [
         statement!("The entry was persisted on {holders}; a commit is assumed to need {commit}.", holders),
         statement!(

@@ -144,7 +144,8 @@ fn a_leader_without_a_committed_entry() {
     let hard = HardState { term: Term(1), vote: None };
     let mut three = bench.open(THREE, hard, Vec::new()).expect("a fresh node violates nothing");
     bench.step(&mut three, Input::Timeout(Timer::Election), |_| {}).expect("a candidate violates nothing");
-    let (input, mut effects) = (Input::Persisted(WriteId(1)), Vec::new());
+    let input = Input::Persisted(WriteId(1));
+    let mut effects = Vec::new();
     three.step(input.clone(), &mut effects);
     let stepped = Kind::Stepped { input: &input, effects: &effects, raft: &three };
     let breach = bench.suite.check_step(THREE, 1, stepped).expect_err("n3 lacks the entry");
