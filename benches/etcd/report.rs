@@ -51,8 +51,19 @@ pub fn spread(ratios: Vec<f64>) -> String {
 /// prints the median ratio to the floor.
 pub fn print(results: &Results) {
     println!(
-        "{:<12} {:<10} {:>9} {:>9} {:>9} {:>17} {:>9} {:>11} {:>10} {:>10}",
-        "", "", "ops/s", "p50 ms", "p99 ms", "ops/s ratio", "of floor", "p99 ratio", "client us", "server us"
+        "{:<27} {:>8} {:>8} {:>8} {:>8} {:>17} {:>8} {:>9} {:>17} {:>9} {:>9} {:>8}",
+        "",
+        "ops/s",
+        "p50 ms",
+        "p99 ms",
+        "p99.9 ms",
+        "ops/s ratio",
+        "of floor",
+        "p99 ratio",
+        "p99.9 ratio",
+        "client us",
+        "server us",
+        "peak MiB"
     );
     for ((kind, load), systems) in &results.samples {
         let kind = if *kind == Kind::Put { "put" } else { "get" };
@@ -69,17 +80,20 @@ pub fn print(results: &Results) {
                 samples.iter().zip(&systems[0]).map(|(own, first)| value(own) / value(first)).collect()
             };
             println!(
-                "{:<12} {:<10} {:>9.0} {:>9.2} {:>9.2} {:>17} {:>9} {:>11.2} {:>10.1} {:>10.1}",
-                format!("{kind} {}x{}", load.clients, load.in_flight),
+                "{:<16} {:<10} {:>8.0} {:>8.2} {:>8.2} {:>8.2} {:>17} {:>8} {:>9.2} {:>17} {:>9.1} {:>9.1} {:>8.0}",
+                format!("{kind} {load}"),
                 name,
                 of(&|sample| sample.per_second),
                 of(&|sample| seconds(sample.p50) * 1e3),
                 of(&|sample| seconds(sample.p99) * 1e3),
+                of(&|sample| seconds(sample.p999) * 1e3),
                 spread(ratios(&|sample| sample.per_second)),
                 of_floor.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
                 median(ratios(&|sample| seconds(sample.p99))),
+                spread(ratios(&|sample| seconds(sample.p999))),
                 of(&|sample| seconds(sample.own) * 1e6),
                 of(&|sample| seconds(sample.servers) * 1e6),
+                of(&|sample| sample.peak_bytes as f64 / f64::from(1 << 20)),
             );
         }
     }

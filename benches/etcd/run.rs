@@ -38,8 +38,8 @@ struct Args {
     /// The time of each measurement, in seconds. A quarter of it comes before, unmeasured.
     #[arg(long, default_value_t = 4.0)]
     seconds: f64,
-    /// So many clients, each with a connection of its own and so many requests in flight.
-    #[arg(long = "load", value_name = "CLIENTSxIN_FLIGHT", default_values = ["1x1", "16x1", "256x1", "16x16"])]
+    /// So many clients, each with a connection of its own and so many requests in flight. @RATE fixes their requests per second.
+    #[arg(long = "load", value_name = "CLIENTSxIN_FLIGHT[@RATE]", default_values = ["1x1", "16x1", "256x1", "16x16"])]
     loads: Vec<Load>,
     /// So many different keys.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
@@ -220,7 +220,7 @@ async fn turn<S: Store, F: Future<Output = Result<S, String>>>(
         }
         for kind in &args.kinds {
             let seconds = Duration::from_secs_f64(args.seconds);
-            let sample = measure(&clients, load.in_flight, *kind, data, seconds, cluster).await?;
+            let sample = measure(&clients, *load, *kind, data, seconds, cluster).await?;
             results.add(*kind, *load, place, sample);
         }
     }

@@ -43,7 +43,7 @@ pub struct Args {
     #[arg(long, default_value = "2", value_parser = seconds)]
     seconds: Duration,
     /// The number of clients, and the requests that each has in flight. A client has a connection to each member.
-    #[arg(long = "load", value_name = "CLIENTSxIN_FLIGHT", default_values = ["1x1", "1x256", "256x1"])]
+    #[arg(long = "load", value_name = "CLIENTSxIN_FLIGHT[@RATE]", default_values = ["1x1", "1x256", "256x1"])]
     loads: Vec<Load>,
     /// Load the servers only with these operations.
     #[arg(long = "kind", value_enum, default_values = ["put", "get"])]
@@ -183,7 +183,7 @@ async fn measure_loads(
             clients.push(RoundRobin::connect(cluster, number).await?);
         }
         for &kind in &args.kinds {
-            let sample = measure(&clients, load.in_flight, kind, DATA, args.seconds, cluster).await?;
+            let sample = measure(&clients, *load, kind, DATA, args.seconds, cluster).await?;
             loads.add(kind, *load, place, sample);
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Protocol;
 use super::stores::{Grpc, Http, System};
 use crate::cluster::Cluster;
-use crate::load::{Data, Kind, Sample, Store, fill, measure};
+use crate::load::{Data, Kind, Load, Sample, Store, fill, measure};
 use crate::report::{median, spread};
 use crate::run::Nodes;
 use crate::{eraft_client, etcd_client};
@@ -120,9 +120,10 @@ async fn measure_kinds<S: Store, F: Future<Output = Result<S, String>>>(
         opened.push(connect(address).await?);
     }
     let clients: Vec<S> = opened.iter().cycle().take(args.clients.get()).cloned().collect();
+    let load = Load { clients: clients.len(), in_flight: 1, rate: None };
     let mut samples = Vec::new();
     for &kind in &args.kinds {
-        samples.push(measure(&clients, 1, kind, args.data(), args.seconds, cluster).await?);
+        samples.push(measure(&clients, load, kind, args.data(), args.seconds, cluster).await?);
     }
     Ok(samples)
 }
