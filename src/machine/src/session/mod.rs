@@ -27,7 +27,7 @@ pub(crate) use idempotency::Keyed;
 pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue, RECORD_PREFIX};
 pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
-use table::{Number, Opening, acknowledge, look_up, remember};
+use table::{Number, Opening, acknowledge, look_up};
 #[doc(hidden)]
 pub use table::{OWN_PREFIXES, SESSION_PREFIX, count_open, load_table, table_of};
 pub(crate) use table::{Sessions, decode_record, load};
@@ -183,11 +183,11 @@ fn execute_once(
                 request.sequence, session.acknowledged_below
             ),
         ),
-        Number::Known(kept) => Reply::Mutation(sessions.result(&client, &kept)?),
+        Number::Known(kept) => Reply::Mutation(sessions.result(&client, kept)?),
         Number::New => {
             let reply = execute(request.operation, sessions, batch)?;
             if let Reply::Mutation(result) = &reply {
-                mutate!(mutants, remember(&mut session, request.sequence, result),
+                mutate!(mutants, session.replies.insert(request.sequence, result),
                     KvDedupNotReplicated if mutants.process() != 1 => ());
             }
             reply

@@ -1,186 +1,282 @@
 //! The stored session record, wire-compatible with [`proto::kv::Session`](eraft_messages::kv::Session).
 //!
-//! Every mutation rewrites its session's whole record, including one cached reply for each unacknowledged
-//! request. To keep that cheap with many requests in flight, results stay encoded and are decoded only for a
-//! retry.
+//! Every mutation rewrites its session's whole record, including one cached reply for each unacknowledged request. Decoding and encoding
+//! those would be the largest cost of a pipelined write. They therefore stay encoded, and only a retry decodes its result.
 
-use bytes::{Buf, BufMut};
-use prost::encoding::{self, DecodeContext, WireType, encode_key, encoded_len_varint, key_len};
+use prost::encoding::{WireType, encode_varint, encoded_len_varint};
 use prost::{DecodeError, Message};
-use smallvec::SmallVec;
 
 use eraft_messages::kv::MutationResult;
 
+/// Returns the byte that starts the field `tag`.
+const fn key(tag: u8, wire_type: WireType) -> u8 {
+    tag << 3 | wire_type as u8
+}
+
+const ACKNOWLEDGED_BELOW: u8 = key(1, WireType::Varint);
+const REPLY: u8 = key(2, WireType::LengthDelimited);
+const ACTIVE_INDEX: u8 = key(3, WireType::Varint);
+const ACTIVE_TIME_MS: u8 = key(4, WireType::Varint);
+const CLOSED: u8 = key(5, WireType::Varint);
+
+/// The fields of a reply.
+const SEQUENCE: u8 = key(1, WireType::Varint);
+const RESULT: u8 = key(2, WireType::LengthDelimited);
+
+/// The first byte of a [`MutationResult`] that has an index and no result.
+const INDEX: u8 = key(5, WireType::Varint);
+
+const VARINT_BYTES_MAX: usize = 10;
+
 /// A session.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Session {
     /// The lowest sequence number whose reply the client has not acknowledged.
-    #[prost(uint64, tag = "1")]
     pub acknowledged_below: u64,
-    /// The cached replies, sorted by sequence number.
-    #[prost(message, repeated, tag = "2")]
-    pub replies: Vec<Kept>,
-    #[prost(uint64, tag = "3")]
+    pub replies: Replies,
     pub active_index: u64,
-    #[prost(uint64, tag = "4")]
     pub active_time_ms: u64,
-    #[prost(bool, tag = "5")]
     pub closed: bool,
 }
 
-/// A cached reply in a session.
+/// The cached replies of a session, sorted by sequence number.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Kept {
-    pub sequence: u64,
-    /// A [`MutationResult`].
-    result: Encoded,
+pub(super) struct Replies {
+    /// The replies' part of the record.
+    encoded: Vec<u8>,
+    /// The highest sequence number. Most requests have a higher one, and so need no search.
+    last: Option<u64>,
 }
 
-/// An encoded result. That of most mutations fits inline, without an allocation.
-type Encoded = SmallVec<[u8; 16]>;
+/// A cached reply.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Kept<'a> {
+    pub sequence: u64,
+    /// An encoded [`MutationResult`].
+    result: &'a [u8],
+}
 
-const SEQUENCE_TAG: u32 = 1;
-const RESULT_TAG: u32 = 2;
+/// The reason why a record is not a valid session.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub(super) enum Invalid {
+    #[error("the session does not decode")]
+    Encoding,
+    #[error("the session's cached replies are not in order")]
+    Unsorted,
+    #[error("the session still caches a reply that the client has acknowledged")]
+    Acknowledged,
+    #[error("a cached reply has no result")]
+    NoResult,
+    #[error("the session is closed but still caches a reply")]
+    ClosedWithReply,
+}
 
-/// The first byte of a [`MutationResult`] that has an index and no result.
-const INDEX_KEY: u8 = 5 << 3;
+/// The same message for prost, which skips unknown fields and accepts any order. Results stay encoded here too.
+#[derive(Message)]
+struct AnySession {
+    #[prost(uint64, tag = "1")]
+    acknowledged_below: u64,
+    #[prost(message, repeated, tag = "2")]
+    replies: Vec<AnyReply>,
+    #[prost(uint64, tag = "3")]
+    active_index: u64,
+    #[prost(uint64, tag = "4")]
+    active_time_ms: u64,
+    #[prost(bool, tag = "5")]
+    closed: bool,
+}
 
-impl Kept {
-    pub fn new(sequence: u64, result: &MutationResult) -> Self {
-        let mut encoded = Encoded::from_elem(0, result.encoded_len());
-        result.encode_raw(&mut &mut encoded[..]);
-        Self { sequence, result: encoded }
+#[derive(Message)]
+struct AnyReply {
+    #[prost(uint64, tag = "1")]
+    sequence: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    result: Vec<u8>,
+}
+
+impl Session {
+    /// Decodes and validates a record.
+    pub fn decode(record: &[u8]) -> Result<Self, Invalid> {
+        match Self::decode_canonical(record) {
+            // A later version may add a field, which is not corruption.
+            Err(Invalid::Encoding) => {
+                let known = AnySession::decode(record).map_err(|_| Invalid::Encoding)?;
+                Self::decode_canonical(&known.encode_to_vec())
+            }
+            decoded => decoded,
+        }
     }
 
+    /// Decodes a record that has only known fields, in the order of their tags.
+    fn decode_canonical(record: &[u8]) -> Result<Self, Invalid> {
+        let mut reader = Reader(record);
+        let acknowledged_below = reader.number(ACKNOWLEDGED_BELOW)?;
+        let replies = reader.replies()?;
+        let active_index = reader.number(ACTIVE_INDEX)?;
+        let active_time_ms = reader.number(ACTIVE_TIME_MS)?;
+        let closed = reader.number(CLOSED)? != 0;
+        reader.finish()?;
+        match replies.first() {
+            Some(first) if first < acknowledged_below => Err(Invalid::Acknowledged),
+            Some(_) if closed => Err(Invalid::ClosedWithReply),
+            _ => Ok(Self { acknowledged_below, replies, active_index, active_time_ms, closed }),
+        }
+    }
+
+    /// Returns the same bytes as prost would, which the replica hash depends on.
+    pub fn encode(&self) -> Vec<u8> {
+        let numbers = [self.acknowledged_below, self.active_index, self.active_time_ms, self.closed.into()];
+        let number_bytes: usize = numbers.into_iter().map(number_bytes).sum();
+        let mut record = Vec::with_capacity(number_bytes + self.replies.encoded.len());
+        put_number(ACKNOWLEDGED_BELOW, self.acknowledged_below, &mut record);
+        record.extend_from_slice(&self.replies.encoded);
+        put_number(ACTIVE_INDEX, self.active_index, &mut record);
+        put_number(ACTIVE_TIME_MS, self.active_time_ms, &mut record);
+        put_number(CLOSED, self.closed.into(), &mut record);
+        record
+    }
+}
+
+impl Replies {
+    /// The lowest sequence number.
+    pub fn first(&self) -> Option<u64> {
+        self.seek(0).1.map(|(kept, _)| kept.sequence)
+    }
+
+    pub fn get(&self, sequence: u64) -> Option<Kept<'_>> {
+        self.seek(sequence).1.map(|(kept, _)| kept).filter(|kept| kept.sequence == sequence)
+    }
+
+    /// Caches `result`, in place of an earlier reply with that `sequence` number.
+    pub fn insert(&mut self, sequence: u64, result: &MutationResult) {
+        let (start, next) = self.seek(sequence);
+        let end = next.filter(|(kept, _)| kept.sequence == sequence).map_or(start, |(_, end)| end);
+        let later = self.encoded.split_off(end);
+        self.encoded.truncate(start);
+        let result_bytes = result.encoded_len();
+        let result_field_bytes = 1 + encoded_len_varint(result_bytes as u64) + result_bytes;
+        self.encoded.push(REPLY);
+        encode_varint((number_bytes(sequence) + result_field_bytes) as u64, &mut self.encoded);
+        put_number(SEQUENCE, sequence, &mut self.encoded);
+        self.encoded.push(RESULT);
+        encode_varint(result_bytes as u64, &mut self.encoded);
+        result.encode_raw(&mut self.encoded);
+        self.encoded.extend_from_slice(&later);
+        self.last = self.last.max(Some(sequence));
+    }
+
+    pub fn discard_below(&mut self, sequence: u64) {
+        let (start, _) = self.seek(sequence);
+        self.encoded.drain(..start);
+        self.last.take_if(|last| *last < sequence);
+    }
+
+    /// Returns the offset at which the replies below `sequence` end, and the next reply with the offset at which it ends.
+    fn seek(&self, sequence: u64) -> (usize, Option<(Kept<'_>, usize)>) {
+        let length = self.encoded.len();
+        if self.last.is_none_or(|last| last < sequence) {
+            return (length, None);
+        }
+        let mut reader = Reader(&self.encoded);
+        loop {
+            let start = length - reader.0.len();
+            let kept = reader.reply().ok().flatten().expect("the replies are valid, and include `last`");
+            if kept.sequence >= sequence {
+                return (start, Some((kept, length - reader.0.len())));
+            }
+        }
+    }
+}
+
+impl Kept<'_> {
     /// The result of the mutation.
     pub fn result(&self) -> Result<MutationResult, DecodeError> {
-        MutationResult::decode(&self.result[..])
-    }
-
-    /// Whether the reply contains a result, as every valid reply does.
-    pub fn has_result(&self) -> bool {
-        self.result.first().is_some_and(|key| *key != INDEX_KEY)
+        MutationResult::decode(self.result)
     }
 }
 
-/// Returns the error for a field that ends too early. Only prost can make that error, so it is given a truncated field.
-fn cut_off() -> Result<(), DecodeError> {
-    encoding::merge_loop(&mut (), &mut &[1_u8][..], DecodeContext::default(), |_, _, _| Ok(()))
+/// The size of a field with `number`. Protocol Buffers omit a field that is zero.
+fn number_bytes(number: u64) -> usize {
+    if number == 0 { 0 } else { 1 + encoded_len_varint(number) }
 }
 
-impl Message for Kept {
-    fn encode_raw(&self, buf: &mut impl BufMut) {
-        if self.sequence != 0 {
-            encoding::uint64::encode(SEQUENCE_TAG, &self.sequence, buf);
-        }
-        encode_key(RESULT_TAG, WireType::LengthDelimited, buf);
-        encoding::encode_varint(self.result.len() as u64, buf);
-        buf.put_slice(&self.result);
+fn put_number(key: u8, number: u64, output: &mut Vec<u8>) {
+    if number != 0 {
+        output.push(key);
+        encode_varint(number, output);
     }
+}
 
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        buf: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        match tag {
-            SEQUENCE_TAG => encoding::uint64::merge(wire_type, &mut self.sequence, buf, context),
-            RESULT_TAG => {
-                encoding::check_wire_type(WireType::LengthDelimited, wire_type)?;
-                let length = encoding::decode_varint(buf)?;
-                if length > buf.remaining() as u64 {
-                    return cut_off();
-                }
-                let before = self.result.len();
-                self.result.resize(before + length as usize, 0);
-                buf.copy_to_slice(&mut self.result[before..]);
-                Ok(())
+/// The unread part of a message.
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn replies(&mut self) -> Result<Replies, Invalid> {
+        /// Space for the small reply that most mutations add.
+        const SPARE_BYTES: usize = 32;
+        let start = self.0;
+        let mut last = None;
+        while let Some(kept) = self.reply()? {
+            if last.replace(kept.sequence) >= Some(kept.sequence) {
+                return Err(Invalid::Unsorted);
             }
-            _ => encoding::skip_field(wire_type, tag, buf, context),
+            if kept.result.first().is_none_or(|key| *key == INDEX) {
+                return Err(Invalid::NoResult);
+            }
         }
+        let read = &start[..start.len() - self.0.len()];
+        let mut encoded = Vec::with_capacity(read.len() + SPARE_BYTES);
+        encoded.extend_from_slice(read);
+        Ok(Replies { encoded, last })
     }
 
-    fn encoded_len(&self) -> usize {
-        let sequence = match self.sequence {
-            0 => 0,
-            sequence => encoding::uint64::encoded_len(SEQUENCE_TAG, &sequence),
-        };
-        let length = self.result.len();
-        sequence + key_len(RESULT_TAG) + encoded_len_varint(length as u64) + length
+    #[inline(always)]
+    fn reply(&mut self) -> Result<Option<Kept<'a>>, Invalid> {
+        let Some(mut reply) = self.bytes(REPLY)?.map(Reader) else { return Ok(None) };
+        let sequence = reply.number(SEQUENCE)?;
+        let result = reply.bytes(RESULT)?.unwrap_or_default();
+        reply.finish()?;
+        Ok(Some(Kept { sequence, result }))
     }
 
-    fn clear(&mut self) {
-        *self = Self::default();
+    /// Reads the numeric field `key`. Returns zero if another field comes next.
+    #[inline]
+    fn number(&mut self, key: u8) -> Result<u64, Invalid> {
+        Ok(self.varint_after(key)?.unwrap_or(0))
+    }
+
+    /// Reads the length-delimited field `key`, if it comes next.
+    #[inline]
+    fn bytes(&mut self, key: u8) -> Result<Option<&'a [u8]>, Invalid> {
+        let Some(length) = self.varint_after(key)? else { return Ok(None) };
+        let length = usize::try_from(length).map_err(|_| Invalid::Encoding)?;
+        self.0.split_off(..length).map(Some).ok_or(Invalid::Encoding)
+    }
+
+    /// Reads `key` and the varint after it, if `key` comes next. Unlike prost's decoder, this loop is inlined and has no allocated error.
+    #[inline(always)]
+    fn varint_after(&mut self, key: u8) -> Result<Option<u64>, Invalid> {
+        let Some(rest) = self.0.strip_prefix(&[key]) else { return Ok(None) };
+        let mut number = 0;
+        for (nth, &byte) in rest.iter().enumerate() {
+            // The last possible byte holds only the 64th bit.
+            if nth == VARINT_BYTES_MAX - 1 && byte > 1 {
+                break;
+            }
+            number |= u64::from(byte & 0x7f) << (7 * nth);
+            if byte < 0x80 {
+                self.0 = &rest[nth + 1..];
+                return Ok(Some(number));
+            }
+        }
+        Err(Invalid::Encoding)
+    }
+
+    fn finish(self) -> Result<(), Invalid> {
+        if self.0.is_empty() { Ok(()) } else { Err(Invalid::Encoding) }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::*;
-    use eraft_messages::kv as pb;
-    use eraft_messages::kv::mutation_result::Result as Did;
-
-    /// What a result begins with in a [`Kept`].
-    const RESULT_KEY: u8 = (RESULT_TAG << 3) as u8 | WireType::LengthDelimited as u8;
-
-    fn results() -> impl Strategy<Value = MutationResult> {
-        let did = prop_oneof![
-            Just(Did::Done(true)),
-            Just(Did::CasMismatch(true)),
-            ".{0,40}".prop_map(Did::Refused),
-            any::<u64>().prop_map(Did::Config),
-            vec(any::<u8>(), 0..40).prop_map(|reply| Did::Application(reply.into())),
-        ];
-        (did, any::<u64>()).prop_map(|(did, index)| MutationResult { result: Some(did), index })
-    }
-
-    proptest! {
-        #[test]
-        fn a_record_is_that_of_the_protocol_buffer(
-            replies in vec((any::<u64>(), results()), 0..5),
-            [below, index, time_ms] in any::<[u64; 3]>(),
-            closed in any::<bool>(),
-        ) {
-            let reply = |(sequence, result)| pb::SessionReply { sequence, result: Some(result) };
-            let session = pb::Session {
-                acknowledged_below: below,
-                replies: replies.iter().cloned().map(reply).collect(),
-                active_index: index,
-                active_time_ms: time_ms,
-                closed,
-            };
-            let record = session.encode_to_vec();
-            let read = Session::decode(&record[..]).expect("it is one");
-            prop_assert_eq!(read.encode_to_vec(), record);
-            prop_assert_eq!(read.replies.len(), replies.len());
-            for (kept, (sequence, result)) in read.replies.iter().zip(&replies) {
-                prop_assert_eq!(kept, &Kept::new(*sequence, result));
-                prop_assert!(kept.has_result());
-                prop_assert_eq!(kept.result(), Ok(result.clone()));
-            }
-        }
-    }
-
-    #[test]
-    fn a_record_that_is_cut_off_anywhere_in_a_reply_is_an_error() {
-        let result = MutationResult { result: Some(Did::Refused("no".into())), index: 300 };
-        let record = Session { replies: vec![Kept::new(7, &result)], ..Session::default() }.encode_to_vec();
-        for end in 1..record.len() {
-            assert!(Session::decode(&record[..end]).is_err(), "{end} of {record:?}");
-        }
-        // The reply is whole, and its result says that it is longer.
-        assert!(Kept::decode(&[RESULT_KEY, 2, 0][..]).is_err());
-    }
-
-    #[test]
-    fn a_reply_without_a_result_is_told() {
-        for result in [MutationResult::default(), MutationResult { result: None, index: 9 }] {
-            assert!(!Kept::new(1, &result).has_result(), "{result:?}");
-        }
-    }
-}
+#[path = "record_tests.rs"]
+mod tests;

@@ -74,13 +74,13 @@ pub(crate) struct Sessions<'a> {
 
 /// The state of a sequence number in its session.
 #[derive(Debug, PartialEq)]
-pub(super) enum Number {
+pub(super) enum Number<'a> {
     /// The client has acknowledged the reply, and the reply was discarded.
     Stale,
     /// The number is too far above the lowest unacknowledged one.
     AboveWindow,
     /// The mutation was executed, with this result.
-    Known(Kept),
+    Known(Kept<'a>),
     /// The mutation has not been executed.
     New,
 }
@@ -162,21 +162,21 @@ impl<'a> Sessions<'a> {
     }
 
     /// The result in a reply that the client's session keeps.
-    pub(super) fn result(&self, client: &ClientId, kept: &Kept) -> Result<MutationResult, ViewError> {
+    pub(super) fn result(&self, client: &ClientId, kept: Kept<'_>) -> Result<MutationResult, ViewError> {
         kept.result().map_err(|error| damaged(&session_key(client), &error.to_string()))
     }
 
     /// Writes the client's session, active as of this entry.
     pub(super) fn save(&self, client: &ClientId, mut session: Session, batch: &mut Batch) {
         // `decode_session` has checked the old record, and would refuse this one on every replica.
-        let oldest_reply = session.replies.first().map(|reply| reply.sequence);
+        let oldest_reply = session.replies.first();
         assert!(
             oldest_reply.is_none_or(|oldest| oldest >= session.acknowledged_below && !session.closed),
             "a session would cache a discarded reply"
         );
         session.active_index = self.at.index.0;
         session.active_time_ms = self.table.time_ms;
-        batch.put(session_key(client), session.encode_to_vec());
+        batch.put(session_key(client), session.encode());
     }
 
     /// Returns the result for a write whose idempotency key has been used before.
@@ -261,29 +261,16 @@ impl<'a> Sessions<'a> {
 /// Advances the session's lowest unacknowledged sequence number and discards the replies below it.
 pub(super) fn acknowledge(session: &mut Session, acknowledged_below: u64) {
     session.acknowledged_below = session.acknowledged_below.max(acknowledged_below);
-    let kept_from = session.replies.partition_point(|reply| reply.sequence < session.acknowledged_below);
-    session.replies.drain(..kept_from);
+    session.replies.discard_below(session.acknowledged_below);
 }
 
 /// Returns the state of `sequence` in `session`.
-pub(super) fn look_up(session: &Session, sequence: u64, window: u64) -> Number {
+pub(super) fn look_up(session: &Session, sequence: u64, window: u64) -> Number<'_> {
     let Some(offset) = sequence.checked_sub(session.acknowledged_below) else { return Number::Stale };
     if offset >= window {
         return Number::AboveWindow;
     }
-    match session.replies.binary_search_by_key(&sequence, |reply| reply.sequence) {
-        Ok(at) => Number::Known(session.replies[at].clone()),
-        Err(_) => Number::New,
-    }
-}
-
-/// Caches the result of `sequence`, keeping the replies sorted by sequence number.
-pub(super) fn remember(session: &mut Session, sequence: u64, result: &MutationResult) {
-    let reply = Kept::new(sequence, result);
-    match session.replies.binary_search_by_key(&sequence, |reply| reply.sequence) {
-        Ok(at) => session.replies[at] = reply,
-        Err(at) => session.replies.insert(at, reply),
-    }
+    session.replies.get(sequence).map_or(Number::New, Number::Known)
 }
 
 /// Reads the table from the store; it is empty before the first session.
@@ -323,20 +310,7 @@ fn session_key(client: &ClientId) -> Vec<u8> {
 }
 
 fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
-    let session = Session::decode(record).map_err(|error| damaged(key, &error.to_string()))?;
-    if !session.replies.is_sorted_by(|left, right| left.sequence < right.sequence) {
-        return Err(damaged(key, "the session's cached replies are not in order"));
-    }
-    if session.replies.first().is_some_and(|reply| reply.sequence < session.acknowledged_below) {
-        return Err(damaged(key, "the session still caches a reply that the client has acknowledged"));
-    }
-    if !session.replies.iter().all(Kept::has_result) {
-        return Err(damaged(key, "a cached reply has no result"));
-    }
-    if session.closed && !session.replies.is_empty() {
-        return Err(damaged(key, "the session is closed but still caches a reply"));
-    }
-    Ok(session)
+    Session::decode(record).map_err(|error| damaged(key, &error.to_string()))
 }
 
 pub(crate) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
@@ -369,25 +343,16 @@ mod tests {
         MutationResult { result: Some(refused), index: 1 }
     }
 
-    fn kept<const N: usize>(sequences: [u64; N]) -> Vec<Kept> {
-        sequences.map(|sequence| Kept::new(sequence, &result("x"))).into()
-    }
-
-    fn numbers(session: &Session) -> Vec<u64> {
-        session.replies.iter().map(|reply| reply.sequence).collect()
-    }
-
     #[test]
-    fn replies_stay_in_order_and_acknowledged_ones_go() {
+    fn acknowledgement_discards_replies_and_never_goes_back() {
         let mut session = Session::default();
         for sequence in [5, 3, 4, 9] {
-            remember(&mut session, sequence, &result("x"));
+            session.replies.insert(sequence, &result("x"));
         }
-        assert_eq!(numbers(&session), [3, 4, 5, 9]);
-        acknowledge(&mut session, 5);
-        assert_eq!((session.acknowledged_below, numbers(&session)), (5, vec![5, 9]));
-        acknowledge(&mut session, 2);
-        assert_eq!((session.acknowledged_below, numbers(&session)), (5, vec![5, 9]));
+        for acknowledged_below in [5, 2] {
+            acknowledge(&mut session, acknowledged_below);
+            assert_eq!((session.acknowledged_below, session.replies.first()), (5, Some(5)));
+        }
     }
 
     #[test]
@@ -397,8 +362,10 @@ mod tests {
         assert_eq!(look_up(&session, 10, 4), Number::New);
         assert_eq!(look_up(&session, 13, 4), Number::New);
         assert_eq!(look_up(&session, 14, 4), Number::AboveWindow);
-        remember(&mut session, 13, &result("first"));
-        assert_eq!(look_up(&session, 13, 4), Number::Known(Kept::new(13, &result("first"))));
+        session.replies.insert(13, &result("first"));
+        assert!(
+            matches!(look_up(&session, 13, 4), Number::Known(kept) if kept.result() == Ok(result("first")))
+        );
         acknowledge(&mut session, u64::MAX);
         assert_eq!(look_up(&session, u64::MAX, 4), Number::New);
         assert_eq!(look_up(&session, u64::MAX - 1, 4), Number::Stale);
@@ -407,16 +374,12 @@ mod tests {
     #[test]
     fn a_damaged_record_is_an_error_that_names_its_key() {
         let client = ClientId { high: 0x6162636465666768, low: 1 };
-        let unsorted = Session { replies: kept([4, 3]), ..Session::default() };
-        let without_result = Session { replies: vec![Kept::default()], ..Session::default() };
-        let acknowledged = Session { acknowledged_below: 2, replies: kept([1]), ..Session::default() };
+        let mut acknowledged = Session { acknowledged_below: 2, ..Session::default() };
+        acknowledged.replies.insert(1, &result("x"));
         let at = Position { index: Index(1), term: Term(1) };
-        for (record, reason) in [
-            (vec![0xff, 0xff], "varint"),
-            (unsorted.encode_to_vec(), "not in order"),
-            (without_result.encode_to_vec(), "no result"),
-            (acknowledged.encode_to_vec(), "acknowledged"),
-        ] {
+        for (record, reason) in
+            [(vec![0xff, 0xff], "does not decode"), (acknowledged.encode(), "acknowledged")]
+        {
             let view = BTreeMap::from([(session_key(&client), record)]);
             let limits = SessionLimits::default();
             let sessions = Sessions::load(&view, &limits, at, 0).unwrap();
