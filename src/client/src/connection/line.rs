@@ -37,6 +37,10 @@ const IN_FLIGHT_MAX: usize = 256;
 const FEW: usize = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+/// Each request or reply cancels a flush that has yielded. After this many the flush does not yield, so they cannot delay it indefinitely.
+#[cfg(not(madsim))]
+pub(super) const YIELDS_MAX: usize = 32;
+
 /// The sink for request frames. Frames that cannot be sent immediately are buffered until [`Opened::flush`]. Replies
 /// are read in the meantime, because a node stops reading requests while its replies are blocked.
 pub enum Outlet {
@@ -146,6 +150,9 @@ struct Open {
     /// See [`Path::round_trip`].
     round_trip: Duration,
     looked: Moment,
+    /// The number of flushes that were begun since the last attempt to write.
+    #[cfg(not(madsim))]
+    flushes_begun: usize,
     /// Each slow attempt holds a clone.
     transfer: Transfer,
     mutants: Mutants,
@@ -187,6 +194,8 @@ impl Line {
             heard: now,
             round_trip: handshake,
             looked: now,
+            #[cfg(not(madsim))]
+            flushes_begun: 0,
             transfer: Transfer::default(),
             mutants,
         });
@@ -326,6 +335,15 @@ impl Opened {
 
     #[cfg(not(madsim))]
     async fn flush_directly(&self, clock: &Clock, patience: Duration) -> Option<Result<(), ()>> {
+        // tokio runs a task directly after the one that has woken it, so each caller would otherwise get a system call of its own.
+        let may_yield = self.with(|open| {
+            open.flushes_begun += 1;
+            open.waiting.len() > 1 && open.flushes_begun <= YIELDS_MAX
+        });
+        if may_yield {
+            tokio::task::yield_now().await;
+        }
+        self.with(|open| open.flushes_begun = 0);
         let written =
             || self.with(|open| if let Outlet::Direct(writer) = &open.frames { writer.written() } else { 0 });
         loop {

@@ -209,3 +209,29 @@ async fn a_request_is_not_sent_after_its_caller_gave_up() {
     connection.call(request(1), PATIENCE).await.expect("a reply");
     assert_eq!(taken.load(Ordering::Relaxed), 1);
 }
+
+/// tokio's multi-threaded runtime polls the connection's task after each caller that wakes it.
+#[tokio::test]
+async fn flush_waits_for_a_bounded_number_of_concurrent_requests() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let stream =
+        tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await.expect("it listens");
+    stream.writable().await.expect("the stream is open");
+    let (_read, write) = stream.into_split();
+    let clock = surroundings().clock;
+    let now = clock.now();
+    let line =
+        Line::default().open(Outlet::Direct(Writer::new(write)), now, Duration::ZERO, Mutants::default());
+    let send_and_poll_flush = || {
+        let asked = Asked { request: request(1), waiter: oneshot::channel().0, until: now };
+        line.send(asked, now).expect("the stream is open");
+        let is_flushed = line.flush(&clock, PATIENCE).now_or_never().is_some();
+        assert_eq!(line.has_room_and_unsent(), (true, !is_flushed));
+        is_flushed
+    };
+    assert!(send_and_poll_flush(), "a lone request is written immediately");
+    for _ in 0..2 {
+        assert!((0..line::YIELDS_MAX).all(|_| !send_and_poll_flush()));
+        assert!(send_and_poll_flush(), "further requests do not delay the flush");
+    }
+}
