@@ -44,14 +44,14 @@ fn is_test_only(file: &str) -> bool {
         || is_script_runner
 }
 
-/// Returns the product code below `directory`, without comments, tests and generated files.
+/// Returns the product code below `directory`, without comments, tests, generated files and the build script.
 fn code_below(directory: &str) -> Vec<Line> {
     let mut files = Vec::new();
     files_below(&root().join(directory), "rs", &mut files);
     let mut lines = Vec::new();
     for path in files {
         let file = path.strip_prefix(root()).expect("below the root").to_string_lossy().replace('\\', "/");
-        if is_test_only(&file) || file.contains("/generated/") {
+        if is_test_only(&file) || file.contains("/generated/") || file == "src/storage/build.rs" {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));

@@ -7,6 +7,10 @@ use super::StorageError;
 /// use this name.
 pub const STORES_DIRECTORY: &str = "stores";
 
+/// The name of the store that holds the Raft log.
+#[doc(hidden)]
+pub const LOG_STORE: &str = "log";
+
 /// The maximum length of a name in bytes, well below file system limits.
 pub const NAME_BYTES_MAX: usize = 100;
 

@@ -153,7 +153,7 @@ mod tests {
 
     fn open(directory: &Path) -> SharedCommitter {
         let sizes = Sizes { write_buffer_bytes: 64 << 10, ..Sizes::default() };
-        let database = Database::open(directory, true, sizes, Arc::new(())).unwrap();
+        let database = Database::for_test(directory, sizes);
         SharedCommitter::open(&Arc::new(Values::new(database, directory))).unwrap()
     }
 

@@ -5,7 +5,9 @@
 //! messages, which `super::error` converts to typed errors. An error is never reported as a missing key.
 //! Paranoid checks and checksum verification are always enabled.
 
+mod checksum;
 mod cursor;
+mod env;
 mod snapshot;
 
 use std::any::Any;
@@ -31,6 +33,9 @@ pub const BLOOM_BITS_PER_KEY: i32 = 10;
 /// The default memtable size. A full memtable is flushed to an SSTable and its write-ahead log is deleted, so
 /// this bounds the data replayed on restart. Override it with [`Sizes`].
 pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
+
+/// LevelDB's default size of a table's blocks, which suits point reads.
+pub const BLOCK_BYTES: usize = 4 << 10;
 
 /// The memory settings of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +95,7 @@ impl Database {
         path: &Path,
         create: bool,
         sizes: Sizes,
+        block_bytes: usize,
         keep: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, Message> {
         let name = CString::new(path.as_os_str().as_bytes())
@@ -99,9 +105,11 @@ impl Database {
         // SAFETY: `options`, `cache` and `filter` are live; the database borrows the latter two and is closed before
         // they are released (see Drop and the order of fields).
         unsafe {
+            sys::leveldb_options_set_env(options.0, env::get());
             sys::leveldb_options_set_create_if_missing(options.0, create.into());
             sys::leveldb_options_set_paranoid_checks(options.0, 1);
             sys::leveldb_options_set_write_buffer_size(options.0, sizes.write_buffer_bytes);
+            sys::leveldb_options_set_block_size(options.0, block_bytes);
             sys::leveldb_options_set_compression(options.0, sys::Compression::No);
             sys::leveldb_options_set_cache(options.0, cache.0);
             sys::leveldb_options_set_filter_policy(options.0, filter.0);
@@ -112,6 +120,12 @@ impl Database {
             .ok_or_else(|| "LevelDB failed to open the store without reporting an error".to_string())?;
         let write_buffer_bytes = sizes.write_buffer_bytes.clamp(64 << 10, 1 << 30);
         Ok(Self { db, write_buffer_bytes, _borrowed: (cache, filter), _keep: keep })
+    }
+
+    /// Opens or creates a database with the blocks of a state store.
+    #[cfg(test)]
+    pub fn for_test(path: &Path, sizes: Sizes) -> Self {
+        Self::open(path, true, sizes, BLOCK_BYTES, Arc::new(())).expect("the database opens")
     }
 
     /// Writes `batch` atomically and fsyncs it.
@@ -213,6 +227,8 @@ impl Database {
                 end.len(),
             )
         };
+        // The caller may decide its next step by the free space.
+        env::free_deleted_files();
     }
 
     /// Writes the memtable to a table, and deletes the files that are no longer needed.
@@ -226,6 +242,7 @@ impl Drop for Database {
     fn drop(&mut self) {
         // SAFETY: we own the database and every snapshot and iterator is gone: they hold an Arc of it or borrow it.
         unsafe { sys::leveldb_close(self.db.as_ptr()) };
+        env::free_deleted_files();
     }
 }
 

@@ -98,7 +98,7 @@ mod tests {
     /// Opens the store as release 0.1.6 did.
     fn open_unguarded(home: &TempDir) -> Arc<Database> {
         fs::create_dir_all(store_in(home)).unwrap();
-        Arc::new(Database::open(&store_in(home), true, Sizes::default(), Arc::new(())).unwrap())
+        Arc::new(Database::for_test(&store_in(home), Sizes::default()))
     }
 
     fn write(database: &Database, key: &[u8], value: Option<&[u8]>) {

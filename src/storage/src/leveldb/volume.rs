@@ -26,16 +26,19 @@ use super::files::{
     FileLock, bytes_below, create_directories, delete_directory, lock, names_in, read_if_there, rename,
     replace_file, sync_directory, sync_parent,
 };
-use super::handle::{Database, Sizes};
+use super::handle::{BLOCK_BYTES, Database, Sizes};
 use super::split_keys::SplitKeys;
 use super::values::{Compression, MARKER_FILE};
 use super::{LevelDbStore, mark_verified, recovery};
-use crate::names::{STORES_DIRECTORY, check_file_name, check_store_name};
+use crate::names::{LOG_STORE, STORES_DIRECTORY, check_file_name, check_store_name};
 use crate::{BoxFuture, StorageError, Store, Volume};
 use eraft_base::mutants::Mutants;
 
 /// The most requests that wait for the volume's thread; one more blocks its caller's thread.
 const REQUESTS_MAX: usize = 64;
+
+/// The log store is only scanned, and LevelDB makes a system call for each block that it writes or reads.
+const LOG_BLOCK_BYTES: usize = 32 << 10;
 
 /// The file that is locked while the volume is in use.
 pub(super) const LOCK_FILE: &str = "LOCK";
@@ -262,7 +265,8 @@ impl Directory {
         // Sync even if the store exists, because an earlier attempt may have failed at this sync.
         sync_directory(&self.stores)?;
         let split_keys = SplitKeys::record(&path, recovery::prepare(&path, self.mutants)?)?;
-        let database = open_database(&path, false, self.sizes, Arc::new(mark))?;
+        let block_bytes = if name == LOG_STORE { LOG_BLOCK_BYTES } else { BLOCK_BYTES };
+        let database = open_database(&path, false, self.sizes, block_bytes, Arc::new(mark))?;
         // LevelDB has renamed CURRENT without a sync of the directory.
         sync_directory(&path)?;
         if let Some(split_keys) = split_keys {
@@ -278,7 +282,7 @@ impl Directory {
         // LevelDB would also make the directory, but it ignores the reason if it cannot, and then reports a missing
         // file.
         fs::create_dir(&hidden).map_err(|error| from_io("creating the directory", &hidden, &error))?;
-        drop(open_database(&hidden, true, self.sizes, Arc::new(()))?);
+        drop(open_database(&hidden, true, self.sizes, BLOCK_BYTES, Arc::new(()))?);
         mark_verified(&hidden)?;
         sync_directory(&hidden)?;
         rename(&hidden, path)
@@ -311,9 +315,10 @@ fn open_database(
     path: &Path,
     create: bool,
     sizes: Sizes,
+    block_bytes: usize,
     keep: Arc<dyn Any + Send + Sync>,
 ) -> Result<Database, StorageError> {
-    let opened = Database::open(path, create, sizes, keep);
+    let opened = Database::open(path, create, sizes, block_bytes, keep);
     opened.map_err(|message| from_leveldb("opening the store in", path, &message))
 }
 
@@ -339,5 +344,27 @@ impl OpenMark {
 impl Drop for OpenMark {
     fn drop(&mut self) {
         self.directory.lock_open().remove(&self.name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leveldb::handle::WriteBatch;
+
+    #[test]
+    fn volume_gives_only_the_log_store_large_blocks() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = Arc::new(Directory::open(home.path(), Sizes::default(), Mutants::default()).unwrap());
+        for (name, is_one_block) in [(LOG_STORE, true), ("state-1", false)] {
+            let store = directory.open_store(name).unwrap();
+            let database = &store.values.database;
+            let mut batch = WriteBatch::new();
+            (0..20).for_each(|key| batch.add(&[key], Some(&[0; 1000])));
+            database.write_synced(&mut batch).unwrap();
+            database.flush();
+            // LevelDB measures from the start of one key's block to the start of the other's.
+            assert_eq!(database.table_bytes_between(&[0], &[19]) == 0, is_one_block, "{name}");
+        }
     }
 }

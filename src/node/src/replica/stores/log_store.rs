@@ -13,6 +13,7 @@ use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Entry, HardState, Log, Membership, Persist, Position};
+pub(crate) use eraft_storage::names::LOG_STORE;
 use eraft_storage::{BoxFuture, StorageError, Store};
 
 const HARD_STATE_KEY: &[u8] = b"h";
@@ -150,6 +151,3 @@ impl LogStore {
         Ok(Log::new(base))
     }
 }
-
-/// The name of the store that holds the log.
-pub(crate) const LOG_STORE: &str = "log";

@@ -182,15 +182,13 @@ unsafe fn bytes<'a>(data: *const c_char, length: usize) -> &'a [u8] {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::super::{Sizes, WriteBatch};
     use super::*;
 
     #[test]
     fn scan_can_stop_at_a_tombstone_and_ignores_later_writes() {
         let directory = tempfile::tempdir().unwrap();
-        let database = Database::open(directory.path(), true, Sizes::default(), Arc::new(())).unwrap();
+        let database = Database::for_test(directory.path(), Sizes::default());
         let write = |keys: &[u8], value: Option<&[u8]>| {
             let mut batch = WriteBatch::new();
             keys.chunks(1).for_each(|key| batch.add(key, value));

@@ -2,7 +2,8 @@
 //!
 //! LevelDB 1.22 deletes all obsolete tables together, while it holds the mutex that every read and write needs. Nearly all of that time goes
 //! to freeing their blocks, which the file system does only with a file's last name. The tables therefore get a second name before a
-//! snapshot releases them, and the garbage collector's thread deletes those names afterwards.
+//! snapshot releases them, and the garbage collector's thread deletes those names afterwards. `handle/env.rs` prevents the same stall for a
+//! few files at a time, but a snapshot can release thousands.
 //!
 //! The links are in a hidden directory next to the store, which every release deletes when it opens the data directory. A link to a table
 //! that is still in use is harmless, and a table without a link is only deleted more slowly, so no error here is fatal.

@@ -1,16 +1,16 @@
 //! Estimates the space that pairs take in an SSTable. The compactor takes the rest of a table for garbage, so an error of a few percent
 //! would hide garbage or cause useless compactions.
 
-use crate::leveldb::handle::BLOOM_BITS_PER_KEY;
+use crate::leveldb::handle::{BLOCK_BYTES, BLOOM_BITS_PER_KEY};
 
-/// LevelDB's defaults. A key omits the prefix that it shares with the previous one, except at a restart point.
-const BLOCK_BYTES: usize = 4 << 10;
+/// LevelDB's default. A key omits the prefix that it shares with the previous one, except at a restart point.
 const RESTART_INTERVAL: usize = 16;
 
 /// The sequence number and the three lengths of an entry.
 const ENTRY_OVERHEAD: usize = 11;
 const RESTART_OVERHEAD: usize = 4;
-/// A block's trailer, its offsets in the filter, and its entry in the index without the key.
+/// A block's trailer, its offsets in the filter, and its entry in the index without the key. The log store has fewer blocks than
+/// estimated, which hides about one percent of garbage there.
 const BLOCK_OVERHEAD: usize = 40;
 
 #[derive(Default)]
@@ -49,8 +49,6 @@ impl TableSize {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::leveldb::handle::{Database, Sizes, WriteBatch};
 
@@ -58,7 +56,7 @@ mod tests {
     fn table_size_is_within_two_percent_of_leveldbs() {
         for (key_bytes, value_bytes) in [(8, 10), (60, 20), (20, 1_000), (6_000, 10), (20, 20_000)] {
             let directory = tempfile::tempdir().unwrap();
-            let database = Database::open(directory.path(), true, Sizes::default(), Arc::new(())).unwrap();
+            let database = Database::for_test(directory.path(), Sizes::default());
             let mut batch = WriteBatch::new();
             let mut size = TableSize::default();
             let value = vec![0; value_bytes];

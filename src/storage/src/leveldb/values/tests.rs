@@ -230,7 +230,7 @@ async fn deleted_keys_give_their_space_back_after_a_snapshot_and_a_restart() {
 async fn tables_that_a_snapshot_pinned_are_deleted_without_further_writes() {
     let directory = TempDir::new().unwrap();
     let mut model = Model::new();
-    let database = Database::open(directory.path(), true, Sizes::default(), Arc::new(())).unwrap();
+    let database = Database::for_test(directory.path(), Sizes::default());
     let store = LevelDbStore::start(database, directory.path(), Compression::None).unwrap();
     let mut snapshots = Vec::new();
     for version in 0..3 {
@@ -279,7 +279,7 @@ async fn hard_linked_copy_never_modifies_the_files_of_the_original() {
 fn start(directory: &TempDir) -> LevelDbStore {
     let path = directory.path().join("state");
     let sizes = Sizes { write_buffer_bytes: 1 << 20, ..Sizes::default() };
-    let database = Database::open(&path, true, sizes, Arc::new(())).unwrap();
+    let database = Database::for_test(&path, sizes);
     LevelDbStore::start(database, &path, Compression::None).unwrap()
 }
 
@@ -431,7 +431,7 @@ async fn deleting_a_fifth_returns_at_least_half_of_its_space_also_after_a_restar
 fn compactor_keeps_its_backlog_while_the_memtable_does_not_fit() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("state");
-    let database = Database::open(&path, true, Sizes::default(), Arc::new(())).unwrap();
+    let database = Database::for_test(&path, Sizes::default());
     let values = Arc::new(Values::new(database, &path));
     values.capacity.get_or_init(|| 4 << 20);
     let mut sample = Sample::default();
