@@ -209,18 +209,18 @@ KEEP_SYMBOLS := --config=profile.release.package.eraft.strip=false
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 archive = tar -czf target/dist/$(1)-$(VERSION)-$(DIST_TARGET).tar.gz --owner=0 --group=0 LICENSE
 dist: export PATH := $(CURDIR)/target/dist-tools/bin:$(PATH)
-dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist; needs Python with venv
+dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist; needs Python with venv, and llvm-tools
+	@rustc -vV | grep -qx 'host: $(DIST_TARGET)' || { echo "make dist: the build runs the simulator, so it needs a $(DIST_TARGET) host" >&2; exit 3; }
 	python3 -m venv target/dist-tools && target/dist-tools/bin/pip install -q $(DIST_TOOLS)
 	rm -rf target/dist
+	GLIBC=2.28 scripts/build-sim-pgo
 	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
 	  cargo zigbuild --release $$FULL_SPEED $(KEEP_SYMBOLS) --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
-	RUSTFLAGS='--cfg madsim' CARGO_INCREMENTAL=0 CARGO_PROFILE_SIM_STRIP=none \
-	  cargo zigbuild --profile sim --locked --target $(DIST_TARGET).2.28 -p eraft-sim
 	for name in eraft eraft-check eraft-etcd eraft-testbed; do \
 	  $(call archive,$$name) -C target/$(DIST_TARGET)/release $$name || exit; done
-	$(call archive,eraft-sim) scenarios --transform 's,^scripts/demo$$,eraft-demo,' scripts/demo -C target/$(DIST_TARGET)/sim eraft-sim
+	$(call archive,eraft-sim) scenarios --transform 's,^scripts/demo$$,eraft-demo,' scripts/demo -C target/sim-pgo/$(DIST_TARGET)/sim-pgo eraft-sim
 	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
 
 dist-check: ### install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba

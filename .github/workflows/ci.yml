@@ -39,10 +39,6 @@ jobs:
         with:
           key: ${{ matrix.part || 'all' }}
       - run: .ci/run "$TIER"
-      - name: Fuzz new seeds
-        if: ${{ !cancelled() && !matrix.part }}
-        # Each run of the workflow has its own range of a million seeds.
-        run: target/sim/sim/eraft-sim fuzz --seeds "$((GITHUB_RUN_NUMBER * 1000000)).." --seconds 900 --keep-going --github
       - uses: actions/upload-artifact@v6
         if: failure()
         with:
@@ -50,6 +46,24 @@ jobs:
           path: |
             artifacts
             target/artifacts
+
+  new-seeds:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.95 --profile minimal --component llvm-tools && rustup default 1.95
+      - run: sim=$(scripts/build-sim-pgo) && echo "FAST_SIM=$sim" >>"$GITHUB_ENV"
+      - name: Check that `cargo sim` replays the runs of this build
+        run: cargo sim --version && scripts/bench-sim-builds target/sim/sim/eraft-sim "$FAST_SIM"
+      - name: Fuzz new seeds
+        # Each run of the workflow has its own range of a million seeds.
+        run: |
+          "$FAST_SIM" fuzz --seeds "$((GITHUB_RUN_NUMBER * 1000000)).." --seconds 1800 --keep-going --github
+      - uses: actions/upload-artifact@v6
+        if: failure()
+        with: { name: failing-seeds-new, path: artifacts }
 
   oldest-rust:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

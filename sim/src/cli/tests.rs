@@ -116,7 +116,9 @@ fn the_pods_of_a_night_share_its_seeds_and_no_two_nights_share_any() {
 #[test]
 fn the_workflow_of_github_calls_what_there_is() {
     let text = read("deploy/fuzz/github-actions.yml").replace("${{ matrix.part }}", "3");
-    let found = scripts(&text, "run");
+    let mut found = scripts(&text, "run");
+    // The other steps build and install the simulator.
+    found.retain(|script| script.lines().any(|line| line.trim_start().starts_with("eraft-sim ")));
     let calls: Vec<Vec<String>> =
         found.iter().flat_map(|script| called(script, &[("SEEDS", "20000")])).collect();
     assert_eq!(calls.len(), 2, "{calls:?}");
