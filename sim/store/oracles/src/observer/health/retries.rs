@@ -41,8 +41,8 @@ pub(super) struct Retries {
     round_trip: Duration,
     /// Whether the pauses of nodes take as long as they should.
     has_true_clocks: bool,
-    /// The time of the first attempt and the number of attempts, by the sender and the hash of the operation.
-    attempts: BTreeMap<(Party, u64), (Duration, u64)>,
+    /// The times of the first and the last attempt and the number of attempts, by the sender and the hash of the operation.
+    attempts: BTreeMap<(Party, u64), (Duration, Duration, u64)>,
     pub judged: u64,
 }
 
@@ -77,11 +77,13 @@ impl Retries {
             _ => return Ok(()),
         };
         let hash = xxh3_64(&kv::Request { id: 0, deadline_ms: 0, ..request }.encode_to_vec());
-        let (first, attempts) = self.attempts.entry((from, hash)).or_insert((at, 0));
+        let (first, last, attempts) = self.attempts.entry((from, hash)).or_insert((at, at, 0));
         // Messages are reported when they arrive, which need not be in the order of their sending.
-        (*first, *attempts) = (at.min(*first), *attempts + 1);
+        *first = at.min(*first);
+        *last = at.max(*last);
+        *attempts += 1;
         self.judged += u64::from(*attempts > 1);
-        let elapsed = at - *first;
+        let elapsed = *last - *first;
         let allowed = self.quick_attempts + (elapsed.as_millis() / self.attempt_every.as_millis()) as u64;
         if *attempts > 1 {
             let reachable = 1 + (elapsed.as_millis() / self.round_trip.as_millis()) as u64;
@@ -125,5 +127,17 @@ mod tests {
     #[test]
     fn retries_are_limited_by_their_rate_and_other_writes_are_not() {
         assert_eq!([may_send(125, |_| 7), may_send(5, |id| id), may_send(5, |_| 7)], [true, true, false]);
+    }
+
+    #[test]
+    fn retries_are_judged_alike_if_the_first_attempt_arrives_last() {
+        let operation = Some(Operation::Execute(kv::Execute::default()));
+        let request = kv::Request { id: 1, deadline_ms: 1_000, operation, shard: None };
+        let frame = eraft_env::frames::Splitter::default().split(&request).remove(0);
+        for (pause_ms, is_allowed) in [(125, true), (5, false)] {
+            let mut retries = Retries::new(&plan(""));
+            let mut times = (1..100).chain([0]).map(|attempt| Duration::from_millis(attempt * pause_ms));
+            assert_eq!(times.all(|at| retries.sent(at, Party::Client(1), &frame).is_ok()), is_allowed);
+        }
     }
 }
