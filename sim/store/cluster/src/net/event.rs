@@ -1,5 +1,6 @@
 //! Message outcomes, as counters and as per-message records for the trace.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,6 +59,26 @@ impl Outcome {
 /// back into it.
 pub type Sink = Box<dyn FnMut(&MessageEvent, &Bytes) + Send>;
 
+/// Selects one record for each message that a party has sent. A duplicate adds two more: one when the network makes it, and one with
+/// its outcome.
+#[derive(Default)]
+pub(crate) struct Originals {
+    /// The route and the ordinal of each duplicate in flight.
+    duplicated: BTreeSet<(Route, u64)>,
+}
+
+impl Originals {
+    /// Whether `message` is the selected record of its message.
+    pub(crate) fn selects(&mut self, message: &MessageEvent) -> bool {
+        let name = (message.route, message.ordinal);
+        if message.outcome == Outcome::Duplicated {
+            self.duplicated.insert(name);
+            return false;
+        }
+        !self.duplicated.remove(&name)
+    }
+}
+
 /// Message counts, and how often each fault actually affected traffic. At all times, `sent + duplicated ==
 /// delivered + lost + cut + broken + in flight`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,5 +126,38 @@ pub(super) fn name(party: Party) -> String {
     match party {
         Party::Node(node) => places::name(node),
         Party::Client(client) => places::client_name(client),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eraft_base::types::NodeId;
+    use eraft_env::link::Channel;
+
+    use super::*;
+    use Outcome::{Cut, Delivered, Duplicated};
+
+    /// Returns the ordinals of the selected records.
+    fn selected(records: &[(u64, Outcome)]) -> Vec<u64> {
+        let route = Route { from: Party::Client(1), to: Party::Node(NodeId(1)), channel: Channel::Client };
+        let at = Duration::ZERO;
+        let messages = records.iter().map(|&(ordinal, outcome)| MessageEvent {
+            at,
+            sent_at: at,
+            route,
+            ordinal,
+            hash: 0,
+            bytes: 0,
+            outcome,
+        });
+        let mut originals = Originals::default();
+        messages.filter(|message| originals.selects(message)).map(|message| message.ordinal).collect()
+    }
+
+    #[test]
+    fn originals_count_a_duplicated_message_once_and_each_retry_separately() {
+        assert_eq!(selected(&[(1, Delivered), (1, Duplicated), (1, Delivered)]), [1]);
+        assert_eq!(selected(&[(1, Duplicated), (2, Delivered), (1, Cut), (1, Delivered)]), [2, 1]);
+        assert_eq!(selected(&[(1, Cut), (2, Delivered), (3, Delivered)]), [1, 2, 3]);
     }
 }

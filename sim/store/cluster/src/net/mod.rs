@@ -60,6 +60,7 @@ pub use crate::partition::{Parties, Partition};
 #[doc(hidden)]
 pub use census::HeldStream;
 pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
+pub(crate) use event::Originals;
 pub use event::{MessageEvent, NetCounters, Outcome, Sink};
 pub(crate) use holds::Topic;
 pub use wire::IN_FLIGHT_FRAMES_MAX;

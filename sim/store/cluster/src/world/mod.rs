@@ -436,17 +436,14 @@ pub fn is_led(watcher: &Watcher, healthy: &[NodeId]) -> bool {
 
 /// A sink that passes the messages of clients' connections to the oracle resource.retries.
 fn retries_checked_by(watcher: Arc<Watcher>) -> net::Sink {
-    let mut duplicated = BTreeSet::new();
+    let mut originals = net::Originals::default();
     Box::new(move |message, frame| {
         // A client gets only replies, which need not be decoded.
         if message.route.channel != Channel::Client || matches!(message.route.to, Party::Client(_)) {
             return;
         }
-        // A copy that the network makes is not an attempt. It is reported when it is made, and again with its outcome.
-        let name = (message.route, message.ordinal);
-        if message.outcome == net::Outcome::Duplicated {
-            duplicated.insert(name);
-        } else if !duplicated.remove(&name) {
+        // A copy that the network makes is not an attempt.
+        if originals.selects(message) {
             watcher.client_frame_sent(message.sent_at, message.route.from, frame);
         }
     })
