@@ -20,6 +20,9 @@ pub mod names;
 pub mod observe;
 #[doc(hidden)]
 pub mod permissions;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod port;
 pub mod random;
 #[cfg(not(madsim))]
 mod resolver;

@@ -78,7 +78,7 @@ impl Listener {
 }
 
 pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
-    match TcpListener::bind(address).await {
+    match eraft_env::port::listen(address) {
         Ok(tcp) => Ok(Listener::new(tcp, None)),
         Err(error) => Err(NodeError::Listen { address, reason: error.to_string() }),
     }
@@ -259,6 +259,19 @@ mod tests {
             Box::pin(connections(accepted, limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
         assert!(connections.next().await.is_some());
         assert!(begun.elapsed() >= 2 * ACCEPT_PAUSE);
+    }
+
+    /// Nothing is accepted, so a connection that does not fit into the backlog never completes.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn listener_queues_a_burst_of_connections() {
+        let kernel_limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("it is readable");
+        let kernel_limit: usize = kernel_limit.trim().parse().expect("a number");
+        let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let address = listener.tcp[0].local_addr().expect("its address");
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, Duration::from_secs(20));
+        let burst: io::Result<Vec<_>> = (0..kernel_limit.min(200)).map(connect).collect();
+        burst.expect("all connections fit into the backlog");
     }
 
     /// The client's host acknowledges all packets, but the client itself does not answer.
