@@ -1,5 +1,5 @@
-# The first tier runs on every push, with a job for each part. The second tier, new seeds, advisories, other platforms and the
-# oldest supported Rust are checked every night.
+# The first tier runs on every push, with a job for each part. The second tier, new seeds, advisories and other platforms are
+# checked every night.
 name: CI
 
 on:
@@ -33,8 +33,8 @@ jobs:
         with:
           fetch-depth: 0 # scripts/lint-scripts and scripts/build-release need earlier releases
       - uses: mamba-org/setup-micromamba@v3
-      # A fixed version, because each new Clippy adds warnings.
-      - run: rustup toolchain install 1.95 --profile default && rustup default 1.95
+      # The oldest supported Rust. The version is fixed, because each new Clippy adds warnings.
+      - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part || 'all' }}
@@ -53,7 +53,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 --profile minimal --component llvm-tools && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools && rustup default 1.100
       - run: sim=$(scripts/build-sim-pgo) && echo "FAST_SIM=$sim" >>"$GITHUB_ENV"
       - name: Check that `cargo sim` replays the runs of this build
         run: cargo sim --version && scripts/bench-sim-builds target/sim/sim/eraft-sim "$FAST_SIM"
@@ -64,15 +64,6 @@ jobs:
       - uses: actions/upload-artifact@v6
         if: failure()
         with: { name: failing-seeds-new, path: artifacts }
-
-  oldest-rust:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.88 --profile minimal && rustup default 1.88
-      - run: make demo test
 
   advisories:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -89,6 +80,6 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin && rustup default 1.100
       - run: sudo apt-get update && sudo apt-get install -y qemu-user g++-aarch64-linux-gnu
       - run: make cross-check

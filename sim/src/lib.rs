@@ -40,6 +40,8 @@ pub use eraft_sim_cluster::{buggify, disk, net, timing};
 #[cfg(madsim)]
 #[doc(inline)]
 pub use eraft_sim_oracles::observer;
+// This dependency only enables features of others.
+use eraft_sim_features as _;
 #[doc(inline)]
 pub use eraft_sim_plan::{partition, scenario, scene, schedule};
 #[doc(inline)]

@@ -25,7 +25,7 @@ pub(super) enum Format {
 /// Prints a diagnostic line to standard error, with control characters escaped.
 pub(super) fn note(text: &str) {
     #[cfg(feature = "mutants")]
-    if super::embedded::capture(|ended| ended.stderr.extend(text.bytes().chain([b'\n']))) {
+    if super::embedded::capture(|ended| ended.stderr.extend(text.bytes().chain(*b"\n"))) {
         return;
     }
     // There is nowhere to report a failure to write to standard error.

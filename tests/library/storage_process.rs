@@ -39,7 +39,7 @@ async fn child() {
     let volume = LevelDbVolume::open(Path::new(&directory)).expect("the volume opens");
     let store = volume.open("log").await.expect("the store opens");
     let mut writes = VecDeque::new();
-    for i in first.parse().expect("a number").. {
+    for i in first.parse().expect("a number")..u64::MAX {
         writes.push_back((i, store.write(batch_of(i))));
         if writes.len() == IN_FLIGHT {
             let (done, write) = writes.pop_front().expect("there are some");

@@ -13,7 +13,7 @@ struct Patience(AtomicU64);
 
 impl Onlooker for Patience {
     fn is_over(&self) -> bool {
-        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_err()
+        self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_err()
     }
 
     fn ran(&self) {}

@@ -27,28 +27,34 @@ macro_rules! number {
 number!(
     /// A Raft term, starting at 1; 0 precedes the first election (Raft, section 5.1). A term has at most one
     /// leader.
-    Term, ""
+    Term,
+    ""
 );
 number!(
     /// A log index, starting at 1; 0 denotes the empty log.
-    Index, ""
+    Index,
+    ""
 );
 number!(
     /// The ID of a member within its Raft group, starting at 1. On the wire and on disk, 0 means no node.
-    NodeId, "n"
+    NodeId,
+    "n"
 );
 
 number!(
     /// The ID of a Raft group that serves shards, starting at 1. On the wire and on disk, 0 means no group.
-    GroupId, ""
+    GroupId,
+    ""
 );
 number!(
     /// The ID of a shard (a partition of the key space), starting at 0.
-    ShardId, ""
+    ShardId,
+    ""
 );
 number!(
     /// The version of a shard configuration. Version 0 is the initial one, before any group has joined.
-    ConfigNum, ""
+    ConfigNum,
+    ""
 );
 
 /// The ID of a data directory as a whole, generated randomly when the directory is created. It reveals that a

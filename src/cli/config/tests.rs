@@ -1,7 +1,5 @@
 //! Tests of the configuration file.
 
-use clap::CommandFactory as _;
-
 use super::*;
 use crate::cli::Cli;
 

@@ -32,8 +32,8 @@ impl ETag {
 impl fmt::Display for ETag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut digits = [0; 64];
-        for (pair, byte) in digits.chunks_exact_mut(2).zip(self.0) {
-            pair.copy_from_slice(&[byte >> 4, byte & 15].map(|half| b"0123456789abcdef"[usize::from(half)]));
+        for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(self.0) {
+            *pair = [byte >> 4, byte & 15].map(|half| b"0123456789abcdef"[usize::from(half)]);
         }
         f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
@@ -54,8 +54,8 @@ impl FromStr for ETag {
             return Err(InvalidETag);
         }
         let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(InvalidETag);
-        for (byte, pair) in hash.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
+        for (byte, &[high, low]) in hash.iter_mut().zip(text.as_bytes().as_chunks().0) {
+            *byte = (digit(high)? << 4 | digit(low)?) as u8;
         }
         Ok(Self(hash))
     }

@@ -39,7 +39,8 @@ package!(
 );
 package!(
     /// The sharded store's commands, records and messages between groups.
-    shardkv = "eraft.shardkv.v1", crate::old_names
+    shardkv = "eraft.shardkv.v1",
+    crate::old_names
 );
 package!(
     /// The commands and records of versions, transactions, leases and events.

@@ -256,8 +256,8 @@ fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str,
 
 /// Looks up a keyword in a map. A duplicate key is an error.
 pub(crate) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a Form>, Malformed> {
-    let is_it = |pair: &&[Form]| matches!(&pair[0].datum, Datum::Keyword(keyword) if keyword == name);
-    let mut pairs = fields.chunks_exact(2).filter(is_it);
+    let is_it = |pair: &&[Form; 2]| matches!(&pair[0].datum, Datum::Keyword(keyword) if keyword == name);
+    let mut pairs = fields.as_chunks().0.iter().filter(is_it);
     let found = pairs.next();
     match pairs.next() {
         Some(again) => Err(again[0].place.malformed(format!("duplicate key :{name} in the map"))),

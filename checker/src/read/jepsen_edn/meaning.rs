@@ -285,7 +285,7 @@ pub(super) fn balances(form: &Form) -> Result<BTreeMap<u32, i64>, Malformed> {
         |form: &Form| form.place.malformed("expected a map of account balances, such as {0 10, 1 0}");
     let Datum::Map(fields) = &form.datum else { return Err(expected(form)) };
     let mut balances = BTreeMap::new();
-    for pair in fields.chunks_exact(2) {
+    for pair in fields.as_chunks::<2>().0 {
         let account: u32 = number(&pair[0]).ok_or_else(|| expected(&pair[0]))?;
         let balance = number(&pair[1]).ok_or_else(|| expected(&pair[1]))?;
         if balances.insert(account, balance).is_some() {

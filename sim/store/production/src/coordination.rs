@@ -115,7 +115,7 @@ async fn write_under_lock(store: &Store) -> Result<(), client::Error> {
     let (token, guard) = (lock.token(), lock.guard());
     always!(token > earlier, "fencing tokens rise");
     HIGHEST_TOKEN.fetch_max(token, Ordering::Relaxed);
-    let held = Some(lock).filter(|_| !unique().is_multiple_of(3));
+    let held = (!unique().is_multiple_of(3)).then_some(lock);
     if held.is_none() {
         sleep(3 * TTL).await;
     }

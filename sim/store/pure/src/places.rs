@@ -204,7 +204,7 @@ mod tests {
                 let node = place.node(number);
                 assert_eq!(Place::of(node), place);
                 assert_eq!(node_of(&name(node)), Some(node));
-                assert_eq!(at(address(node)), Some(node).filter(|_| matches!(place, Place::Group(_))));
+                assert_eq!(at(address(node)), matches!(place, Place::Group(_)).then_some(node));
                 assert!(addresses.insert(address(node)), "{}", name(node));
             }
         }

@@ -444,7 +444,7 @@ impl<'a, W: Write> Sweep<'a, W> {
         if !interrupt::is_requested() {
             report::draw(self.test, directory, &mut self.tally.exhibits)?;
         }
-        let page = report::write(&self.tally, &[directory.to_owned()])?;
+        let page = report::write(&self.tally, std::slice::from_ref(directory))?;
         output::line(self.out, format!("wrote {}", page.display()))?;
         Ok(self.tally)
     }

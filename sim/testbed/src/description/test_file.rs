@@ -16,11 +16,9 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     if std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other("the file exceeds the limit of 1 MiB; name large files under `copy`"));
     }
-    let units =
-        |unit: fn([u8; 2]) -> u16| bytes.chunks_exact(2).map(|it| unit([it[0], it[1]])).collect::<Vec<_>>();
     let text = match bytes[..] {
-        [0xff, 0xfe, ..] => String::from_utf16(&units(u16::from_le_bytes)).ok(),
-        [0xfe, 0xff, ..] => String::from_utf16(&units(u16::from_be_bytes)).ok(),
+        [0xff, 0xfe, ..] => String::from_utf16le(&bytes).ok(),
+        [0xfe, 0xff, ..] => String::from_utf16be(&bytes).ok(),
         _ => String::from_utf8(bytes).ok(),
     };
     let text = text.ok_or_else(|| io::Error::other("the file is not text; save it as UTF-8"))?;

@@ -104,7 +104,7 @@ impl Local {
 
     /// Waits until a leader is known whose term is later than `term`. Returns the leader and its term.
     pub async fn leader_after(&self, term: u64) -> (NodeId, u64) {
-        self.leadership_when(|now| Some((now.leader?, now.term)).filter(|_| now.term > term)).await
+        self.leadership_when(|now| (now.term > term).then_some((now.leader?, now.term))).await
     }
 
     fn execute(

@@ -209,7 +209,7 @@ fn expiry_is_void_after_a_renewal() {
     let renewed = store.run(Operation::Renew(5)).lease.unwrap().1.unwrap();
     assert!(store.run(Operation::Expire(granted)).batch.is_empty());
     assert_eq!(store.run(Operation::Expire(renewed)).changes.len(), 1);
-    assert_eq!([b'k', b'l', b'a'].map(|kind| store.records(kind)), [0; 3]);
+    assert_eq!(b"kla".map(|kind| store.records(kind)), [0; 3]);
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn eraft_b30_value_session_and_sum_are_one_batch() {
     let kinds: Vec<Option<u8>> = changed
         .map(|(key, _)| if of_shard(&key) { data_of_key(key).map(|(.., key)| key[0]) } else { Some(key[0]) })
         .collect();
-    for kind in [b'k', b's', b'h'] {
+    for kind in *b"ksh" {
         assert!(kinds.contains(&Some(kind)), "{} is not among {kinds:?}", char::from(kind));
     }
     assert_eq!(after.index, before.index + 1, "by one entry, which is one batch");

@@ -179,12 +179,14 @@ impl Restore {
     }
 
     /// Writes the keys to the cluster.
+    #[allow(clippy::result_large_err, reason = "the signature is released")]
     pub async fn run(self) -> Result<Restored, RestoreError> {
         self.run_until(std::future::pending()).await
     }
 
     /// Like [`Self::run`], but stops as soon as `cancel` completes: with [`ErrorKind::OutcomeUnknown`] or, in a dry run, with
     /// [`ErrorKind::Unavailable`].
+    #[allow(clippy::result_large_err, reason = "the signature is released")]
     pub async fn run_until(mut self, cancel: impl Future<Output = ()>) -> Result<Restored, RestoreError> {
         let interrupted =
             if self.options.dry_run { ErrorKind::Unavailable } else { ErrorKind::OutcomeUnknown };

@@ -135,7 +135,7 @@ impl Parser<'_, '_> {
                 input.unread_line_start();
             }
             let is_single_record = shape == Shape::Records && first != b'[';
-            let problem = self.describe(&error, Some(line).filter(|_| is_single_record));
+            let problem = self.describe(&error, is_single_record.then_some(line));
             if error.is_io() || !is_single_record {
                 return Err(self.fatal(&problem));
             }

@@ -168,7 +168,7 @@ impl State {
         }
         let config = self.link_configs.get(&(route.from, route.to)).copied().unwrap_or(self.config.link);
         let mut key = [0; 18];
-        for (half, party) in key.chunks_exact_mut(9).zip([route.from, route.to]) {
+        for (half, party) in key.as_chunks_mut::<9>().0.iter_mut().zip([route.from, route.to]) {
             let (kind, number) = match party {
                 Party::Node(node) => (0, node.0),
                 Party::Client(client) => (1, client),

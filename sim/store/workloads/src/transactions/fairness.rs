@@ -52,7 +52,7 @@ impl Caller {
     /// Takes turns at one lock with several waiters, until the faults end.
     pub(super) async fn queue_for_lock(self, start: u64) {
         let waiter = async |waiter: u64| {
-            for turn in 0.. {
+            for turn in 0..u64::MAX {
                 let mut draw =
                     self.world.draws.draw(&format!("lock queue {start} {waiter}"), self.number, turn);
                 let value = format!("c{}-{start}-{waiter}-{turn},", self.number);

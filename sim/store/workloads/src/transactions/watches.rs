@@ -198,7 +198,7 @@ impl Caller {
     /// Runs several watches of nested and disjoint prefixes concurrently, which share the client's long polls.
     pub(super) async fn watch_together(self, start: u64) {
         let rounds = async {
-            for round in 0.. {
+            for round in 0..u64::MAX {
                 let mut draw =
                     self.world.draws.draw(&format!("overlapping watches {start}"), self.number, round);
                 sleep(Duration::from_millis(draw.below(TOGETHER_PAUSE_MS_MAX))).await;

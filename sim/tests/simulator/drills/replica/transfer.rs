@@ -146,7 +146,7 @@ pub(super) async fn drain(bench: &mut Bench) -> Checked {
 
     // The first two attempts belong to the operator's request.
     let attempts = node.events().transfers.clone();
-    let rounds: Vec<_> = attempts.chunks_exact(2).skip(1).collect();
+    let rounds: Vec<_> = attempts.as_chunks::<2>().0.iter().skip(1).collect();
     same("the number of rounds", rounds.len(), 4)?;
     for round in &rounds {
         same("the sum of the IDs that a round asks", round[0].1.0 + round[1].1.0, N2.0 + N3.0)?;

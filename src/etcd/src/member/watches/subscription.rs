@@ -50,7 +50,7 @@ impl Member {
     /// Brings the watches that are behind in sync. It never returns.
     pub(in crate::member) async fn replay(self: Arc<Self>) {
         let has_backlog = lock(&self.local.watches).has_backlog.clone();
-        for number in 1.. {
+        for number in 1..u64::MAX {
             let backlog = lock(&self.local.watches).backlog();
             if backlog.watches.is_empty() {
                 has_backlog.notified().await;

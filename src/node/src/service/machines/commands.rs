@@ -106,6 +106,7 @@ impl NodePipeline {
     }
 
     /// Returns the log entry if the group has the space for `command`, and otherwise the reply to request `id`.
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
     async fn entry_if_room(
         &self,
         id: u64,

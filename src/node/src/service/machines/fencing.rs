@@ -132,6 +132,7 @@ impl NodePipeline {
 
     /// Asks the controllers whether the sender of `confirm` is the recorded new owner of the shard. This group deletes
     /// its copy of the shard after the confirmation, so it does not rely on the sender's own check.
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
     pub(crate) async fn check_new_owner(
         &self,
         id: u64,
@@ -144,6 +145,7 @@ impl NodePipeline {
 
     /// Asks the controllers whether they still record this group, before it freezes a shard for a pull. The identity
     /// that the pull expects is not enough: the sender may have looked it up before a forced recovery.
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
     pub(crate) async fn check_source(&self, id: u64, deadline: Moment) -> Result<(), pb::Reply> {
         mutate!(self.handle.mutants(), (), FencingRequestUnchecked => return Ok(()));
         let Service::Shard(group) = self.identity.service else { return Ok(()) };
@@ -151,6 +153,7 @@ impl NodePipeline {
     }
 
     /// Returns the refusal of request `id`, unless the controllers' record allows `found` to act for `group`.
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
     async fn check_recorded(
         &self,
         id: u64,

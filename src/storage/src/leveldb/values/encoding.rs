@@ -56,7 +56,7 @@ pub(super) fn is_encoded(stored: &[u8]) -> bool {
 impl<'a> Payload<'a> {
     pub(in crate::leveldb) fn new(value: &'a [u8], compression: Compression) -> Self {
         if compression == Compression::Lz4 && value.len() >= COMPRESSED_BYTES_MIN {
-            let compressed = lz4_flex::compress_prepend_size(value);
+            let compressed = lz4_flex::block::compress_prepend_size(value);
             if MAGIC.len() + compressed.len() < value.len() - value.len() / 8 {
                 return Self { bytes: compressed.into(), is_compressed: true };
             }
@@ -69,10 +69,9 @@ impl<'a> Payload<'a> {
         if !self.is_compressed {
             return Some(self.bytes.into_owned());
         }
+        // This rejects a length that the block cannot expand to, so a corrupt length is never allocated.
         let (length, block) = lz4_flex::block::uncompressed_size(&self.bytes).ok()?;
-        // LZ4 cannot expand a block more than 255 times, so a larger length is corrupt and must not be allocated.
-        let is_possible = length / 255 <= block.len();
-        is_possible.then(|| lz4_flex::decompress(block, length).ok())?.filter(|value| value.len() == length)
+        lz4_flex::block::decompress(block, length).ok().filter(|value| value.len() == length)
     }
 }
 

@@ -152,7 +152,7 @@ pub(super) fn sample(setup: &Setup, dice: &mut Dice) -> Vec<Step> {
             // The client restarts with a new ID.
             (*id, *next) = (*id + setup.clients, 0);
         }
-        let client = Some(pb::ClientId { high: *id % 3, low: *id / 3 }).filter(|_| !dice.percent(1));
+        let client = (!dice.percent(1)).then_some(pb::ClientId { high: *id % 3, low: *id / 3 });
         let operation = match dice.below(100) {
             0 | 1 if setup.is_sharded => {
                 steps.push(Step::Migrate { until_pulled: dice.percent(50), limit: page_limit(dice, 40) });

@@ -46,7 +46,7 @@ impl Files {
     /// Reports the change of a file, if it is on the disk.
     pub(super) fn note_change(&mut self, found: Found, operation: DiskChange) {
         if self.inode(found).storage == Storage::Disk {
-            self.written = Some(found).filter(|_| operation == DiskChange::Write);
+            self.written = (operation == DiskChange::Write).then_some(found);
             self.disks[found.0].note_file_change(found.1, operation);
             self.count_operation(found.0);
             self.trace_change(found.0, operation);

@@ -44,7 +44,7 @@ impl Files {
             Some(Generated::Descriptor(id)) => {
                 let (target, is_device) = (self.description_path(id), self.get::<Device>(id).is_some());
                 let file = self.inode((host, inode));
-                (file.kind, file.description) = (Kind::Link(target), Some(id).filter(|_| !is_device));
+                (file.kind, file.description) = (Kind::Link(target), (!is_device).then_some(id));
             }
             None => {}
         }

@@ -41,7 +41,7 @@ impl Files {
     /// Reports a message of the library as one line. Not every SDK escapes the control characters in its strings.
     pub fn report_message(&mut self, message: &[u8]) {
         let (host, bytes) = (self.host(), message.iter().map(|byte| *byte.max(&b' ')));
-        self.trace(Event::Reported(host, NO_DESCRIPTION, &bytes.chain([b'\n']).collect::<Vec<_>>()));
+        self.trace(Event::Reported(host, NO_DESCRIPTION, &bytes.chain(*b"\n").collect::<Vec<_>>()));
     }
 
     /// Makes each regular file that gets this path a report file.
