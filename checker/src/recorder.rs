@@ -205,14 +205,21 @@ fn name_of_test() -> String {
     name.chars().map(|letter| if letter.is_alphanumeric() || letter == '_' { letter } else { '-' }).collect()
 }
 
+/// Returns the directory of the profile in which Cargo has built `program`. A test is in `PROFILE/build/PACKAGE/HASH/out`, and
+/// an example in `PROFILE/examples`.
+fn cargo_profile(program: &Path) -> Option<&Path> {
+    let folder = program.parent()?;
+    if folder.ends_with("examples") {
+        return folder.parent();
+    }
+    folder.ancestors().nth(3).filter(|build| build.ends_with("build") && folder.ends_with("out"))?.parent()
+}
+
 /// Writes a timeline to Cargo's target directory, where it is easy to find and ignored by version control.
 /// Falls back to the temporary directory.
 fn leave(name: &str, page: &str) -> std::io::Result<PathBuf> {
     let program = std::env::current_exe()?;
-    let mut folders = program.ancestors().skip(1);
-    let is_built =
-        folders.next().is_some_and(|folder| folder.ends_with("deps") || folder.ends_with("examples"));
-    let target = folders.nth(1).filter(|_| is_built);
+    let target = cargo_profile(&program).and_then(Path::parent);
     let folder = target.map_or_else(std::env::temp_dir, Path::to_owned).join("linearizability");
     fs::create_dir_all(&folder)?;
     let file = folder.join(format!("{name}.html"));
@@ -288,5 +295,14 @@ mod tests {
         let (_, file) = message.split_once("the HTML timeline is at ").unwrap();
         assert!(file.ends_with("a_violation_is_told_and_drawn.html"), "{file}");
         assert!(fs::read_to_string(file).unwrap().contains("<html"));
+    }
+
+    /// Fails if Cargo changes its layout.
+    #[test]
+    fn cargo_profile_finds_the_profile_of_this_test_and_none_for_an_installed_program() {
+        let program = std::env::current_exe().unwrap();
+        assert!(cargo_profile(&program).unwrap().join(".cargo-build-lock").exists());
+        assert_eq!(cargo_profile(Path::new("/target/debug/examples/bank")), Some(Path::new("/target/debug")));
+        assert_eq!(cargo_profile(Path::new("/build/usr/local/bin/bank")), None);
     }
 }

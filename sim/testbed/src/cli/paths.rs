@@ -9,9 +9,11 @@ use eraft_testbed_core::files::{file_word, shell_word};
 /// If Cargo built this binary as a test, returns its target name and the directory of its profile.
 fn cargo_test() -> Option<(String, PathBuf)> {
     let binary = std::env::current_exe().ok()?;
-    let deps = binary.parent().filter(|directory| directory.ends_with("deps"))?;
+    // A test is in PROFILE/build/PACKAGE/HASH/out.
+    let out = binary.parent().filter(|directory| directory.ends_with("out"))?;
+    let build = out.ancestors().nth(3).filter(|directory| directory.ends_with("build"))?;
     let (name, _hash) = binary.file_name()?.to_str()?.rsplit_once('-')?;
-    Some((name.to_owned(), deps.parent()?.to_owned()))
+    Some((name.to_owned(), build.parent()?.to_owned()))
 }
 
 /// The words that run this binary with a command.
@@ -57,4 +59,17 @@ pub(super) fn create_out(directory: &Path) -> Result<(), Failure> {
 /// The directory of a test's regressions. Cargo runs tests in the root of their package.
 pub(super) fn regressions(test: &str) -> PathBuf {
     Path::new("tests/regressions").join(file_word(test))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails if Cargo changes its layout.
+    #[test]
+    fn cargo_test_finds_the_name_and_the_profile_of_this_binary() {
+        let (name, profile) = cargo_test().expect("Cargo has built this test");
+        assert_eq!(name, "eraft_testbed");
+        assert!(profile.join(".cargo-build-lock").exists(), "{}", profile.display());
+    }
 }
