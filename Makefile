@@ -203,7 +203,7 @@ deb: release ## build a Debian package in target/
 
 # Zig links against the symbols of an older glibc than this machine's. The pyproject.toml files have the settings of the wheels.
 DIST_TARGET := x86_64-unknown-linux-gnu
-DIST_TOOLS := maturin==1.17.3 cargo-zigbuild==0.24.1 ziglang==0.17.1
+DIST_TOOLS := maturin==1.17.3 cargo-zigbuild==0.25.1 ziglang==0.17.1
 # Zig strips the symbol table together with the debug information, and a package with settings of its own does not inherit `strip`.
 KEEP_SYMBOLS := --config=profile.release.package.eraft.strip=false
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
