@@ -205,14 +205,17 @@ fn name_of_test() -> String {
     name.chars().map(|letter| if letter.is_alphanumeric() || letter == '_' { letter } else { '-' }).collect()
 }
 
-/// Returns the directory of the profile in which Cargo has built `program`. A test is in `PROFILE/build/PACKAGE/HASH/out`, and
-/// an example in `PROFILE/examples`.
+/// If Cargo has built `program` as a test, in `PROFILE/build/PACKAGE/HASH/out`, returns the directory of the profile.
+#[doc(hidden)]
+pub fn cargo_test_profile(program: &Path) -> Option<&Path> {
+    let out = program.parent().filter(|folder| folder.ends_with("out"))?;
+    out.ancestors().nth(3).filter(|build| build.ends_with("build"))?.parent()
+}
+
+/// Like [`cargo_test_profile`], but also for an example, which is in `PROFILE/examples`.
 fn cargo_profile(program: &Path) -> Option<&Path> {
     let folder = program.parent()?;
-    if folder.ends_with("examples") {
-        return folder.parent();
-    }
-    folder.ancestors().nth(3).filter(|build| build.ends_with("build") && folder.ends_with("out"))?.parent()
+    if folder.ends_with("examples") { folder.parent() } else { cargo_test_profile(program) }
 }
 
 /// Writes a timeline to Cargo's target directory, where it is easy to find and ignored by version control.

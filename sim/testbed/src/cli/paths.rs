@@ -3,17 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use eraft_checker::recorder::cargo_test_profile;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::files::{file_word, shell_word};
 
 /// If Cargo built this binary as a test, returns its target name and the directory of its profile.
 fn cargo_test() -> Option<(String, PathBuf)> {
     let binary = std::env::current_exe().ok()?;
-    // A test is in PROFILE/build/PACKAGE/HASH/out.
-    let out = binary.parent().filter(|directory| directory.ends_with("out"))?;
-    let build = out.ancestors().nth(3).filter(|directory| directory.ends_with("build"))?;
+    let profile = cargo_test_profile(&binary)?;
     let (name, _hash) = binary.file_name()?.to_str()?.rsplit_once('-')?;
-    Some((name.to_owned(), build.parent()?.to_owned()))
+    Some((name.to_owned(), profile.to_owned()))
 }
 
 /// The words that run this binary with a command.
