@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use eraft_testbed_os::tree::{Content, Node, Tree};
-use rustix::fs::{FlockOperation, StatVfsMountFlags};
+use rustix::fs::StatVfsMountFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -88,7 +88,7 @@ impl Cache {
         }
         let failed = |error| ImageError::from(Reason::Cache(self.0.clone(), error));
         let lock = File::options().append(true).create(true).open(self.0.join("lock")).map_err(failed)?;
-        rustix::fs::flock(&lock, FlockOperation::LockExclusive).map_err(|error| failed(error.into()))?;
+        lock.lock().map_err(failed)?;
         if let Some(image) = self.load(&image.id) {
             return Ok(image);
         }

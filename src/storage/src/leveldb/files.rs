@@ -1,9 +1,8 @@
 //! Durable file system primitives. Once a function returns, its changes survive a power failure.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -210,8 +209,7 @@ impl Drop for FileLock {
     /// Closing the file is not enough. A child that another thread is starting has a copy of the descriptor until it calls
     /// `exec`, and that copy would keep the lock.
     fn drop(&mut self) {
-        // SAFETY: the descriptor is open; flock has no other preconditions.
-        unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_UN) };
+        _ = self.0.unlock();
     }
 }
 
@@ -224,16 +222,11 @@ pub(super) fn lock(path: &Path) -> Result<FileLock, StorageError> {
 
 /// Locks the open `file`, whose path is `path`. Returns an error if another process has locked it.
 pub(super) fn lock_opened(file: File, path: &Path) -> Result<FileLock, StorageError> {
-    // SAFETY: the descriptor is open; flock has no other preconditions.
-    if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } == 0 {
-        return Ok(FileLock(file));
+    match file.try_lock() {
+        Ok(()) => Ok(FileLock(file)),
+        Err(TryLockError::WouldBlock) => Err(StorageError::InUse { path: path.display().to_string() }),
+        Err(TryLockError::Error(error)) => Err(from_io("locking", path, &error)),
     }
-    Err(match io::Error::last_os_error() {
-        error if error.kind() == io::ErrorKind::WouldBlock => {
-            StorageError::InUse { path: path.display().to_string() }
-        }
-        error => from_io("locking", path, &error),
-    })
 }
 
 #[cfg(test)]
@@ -249,5 +242,16 @@ mod tests {
         assert!(matches!(lock(&path), Err(StorageError::InUse { .. })));
         drop(held);
         lock(&path).unwrap();
+    }
+
+    /// Earlier releases call `flock`. The standard library does so too, but does not promise it.
+    #[test]
+    fn file_lock_excludes_flock() {
+        use rustix::fs::{FlockOperation, flock};
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("LOCK");
+        let _held = lock(&path).unwrap();
+        let attempt = flock(File::open(&path).unwrap(), FlockOperation::NonBlockingLockExclusive);
+        assert_eq!(attempt, Err(rustix::io::Errno::WOULDBLOCK));
     }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
-use rustix::fs::{FlockOperation, flock};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
@@ -194,8 +193,7 @@ impl Supervisor {
 
 /// Whether a store in the data directory is still open.
 fn is_locked(directory: &Path) -> bool {
-    File::open(directory.join("LOCK"))
-        .is_ok_and(|file| flock(file, FlockOperation::NonBlockingLockShared).is_err())
+    File::open(directory.join("LOCK")).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
 fn aborted(error: JoinError) -> RunError {
