@@ -12,7 +12,7 @@ SIM ?= cargo sim-release
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 # The commit of the release from which `make test-all` upgrades a cluster.
-PREVIOUS_RELEASE := ae153d3e
+PREVIOUS_RELEASE := 355b9a68
 # With huge pages in its allocator, rustc takes less CPU time and more memory. The kernel must clear each of these pages, so the threads
 # share one arena, which keeps its freed pages.
 demo test test-ci test-all dist: export MALLOC_CONF ?= thp:always,metadata_thp:always,narenas:1,dirty_decay_ms:-1

@@ -47,7 +47,7 @@ impl LogVersion {
     pub const HANDOVER_ENDS: Self = Self(12);
 
     /// The version of the previous release, at which a group starts if it is bootstrapped during a held upgrade.
-    pub const PREVIOUS: Self = Self(11);
+    pub const PREVIOUS: Self = Self(12);
     /// The version of this release.
-    pub const CURRENT: Self = Self(12);
+    pub const CURRENT: Self = Self(13);
 }
