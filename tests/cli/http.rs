@@ -6,8 +6,11 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
+use eraft::env::caller::Role;
 use eraft::machine::kv::ETag;
+use eraft::process::tls::issue::{Pair, Subject, certificate};
 use eraft::process::tls::{Files, Own};
 use eraft::proto::kv::{self as pb, kv_client::KvClient, reply, request};
 use prost::Message as _;
@@ -400,6 +403,40 @@ pub fn connect_tls(
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
     let tls = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     Connection(BufReader::new(StreamOwned::new(tls, tcp(port))))
+}
+
+#[test]
+fn idempotency_scope_is_the_role_uri_once_the_upgrade_is_finished() {
+    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let certs = &db.path().join("certs");
+    for cert in [&["ca"][..], &["node", "n1"], &["operator", "admin"]] {
+        assert_eq!(run(eraft().arg("cert").args(cert).arg("--out").arg(certs)).code, Some(0), "{cert:?}");
+    }
+    let read = |name| std::fs::read_to_string(certs.join(name)).unwrap();
+    let authority = Pair { certificate: read("ca.crt"), key: read("ca.key") };
+    for pod in ["pod-1", "pod-2"] {
+        let subject =
+            Subject { name: pod.into(), roles: vec![(Role::Client, "app".into())], hosts: Vec::new() };
+        let pair = certificate(&authority, &subject, Duration::from_secs(3600)).unwrap();
+        std::fs::write(certs.join(format!("{pod}.crt")), pair.certificate).unwrap();
+        std::fs::write(certs.join(format!("{pod}.key")), pair.key).unwrap();
+    }
+    let cluster = addresses(port, 1);
+    let _node = Server::start(with_tls(serve(1, &cluster, db.path()).arg("--hold-upgrade"), certs, "n1"));
+    let append = |pod, letter| {
+        let key = format!("Idempotency-Key: {letter}");
+        connect_tls(port, certs, pod, &[]).call("POST /v1/append/log", &[&key], letter).is(204, "");
+    };
+
+    // The previous release would apply both appends, so a held group must do the same.
+    ["pod-1", "pod-2"].into_iter().for_each(|pod| append(pod, "a"));
+    let finished = run(with_tls(eraft().args(["upgrade", "finish", "--cluster", &cluster]), certs, "admin"));
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    for pod in ["pod-1", "pod-2"] {
+        append(pod, "a");
+        append(pod, "b");
+    }
+    connect_tls(port, certs, "pod-1", &[]).call("GET /v1/kv/log", &[], "").is(200, "aab");
 }
 
 #[test]

@@ -73,6 +73,8 @@ pub(super) enum Lost {
     NotSent(String),
     /// The request was never sent because the queue stayed full. This does not indicate a problem with the node.
     Crowded,
+    /// The request was never sent because it has waited through a pause of this process.
+    Paused,
     /// The request was sent. It may have been executed.
     Sent(String),
     /// The node rejected this client and executed nothing on this stream, or no node would accept the request.
@@ -479,6 +481,10 @@ impl Task {
         let line = self.line.open(frames, clock.now(), handshake, self.mutants);
         let mut joiner = Joiner::default();
         let reason = loop {
+            // A node closes a stream that stays silent through a long pause. So a pause after this check delays no request for long.
+            if let Some(asked) = next.take_if(|asked| asked.request.predates_pause(&clock)) {
+                let _ = asked.waiter.send(Err(Lost::Paused));
+            }
             // Skip a request whose caller stopped waiting before it was sent.
             if let Some(asked) = next.take().filter(|asked| !asked.waiter.is_closed()) {
                 let now = clock.now();

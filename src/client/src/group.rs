@@ -40,7 +40,15 @@ pub(super) use attempts::{Attempt, Attempts};
 impl Request<'_> {
     /// Creates a request without a session, for a read-only or idempotent operation.
     pub(super) fn new(operation: request::Operation) -> Self {
-        Self { operation, shard: None, session: None, parent: None, is_unanswered: None, extends_to: None }
+        Self {
+            operation,
+            shard: None,
+            session: None,
+            parent: None,
+            pauses: None,
+            is_unanswered: None,
+            extends_to: None,
+        }
     }
 
     /// Whether only a leader serves the request. False if that is not certain.

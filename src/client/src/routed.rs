@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut};
 use prost::encoding::{DecodeContext, WireType, message};
 use prost::{DecodeError, Message};
 
+use eraft_env::timers::{Clock, Pauses};
 use eraft_env::trace::Traced;
 use eraft_proto::kv::Route;
 
@@ -17,11 +18,20 @@ const TAG: u32 = 14;
 pub struct Routed {
     pub traced: Traced,
     pub route: Option<Route>,
+    /// See [`CallOptions::pauses`](crate::store::CallOptions::pauses). It is not encoded.
+    pub(crate) pauses: Option<Pauses>,
+}
+
+impl Routed {
+    /// Whether the request has waited through a pause of this process, and must not be sent.
+    pub(crate) fn predates_pause(&self, clock: &Clock) -> bool {
+        self.pauses.is_some_and(|pauses| pauses != clock.pauses())
+    }
 }
 
 impl From<Traced> for Routed {
     fn from(traced: Traced) -> Self {
-        Self { traced, route: None }
+        Self { traced, route: None, pauses: None }
     }
 }
 

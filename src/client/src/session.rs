@@ -19,11 +19,12 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::{Outcome, Refused};
 use crate::context::Context;
+use crate::store::CallOptions;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::claims::{Claim, Conclusion};
 use eraft_env::park;
-use eraft_env::timers::Moment;
+use eraft_env::timers::{Moment, Pauses};
 use eraft_env::trace::{CommandId, TraceParent};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{mutation, request};
@@ -100,13 +101,13 @@ impl Session {
         mutation: mutation::Operation,
         deadline: Moment,
     ) -> Outcome<pb::Done> {
-        self.execute_in(None, router, mutation, deadline).await
+        self.execute_with(CallOptions::default(), router, mutation, deadline).await
     }
 
-    /// Like [`Self::execute`], as a part of the span `parent`.
-    pub(super) async fn execute_in(
+    /// Like [`Self::execute`], for an operation with these options.
+    pub(super) async fn execute_with(
         &self,
-        parent: Option<TraceParent>,
+        CallOptions { parent, pauses, .. }: CallOptions,
         router: &impl Router,
         mutation: mutation::Operation,
         deadline: Moment,
@@ -127,7 +128,7 @@ impl Session {
             tracing::debug!(target: "eraft::client::session", command = %CommandId::of(&execute), "sending");
             let operation = request::Operation::Execute(execute);
             let request =
-                Request { shard: self.shard, session: Some(self), parent, ..Request::new(operation) };
+                Request { shard: self.shard, session: Some(self), parent, pauses, ..Request::new(operation) };
             let outcome = router.send(&request, deadline).await;
             let conclusion = match outcome {
                 Outcome::Ok(_) => Conclusion::Executed,
@@ -307,6 +308,8 @@ pub(super) struct Request<'a> {
     pub session: Option<&'a Session>,
     /// The span that the request belongs to.
     pub parent: Option<TraceParent>,
+    /// See [`CallOptions::pauses`].
+    pub pauses: Option<Pauses>,
     /// Set when an attempt ends without a reply, so that a node may still receive that attempt.
     pub is_unanswered: Option<&'a AtomicBool>,
     /// If set, the deadline only limits the search for a leader. One that is alive is awaited until this later time.

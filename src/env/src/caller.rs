@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::permissions::{Access, Permissions};
+use crate::timers::Pauses;
 
 /// A caller's role, which determines the calls it may make. Certificates grant roles through their URIs
 /// (docs/operate/SECURITY.md).
@@ -68,9 +69,21 @@ pub struct Caller {
     party: Option<Arc<Party>>,
     /// The permissions of a limited certificate, or the reason why it has none.
     limits: Option<Arc<Result<Permissions, String>>>,
-    has_certificate: bool,
+    /// The name in the role URI of the caller's certificate, if it has a verified one.
+    holder: Option<Arc<str>>,
     forwards: bool,
     is_http2: bool,
+    pauses: Option<Pauses>,
+}
+
+/// The scope of a caller's idempotency keys. Callers without a certificate share the empty scope, because a retry through a proxy
+/// may come from another IP address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Scope<'a> {
+    /// The common name in the caller's certificate.
+    pub caller: &'a str,
+    /// The name in the certificate's role URI if that is another one, and otherwise empty. It takes precedence from log version 13 on.
+    pub holder: &'a str,
 }
 
 /// A caller's identity and permissions.
@@ -98,13 +111,23 @@ impl Caller {
     /// A caller within the node's own process, which has every role.
     #[doc(hidden)]
     pub fn internal() -> Self {
-        Self { party: None, limits: None, has_certificate: false, forwards: false, is_http2: false }
+        Self { party: None, limits: None, holder: None, forwards: false, is_http2: false, pauses: None }
     }
 
-    /// Sets whether the caller's ID is the name in a verified certificate.
+    /// Sets the name in the role URI of the caller's verified certificate, if it has one. The caller's ID is then its common name.
     #[doc(hidden)]
-    pub fn with_certificate(self, has_certificate: bool) -> Self {
-        Self { has_certificate, ..self }
+    pub fn with_certificate(self, holder: Option<&str>) -> Self {
+        Self { holder: holder.map(Arc::from), ..self }
+    }
+
+    /// Sets the pauses of this process that had ended before the caller connected.
+    pub fn with_pauses(self, pauses: Option<Pauses>) -> Self {
+        Self { pauses, ..self }
+    }
+
+    /// The pauses of this process that had ended before the caller connected, if the listener counts them.
+    pub fn pauses(&self) -> Option<Pauses> {
+        self.pauses
     }
 
     /// Sets the permissions of the caller's limited certificate, or the reason why it has none.
@@ -143,11 +166,12 @@ impl Caller {
         self.forwards
     }
 
-    /// The scope of the caller's idempotency keys: the name in its certificate. Callers without a certificate share the
-    /// empty scope, because a retry through a proxy may come from another IP address.
+    /// The scope of the caller's idempotency keys.
     #[doc(hidden)]
-    pub fn idempotency_scope(&self) -> &str {
-        if self.has_certificate { self.id() } else { "" }
+    pub fn idempotency_scope(&self) -> Scope<'_> {
+        let Some(holder) = self.holder.as_deref() else { return Scope::default() };
+        let caller = self.id();
+        Scope { caller, holder: if holder == caller { "" } else { holder } }
     }
 
     /// A caller without TLS at the address `from`, in a cluster that does not use it.

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 
 #[cfg(madsim)]
 pub mod drift;
+mod pauses;
+
+pub use pauses::{PAUSE_MIN, Pauses};
 
 /// A node's clock: monotonic time since an arbitrary start, and wall time for time stamps.
 ///
@@ -20,6 +23,7 @@ pub mod drift;
 #[derive(Clone, Debug)]
 pub struct Clock {
     start: Instant,
+    detector: std::sync::Arc<pauses::Detector>,
     #[cfg(madsim)]
     drift: std::sync::Arc<drift::Drift>,
 }
@@ -45,6 +49,7 @@ impl Default for Clock {
     fn default() -> Self {
         Self {
             start: Instant::now(),
+            detector: std::sync::Arc::default(),
             #[cfg(madsim)]
             drift: std::sync::Arc::default(),
         }

@@ -25,6 +25,8 @@ const LIMITED: &str = "eraft://limited/";
 pub struct Names {
     /// The display name: the subject's common name, or otherwise the name in the first role URI.
     pub name: String,
+    /// The name in the URI by which the holder may read and write keys, or otherwise the display name.
+    pub holder: String,
     /// Each role with the name from its URI.
     pub roles: Vec<(Role, String)>,
     /// The permissions of a limited certificate. The URIs of a certificate add up, so one with the role client or operator is
@@ -79,7 +81,11 @@ pub fn read(certificate: &CertificateDer<'_>) -> Names {
     let name = common.or(roles.first().map(|(_, name)| name.as_str())).or(limited_names.first().copied());
     // Escape the name, because it appears in log lines and the CA may have allowed any characters.
     let name = name.unwrap_or("a certificate without a name").escape_debug().to_string();
-    Names { name, roles, limits }
+    // A certificate with several such URIs has the same holder in whichever order its issuer lists them.
+    let holders = roles.iter().filter(|(role, _)| *role != Role::Peer).map(|(_, name)| name.as_str());
+    let holder = holders.min().or(limited_names.into_iter().min());
+    let holder = holder.map_or_else(|| name.clone(), |holder| holder.escape_debug().to_string());
+    Names { name, holder, roles, limits }
 }
 
 #[cfg(test)]
@@ -114,8 +120,16 @@ mod tests {
     fn limited_uris_add_up_and_grant_no_role() {
         let names = names_of(&["eraft://limited/app?write=a/", "eraft://limited/app?read=b/"]);
         let limits = Some(Ok("write=a/&read=b/".parse().unwrap()));
-        assert_eq!(names, Names { name: "app".into(), roles: Vec::new(), limits });
+        assert_eq!(names, Names { name: "app".into(), holder: "app".into(), roles: Vec::new(), limits });
         assert_eq!(names_of(&["eraft://limited/app?read=b/", "eraft://client/app"]).limits, None);
+    }
+
+    #[test]
+    fn holder_does_not_depend_on_the_order_of_the_uris() {
+        let mut uris = ["eraft://peer/a", "eraft://operator/c", "eraft://client/b"];
+        assert_eq!(names_of(&uris).holder, "b");
+        uris.reverse();
+        assert_eq!(names_of(&uris).holder, "b");
     }
 
     #[test]

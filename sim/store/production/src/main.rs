@@ -33,7 +33,7 @@
 //! - The second cluster's members never change.
 //! - Each request of the `api` scenario gets its documented answer, and a silent connection is closed within
 //!   12 s.
-//! - The headers of `deletions.rs`, `storage/mod.rs` and `etcd/mod.rs` list the oracles of those scenarios.
+//! - The headers of `deletions.rs`, `pauses.rs`, `storage/mod.rs` and `etcd/mod.rs` list the oracles of those scenarios.
 
 mod api;
 mod backups;
@@ -47,6 +47,7 @@ mod imports;
 mod lists;
 mod members;
 mod operator;
+mod pauses;
 mod promise;
 mod recovery;
 mod security;
@@ -67,7 +68,7 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 10] = [
+const SCENARIOS: [(&str, Scenario); 11] = [
     ("members", members::test),
     ("sharded", sharded::test),
     ("transactions", sharded::transactions_test),
@@ -75,13 +76,14 @@ const SCENARIOS: [(&str, Scenario); 10] = [
     ("storage", storage::test),
     ("recovery", recovery::test),
     ("api", api::test),
+    ("pauses", pauses::test),
     ("etcd", etcd::test),
     ("etcd_restores", etcd::restores::test),
     ("etcd_slow_disks", etcd::slow_disks::test),
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 27] = [
+const MUTANTS: [(MutantId, Scenario); 28] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
@@ -90,6 +92,7 @@ const MUTANTS: [(MutantId, Scenario); 27] = [
     (MutantId::BackupSplitsTransaction, sharded::transactions_test),
     (MutantId::FencingLaterEpochIgnored, recovery::test),
     (MutantId::ListenerNoHandshakeDeadline, api::test),
+    (MutantId::ListenerIgnoresPauses, pauses::test),
     (MutantId::EtcdProgressOvertakesEvents, etcd::test),
     (MutantId::EtcdWatchGoesBackwards, etcd::test),
     (MutantId::EtcdEventRepeated, etcd::test),

@@ -87,6 +87,12 @@ fn etcd_serves_puts_on_disks_slower_than_its_request_timeout() {
     assert_first_seed_passes("etcd_slow_disks");
 }
 
+#[test]
+#[ignore = "slow"]
+fn gateway_repeats_no_write_after_a_long_pause() {
+    assert_first_seed_passes("pauses");
+}
+
 fn assert_first_seed_passes(scenario: &str) {
     let mut fuzz = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
     fuzz.args(["fuzz", scenario, "--seeds", "0..1", "--check-determinism", "0"]);

@@ -776,6 +776,9 @@ catalogue! {
     ListenerNoHandshakeDeadline = "listener"."no_handshake_deadline", found by "recovery",
         "A node never closes a connection whose caller sends nothing, or only one byte.",
         seen in "this project: silent connections kept their file descriptors indefinitely";
+    ListenerIgnoresPauses = "listener"."ignores_pauses", found by "panic",
+        "A node or gateway executes the writes that have waited in its sockets while it was paused.",
+        seen in "this project: 29 of 40 acknowledged appends were executed again after a pause of 11 minutes";
     TlsRenewalUnchecked = "tls"."renewal_unchecked", found by "recovery",
         "A node switches to a renewed certificate that its peers and clients reject.",
         seen in "this project: the mistake stayed hidden until connections were reopened";

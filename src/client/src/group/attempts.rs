@@ -36,6 +36,8 @@ const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
 const TOO_OLD: &str = "this request needs a later version on this node; finish the rolling upgrade";
 
+const PAUSED: &str = "the process was paused or suspended while the write waited, so the cluster may have forgotten its idempotency key";
+
 /// The result of one attempt.
 #[allow(
     clippy::large_enum_variant,
@@ -171,6 +173,10 @@ impl<'a> Attempts<'a> {
             Err(Lost::NotSent(detail)) => {
                 group.forget(node);
                 (Some(Attempt::Again(None)), detail)
+            }
+            Err(Lost::Paused) => {
+                self.note(PAUSED.to_owned());
+                return Attempt::Ended(self.refused(true));
             }
             Err(Lost::Crowded) => (
                 Some(Attempt::Again(None)),
@@ -358,6 +364,7 @@ impl<'a> Attempts<'a> {
         Routed {
             traced: Traced { request, trace },
             route: Some(route).filter(|route| *route != pb::Route::default()),
+            pauses: self.request.pauses,
         }
     }
 

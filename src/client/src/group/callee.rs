@@ -29,6 +29,9 @@ impl<'a> Callee<'a> {
         request: Routed,
         left: Duration,
     ) -> Result<(impl Future<Output = Result<pb::Reply, Lost>> + Send + Unpin + use<>, Duration), Lost> {
+        if request.predates_pause(self.context.clock()) {
+            return Err(Lost::Paused);
+        }
         match self.context.host().filter(|host| host.address() == self.connection.address()) {
             Some(host) => {
                 let stopped = || Lost::NotSent("this node has stopped".to_owned());

@@ -15,6 +15,7 @@ use crate::ErrorCode;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
+use eraft_env::caller::Scope;
 use eraft_env::park;
 use eraft_env::timers::Moment;
 use eraft_machine::txn::{self, EXPIRING_MAX, PREPARED_MAX, RESULT_BYTES_MAX, keys_of};
@@ -63,16 +64,16 @@ enum Attempted {
 }
 
 impl Store {
-    /// Executes `transaction` for a caller whose idempotency keys have the scope `caller`.
+    /// Executes `transaction` for a caller whose idempotency keys have `scope`.
     #[doc(hidden)]
     pub async fn transact_as(
         &self,
-        caller: &str,
+        scope: Scope<'_>,
         Transaction { whole, idempotency_key }: Transaction,
         options: CallOptions,
     ) -> Result<Committed, Error> {
         txn::check(&whole).map_err(Error::invalid)?;
-        let idempotency = idempotency_key.map(|key| idempotency(key, caller, &whole)).transpose()?;
+        let idempotency = idempotency_key.map(|key| idempotency(key, scope, &whole)).transpose()?;
         // Repeating a read is harmless, and a record would store its values.
         let idempotency = mutate!(self.0.client.context.options.mutants, idempotency.filter(|_| !txn::is_read_only(&whole)),
             TxnReadIsRecorded => idempotency);
@@ -407,13 +408,24 @@ fn decide(id: pb::TransactionId, decision: Decision) -> pb::Decide {
     pb::Decide { id: Some(id), decision: decision.into(), outcome: None }
 }
 
-fn idempotency(key: Bytes, caller: &str, whole: &pb::Transaction) -> Result<pb::Idempotency, Error> {
+fn idempotency(
+    key: Bytes,
+    Scope { caller, holder }: Scope<'_>,
+    whole: &pb::Transaction,
+) -> Result<pb::Idempotency, Error> {
     txn::check_idempotency_key(&key).map_err(Error::invalid)?;
     let hash = |bytes: &[u8]| Bytes::copy_from_slice(ETag::of(bytes).as_bytes());
     let keys: BTreeSet<&[u8]> = keys_of(whole).collect();
     let scope = hash(&keys.into_iter().map(hash).collect::<Vec<_>>().concat());
     let fingerprint = hash(&whole.encode_to_vec());
-    Ok(pb::Idempotency { key, caller: caller.to_owned(), scope, fingerprint, ..Default::default() })
+    Ok(pb::Idempotency {
+        key,
+        caller: caller.to_owned(),
+        holder: holder.to_owned(),
+        scope,
+        fingerprint,
+        ..Default::default()
+    })
 }
 
 pub(super) fn locked() -> Error {

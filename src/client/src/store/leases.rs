@@ -97,7 +97,7 @@ impl Store {
         loop {
             sleep_until(sent.after(ttl / 3)).await;
             let (now, until) = (clock.now_with_suspensions(), sent.after(trusted));
-            let options = CallOptions { timeout: Some(until.since(now)), parent: None };
+            let options = CallOptions { timeout: Some(until.since(now)), ..CallOptions::default() };
             let cause = tokio::select! {
                 biased;
                 renewed = self.renew_with(lease, options), if now < until => match renewed {

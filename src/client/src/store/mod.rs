@@ -38,7 +38,7 @@ pub use builder::{Builder, connect};
 use commit::Resolved;
 pub(crate) use commit::check_failure;
 use eraft_env::names::written;
-use eraft_env::timers::{Clock, Moment};
+use eraft_env::timers::{Clock, Moment, Pauses};
 use eraft_env::trace::TraceParent;
 pub use eraft_machine::kv::ETag;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result};
@@ -88,6 +88,8 @@ pub struct CallOptions {
     pub timeout: Option<Duration>,
     /// The span that the operation belongs to.
     pub parent: Option<TraceParent>,
+    /// The pauses of this process before the operation was requested. After a further one, its writes are no longer sent.
+    pub pauses: Option<Pauses>,
 }
 
 /// The result of a write that was committed.
@@ -218,7 +220,7 @@ impl Store {
         let key = eraft_machine::kv::key_of(&mutation).unwrap_or_default();
         let execute = |shard| {
             let (session, mutation) = (sessions.take(&client.context, shard), mutation.clone());
-            async move { session.execute_in(options.parent, client, mutation, deadline).await }
+            async move { session.execute_with(options, client, mutation, deadline).await }
         };
         Error::of_write(client.on_shard_of(key, deadline, execute).await.and_then(|done| {
             let Some(done::Result::Mutation(result)) = done.result else { return unexpected(&done.result) };

@@ -16,6 +16,7 @@ use crate::{ErrorCode, Page};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
+use eraft_env::caller::Scope;
 use eraft_proto::kv as pb;
 use eraft_proto::txn::Form;
 
@@ -230,7 +231,7 @@ impl PrefixDeletion {
         for keys in pages.iter().flat_map(|keys| keys.chunks(eraft_machine::txn::KEYS_MAX)) {
             let transaction =
                 keys.iter().cloned().map(Op::delete).fold(Transaction::new(), Transaction::then);
-            let reply = store.transact_as("", transaction, *options);
+            let reply = store.transact_as(Scope::default(), transaction, *options);
             let pending = mutate!(store.mutants(), keys.len() as u64, ClientDeletionIgnoresUnanswered => 0);
             counts.unknown += pending;
             requests.push(async move { (pending, reply.await) });

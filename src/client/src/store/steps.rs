@@ -40,7 +40,7 @@ impl Store {
     ) -> Result<StepResult, Error> {
         let (client, step) = (&*self.0.client, mutation::Operation::Step(Box::new(step)));
         let session = self.0.sessions.take(&client.context, shard);
-        result_of(session.execute_in(options.parent, client, step, deadline).await)
+        result_of(session.execute_with(options, client, step, deadline).await)
     }
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{CallOptions, ETag, Error, IntoBytes, LeaseId, Store};
 use crate::own;
+use eraft_env::caller::Scope;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 
 /// A condition on one key of a [`Transaction`].
@@ -203,6 +204,10 @@ impl Store {
     /// # }
     /// ```
     pub async fn transact(&self, transaction: Transaction) -> Result<Committed, Error> {
-        self.transact_as("", transaction, CallOptions::default()).await
+        let has_key = transaction.idempotency_key.is_some();
+        let options =
+            CallOptions { pauses: has_key.then(|| self.clock().pauses()), ..CallOptions::default() };
+        let commit = std::pin::pin!(self.transact_as(Scope::default(), transaction, options));
+        if has_key { self.clock().watching_pauses(commit).await } else { commit.await }
     }
 }

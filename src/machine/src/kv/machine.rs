@@ -103,7 +103,7 @@ fn execute_unless_recorded(
     };
     let result = MutationResult { result: Some(did), index: sessions.index().0 };
     if let Some(keyed) = keyed.filter(|_| is_final) {
-        sessions.record_result(keyed, &result, batch);
+        sessions.record_result(keyed, &result, batch)?;
     }
     Ok(Reply::Mutation(result))
 }

@@ -54,7 +54,13 @@ fn write(kind: WriteKind, value: &'static str) -> Write {
 fn keyed(caller: &str, key: &str, write: Write) -> Write {
     let (caller, key) = (caller.to_owned(), key.to_owned().into());
     Write {
-        idempotency: Some(Idempotency { key, caller, keep_ms: KEEP_MS, keep_entries: KEEP_ENTRIES }),
+        idempotency: Some(Idempotency {
+            key,
+            caller,
+            keep_ms: KEEP_MS,
+            keep_entries: KEEP_ENTRIES,
+            holder: String::new(),
+        }),
         ..write
     }
 }
@@ -119,6 +125,26 @@ fn idempotency_key_deduplicates_per_caller_and_user_key() {
     assert_eq!(cluster.value().as_deref(), Some("xxx"));
     assert_eq!(cluster.write(keyed("a", "bc", Write { key: "other".into(), ..append() })), DONE);
     assert_eq!(cluster.group.get("other"), Some("x".into()));
+}
+
+#[test]
+fn idempotency_scope_is_the_holder_and_honors_records_under_the_common_name() {
+    // Each case has two attempts as (common name, holder), and the number of executions.
+    for (attempts, executions) in [
+        ([("pod-1", "app"), ("pod-2", "app")], 1),
+        ([("pod-1", "app"), ("app", "")], 1),
+        ([("pod-1", ""), ("pod-1", "app")], 1),
+        ([("pod-1", "app"), ("pod-1", "")], 1),
+        ([("host", "shop"), ("host", "billing")], 2),
+    ] {
+        let mut cluster = Cluster::new();
+        for (caller, holder) in attempts.iter().chain(&attempts) {
+            let mut append = keyed(caller, "1", write(WriteKind::WriteAppend, "x"));
+            append.idempotency.as_mut().expect("it has a key").holder = (*holder).to_owned();
+            assert_eq!(cluster.write(append), DONE);
+        }
+        assert_eq!(cluster.value(), Some("x".repeat(executions)), "{attempts:?}");
+    }
 }
 
 #[test]

@@ -7,6 +7,12 @@
 //!   was told that its retry had failed.
 //! - While a record exists, a write with its ID changes nothing. The write gets the recorded result if it is the same request.
 //!
+//! # Scopes
+//!
+//! The caller is the name in a certificate's role URI (`holder`), or before log version 13 its common name (`caller`). If the two
+//! differ, a copy of the record is stored under the common name, for a retry through a gateway or a group that has not been upgraded.
+//! A write with a holder honors the records under its common name, except for these copies, which may be another holder's.
+//!
 //! # Expiry
 //!
 //! Records expire in the order of their creation, through a queue with consecutive numbers. The queue needs only point lookups,
@@ -38,7 +44,7 @@ pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
 /// The minimum number of log entries for which those records are *also* kept while some member does not know `Expire`.
 pub const IDEMPOTENCY_KEPT_ENTRIES: u64 = 10_000;
 
-/// An entry creates at most one record, so deleting several lets the queue shrink.
+/// An entry creates at most two records, so deleting several lets the queue shrink.
 const EXPIRED_PER_ENTRY: u64 = 4;
 
 /// The maximum number of records that one `Expire` deletes. All replicas must agree on it.
@@ -71,6 +77,8 @@ const QUEUE_PREFIX: &[u8] = b"tq";
 /// A write with an idempotency key.
 pub(crate) struct Keyed {
     id: [u8; 32],
+    /// The ID in the scope of the common name, if `id` is in that of a holder.
+    common_id: Option<[u8; 32]>,
     fingerprint: [u8; 32],
     keep_ms: u64,
     keep_entries: u64,
@@ -87,22 +95,16 @@ impl Keyed {
     }
 
     fn of_transaction(idempotency: &txn::Idempotency) -> Self {
-        let txn::Idempotency { key, caller, keep_ms, keep_entries, scope, fingerprint } = idempotency;
-        // The fourth part keeps these IDs apart from those of writes.
-        let mut id = Sha256::new();
-        for part in [caller.as_bytes(), scope, key, b""] {
-            update_delimited(&mut id, part);
-        }
-        let (id, fingerprint) = (id.finalize().into(), Sha256::digest(fingerprint).into());
-        Self { id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries }
+        let txn::Idempotency { key, caller, keep_ms, keep_entries, scope, fingerprint, holder } = idempotency;
+        // The last part keeps these IDs apart from those of writes.
+        let (id, common_id) = ids(caller, holder, &[scope, key, b""]);
+        let fingerprint = Sha256::digest(fingerprint).into();
+        Self { id, common_id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries }
     }
 
     fn of_write(write: &Write) -> Option<Self> {
-        let Idempotency { key, caller, keep_ms, keep_entries } = write.idempotency.as_ref()?;
-        let mut id = Sha256::new();
-        for part in [caller.as_bytes(), &write.key, key] {
-            update_delimited(&mut id, part);
-        }
+        let Idempotency { key, caller, keep_ms, keep_entries, holder } = write.idempotency.as_ref()?;
+        let (id, common_id) = ids(caller, holder, &[&write.key, key]);
         let mut fingerprint = Sha256::new_with_prefix(write.kind.to_be_bytes());
         update_delimited(&mut fingerprint, &write.value);
         for tags in [&write.if_match, &write.if_none_match] {
@@ -112,14 +114,19 @@ impl Keyed {
             fingerprint.update((tags.hashes.len() as u64).to_be_bytes());
             tags.hashes.iter().for_each(|hash| update_delimited(&mut fingerprint, hash));
         }
-        let (id, fingerprint) = (id.finalize().into(), fingerprint.finalize().into());
-        Some(Self { id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries })
+        let fingerprint = fingerprint.finalize().into();
+        Some(Self { id, common_id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries })
     }
 
     /// Returns the result for the write at `index` if its idempotency key has been used before.
     pub(super) fn replay(&self, view: &dyn View, index: Index) -> Result<Option<MutationResult>, ViewError> {
-        let key = record_key(&self.id);
-        let Some(record) = load::<IdempotencyRecord>(view, &key)? else { return Ok(None) };
+        let mut key = record_key(&self.id);
+        let mut found = load::<IdempotencyRecord>(view, &key)?;
+        if let (None, Some(common_id)) = (&found, &self.common_id) {
+            key = record_key(common_id);
+            found = load::<IdempotencyRecord>(view, &key)?.filter(|record| !record.is_copy);
+        }
+        let Some(record) = found else { return Ok(None) };
         if record.fingerprint != self.fingerprint[..] {
             return Ok(Some(MutationResult {
                 result: Some(Did::IdempotencyKeyReused(true)),
@@ -130,17 +137,47 @@ impl Keyed {
     }
 
     /// Stores the `result` of the write's first execution, and queues the record for expiry.
-    pub(super) fn record(self, result: &MutationResult, table: &mut SessionTable, batch: &mut Batch) {
-        let record =
-            IdempotencyRecord { fingerprint: self.fingerprint.to_vec().into(), result: Some(result.clone()) };
-        let expiry = IdempotencyExpiry {
-            id: self.id.to_vec().into(),
-            time_ms: table.time_ms.saturating_add(self.keep_ms),
-            index: result.index.saturating_add(self.keep_entries),
+    pub(super) fn record(
+        self,
+        view: &dyn View,
+        result: &MutationResult,
+        table: &mut SessionTable,
+        batch: &mut Batch,
+    ) -> Result<(), ViewError> {
+        let mut store = |id: [u8; 32], is_copy| {
+            let fingerprint = self.fingerprint.to_vec().into();
+            let record = IdempotencyRecord { fingerprint, result: Some(result.clone()), is_copy };
+            let expiry = IdempotencyExpiry {
+                id: id.to_vec().into(),
+                time_ms: table.time_ms.saturating_add(self.keep_ms),
+                index: result.index.saturating_add(self.keep_entries),
+            };
+            batch.put(record_key(&id), record.encode_to_vec());
+            batch.put(queue_key(table.expiry_next), expiry.encode_to_vec());
+            table.expiry_next += 1;
         };
-        batch.put(record_key(&self.id), record.encode_to_vec());
-        batch.put(queue_key(table.expiry_next), expiry.encode_to_vec());
-        table.expiry_next += 1;
+        store(self.id, false);
+        if let Some(common_id) = self.common_id
+            && load::<IdempotencyRecord>(view, &record_key(&common_id))?.is_none()
+        {
+            store(common_id, true);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the ID of a record with these `parts`, and its ID in the scope of the common name `caller` if there is a `holder`.
+fn ids(caller: &str, holder: &str, parts: &[&[u8]]) -> ([u8; 32], Option<[u8; 32]>) {
+    let id_in = |scope: &str| {
+        let mut id = Sha256::new();
+        update_delimited(&mut id, scope.as_bytes());
+        parts.iter().for_each(|part| update_delimited(&mut id, part));
+        id.finalize().into()
+    };
+    if holder.is_empty() || holder == caller {
+        (id_in(caller), None)
+    } else {
+        (id_in(holder), Some(id_in(caller)))
     }
 }
 

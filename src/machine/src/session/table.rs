@@ -185,8 +185,13 @@ impl<'a> Sessions<'a> {
     }
 
     /// Stores the result of a write under its idempotency key.
-    pub(crate) fn record_result(&mut self, keyed: Keyed, result: &MutationResult, batch: &mut Batch) {
-        keyed.record(result, &mut self.table, batch);
+    pub(crate) fn record_result(
+        &mut self,
+        keyed: Keyed,
+        result: &MutationResult,
+        batch: &mut Batch,
+    ) -> Result<(), ViewError> {
+        keyed.record(self.view, result, &mut self.table, batch)
     }
 
     /// Deletes the oldest idempotency records whose numbers are less than `below`.

@@ -64,13 +64,13 @@ pub struct Tags {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub hashes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// Deduplicates a write across sessions. The node that proposes the write sets the retention, and also sets `caller` unless
-/// another node forwarded the write.
+/// Deduplicates a write across sessions. The node that proposes the write sets the retention, and also sets `caller` and `holder`
+/// unless another node forwarded the write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Idempotency {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    /// the name in the caller's certificate; empty without one
+    /// the common name in the caller's certificate; empty without one
     #[prost(string, tag = "2")]
     pub caller: ::prost::alloc::string::String,
     /// the record is kept for this much log time
@@ -79,6 +79,9 @@ pub struct Idempotency {
     /// and also for this many log entries
     #[prost(uint64, tag = "4")]
     pub keep_entries: u64,
+    /// the name in the certificate's role URI, if it differs from `caller`; needs log version 13
+    #[prost(string, tag = "5")]
+    pub holder: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Mutation {
@@ -250,6 +253,9 @@ pub struct IdempotencyRecord {
     pub fingerprint: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
     pub result: ::core::option::Option<MutationResult>,
+    /// the original is stored under a `holder`; the copy answers retries that name none
+    #[prost(bool, tag = "3")]
+    pub is_copy: bool,
 }
 /// An IdempotencyRecord is deleted by Expire, or once the log has reached both this time and this index.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

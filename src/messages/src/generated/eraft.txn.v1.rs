@@ -174,6 +174,8 @@ pub struct Idempotency {
     /// a hash of the whole transaction
     #[prost(bytes = "bytes", tag = "6")]
     pub fingerprint: ::prost::bytes::Bytes,
+    #[prost(string, tag = "7")]
+    pub holder: ::prost::alloc::string::String,
 }
 /// A random ID of one attempt to commit a transaction. Attempts with the same `high` share a place in a leader's wait queue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -45,6 +45,8 @@ impl LogVersion {
     pub const HOLDS: Self = Self(12);
     /// The controllers' record of the handovers that have ended.
     pub const HANDOVER_ENDS: Self = Self(12);
+    /// Idempotency keys whose scope is the name in a certificate's role URI.
+    pub const HOLDER_SCOPES: Self = Self(13);
 
     /// The version of the previous release, at which a group starts if it is bootstrapped during a held upgrade.
     pub const PREVIOUS: Self = Self(12);

@@ -46,7 +46,7 @@ fn caller(name: &str, roles: &[Role], permissions: Option<Permissions>) -> Calle
         has_tls: true,
         refusals: None,
     };
-    Caller::new(party).with_certificate(true).with_limits(permissions.map(Ok))
+    Caller::new(party).with_certificate(Some(name)).with_limits(permissions.map(Ok))
 }
 
 /// A random certificate. Its methods generate the parts of one request, and update the model's verdict.

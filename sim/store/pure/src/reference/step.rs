@@ -220,7 +220,7 @@ impl<'a> Step<'a> {
             Some(_) => Some(MutationResult { result: Some(Did::IdempotencyKeyReused(true)), index }),
             None => {
                 let result = Some(MutationResult { result: Some(self.mutate(operation)?), index });
-                let record = IdempotencyRecord { fingerprint, result };
+                let record = IdempotencyRecord { fingerprint, result, is_copy: false };
                 let time_ms = self.table.time_ms.saturating_add(keyed.keep_ms);
                 let expiry =
                     IdempotencyExpiry { id, time_ms, index: index.saturating_add(keyed.keep_entries) };

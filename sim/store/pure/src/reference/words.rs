@@ -109,7 +109,7 @@ fn conditional_write(request: &pb::Write) -> Statement {
         let tags: Vec<String> = tags.any.then(|| "*".to_owned()).into_iter().chain(hashes).collect();
         text = statement!("{text}, {header}: {tags}", text, tags);
     }
-    let Some(pb::Idempotency { key, caller, keep_ms, keep_entries }) = &request.idempotency else {
+    let Some(pb::Idempotency { key, caller, keep_ms, keep_entries, .. }) = &request.idempotency else {
         return text;
     };
     let caller = if caller.is_empty() { String::new() } else { format!(" of caller {caller:?}") };

@@ -273,6 +273,7 @@ fn short_lived(inputs: &mut Inputs<'_>, kind: OperationKind) -> Operation {
         caller: inputs.pick(&["", "", "x"]).to_owned(),
         keep_ms: inputs.pick(&[0, 20, 400]),
         keep_entries: inputs.pick(&[0, 3, 30]),
+        holder: String::new(),
     };
     let mut write = inputs.conditional(kind, Some(idempotency));
     if inputs.draw.chance(0.6) {

@@ -82,7 +82,8 @@ impl ApiClient {
     /// Sends a write with an idempotency key, and then uses that key again.
     async fn write_twice(&self, inputs: &mut Inputs<'_>, kind: OperationKind) -> Result<(), Statement> {
         let (keep_ms, keep_entries) = RETENTION;
-        let idempotency = Idempotency { key: inputs.unique(), caller: String::new(), keep_ms, keep_entries };
+        let idempotency =
+            Idempotency { key: inputs.unique(), keep_ms, keep_entries, ..Idempotency::default() };
         let first = inputs.conditional(kind, Some(idempotency));
         let second = inputs.repeat(&first);
         let _ = self.write_anywhere(inputs, Operation::Write(first.into())).await;

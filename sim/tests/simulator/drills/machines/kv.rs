@@ -105,6 +105,7 @@ impl Commands {
                     caller: draw.one_of(&["", "x"]).to_owned(),
                     keep_ms: draw.one_of(&[0, 3, 40]),
                     keep_entries: draw.one_of(&[0, 3, 40]),
+                    holder: String::new(),
                 });
                 let (kind, if_match, if_none_match) = (draw.below(3) as i32, tags(draw), tags(draw));
                 let write = pb::Write { kind, key, value, if_match, if_none_match, idempotency };

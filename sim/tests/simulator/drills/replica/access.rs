@@ -39,7 +39,8 @@ impl Rejections {
             has_tls,
             refusals: Some(self.clone()),
         };
-        Some(Caller::new(party).with_certificate(has_tls))
+        let holder = has_tls.then(|| party.id.clone());
+        Some(Caller::new(party).with_certificate(holder.as_deref()))
     }
 
     /// Checks the rejection since the last call, and a phrase of its reason.

@@ -1,9 +1,12 @@
 //! Locks and leases during outages, under contention and in idle groups.
 
+use std::pin::pin;
+
 use eraft::client::Store;
 use eraft::client::store::{Op, Transaction};
 use eraft::proto::txn::{Track, step::Kind};
 use eraft::types::ShardId;
+use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
 use madsim::time::{Instant, timeout};
 
@@ -122,6 +125,27 @@ pub(super) async fn suspension(sandbox: &Sandbox) -> Checked {
     same("whether a short suspension ends the lock", timeout(ms(500), lock.lost()).await.is_ok(), false)?;
     store.clock().suspend(ms(55_000));
     timeout(ms(150), lock.lost()).await.succeeds("the notice of the loss").map(drop)
+}
+
+/// Another process may have executed the transaction, and the cluster may have forgotten its idempotency key.
+pub(super) async fn suspended_transaction(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 0);
+    let client = || Store::from(group.client(None));
+    group.start_all().await?;
+    for (name, suspension_ms, is_sent) in [("short", 10_000, true), ("long", 660_000, false)] {
+        let store = client();
+        let mut commit =
+            pin!(store.transact(Transaction::new().then(Op::append(name, "x")).idempotency_key(name)));
+        same(
+            "whether the transaction ends without a round trip",
+            commit.as_mut().now_or_never().is_some(),
+            false,
+        )?;
+        store.clock().suspend(ms(suspension_ms));
+        same("whether the transaction succeeds", commit.await.is_ok(), is_sent)?;
+        same("whether it has an effect", store.get(name).await.succeeds("a read")?.is_some(), is_sent)?;
+    }
+    Ok(())
 }
 
 pub(super) async fn idle(sandbox: &Sandbox) -> Checked {

@@ -114,6 +114,7 @@ drills! {
     revocation_does_not_pause_while_it_makes_progress: leases::large_lease,
     lock_is_handed_over_in_order_across_a_failover: leases::order,
     lock_holder_counts_the_time_of_a_suspension: leases::suspension,
+    keyed_transaction_is_not_sent_after_a_long_suspension: leases::suspended_transaction,
     idle_shard_rarely_ticks_and_deletes_an_abandoned_history: leases::idle,
     blocked_transactions_wait_without_log_entries: contention::queue,
     slow_transaction_is_not_aborted_and_blocks_only_its_keys: contention::slow_coordinator,

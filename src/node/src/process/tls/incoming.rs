@@ -174,7 +174,7 @@ impl Rules {
         let (mut name, mut id) = (from.to_string(), from.ip().to_string());
         let wants_certificates =
             self.credentials.clients.as_ref().is_some_and(|clients| clients.files.ca.is_some());
-        let has_certificate = names.is_some();
+        let holder = names.as_ref().map(|names| names.holder.clone());
         let limits = names.as_ref().and_then(|names| names.limits.clone()).map(|limits| match limits {
             _ if !self.credentials.has_roles => Err("this server cannot enforce its permissions".to_owned()),
             _ if is_peer => Err("it is not valid between nodes".to_owned()),
@@ -199,7 +199,7 @@ impl Rules {
         };
         let refusals = Some(self.refused.clone() as _);
         Caller::new(Party { name, id, roles, nodes, has_tls: true, refusals })
-            .with_certificate(has_certificate)
+            .with_certificate(holder.as_deref())
             .with_limits(limits)
     }
 

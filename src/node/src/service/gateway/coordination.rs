@@ -120,6 +120,12 @@ impl Admitted {
         self.reserve(value.len() as u64)?;
         self.meter.begin();
         let result = match self.begin_watch(&key) {
+            // The steps of a lock need no session, so the client would send them.
+            Ok(()) if self.options.pauses.is_some_and(|pauses| pauses != self.clock().pauses()) => {
+                let detail =
+                    "this server was paused or suspended while the request for the lock waited; repeat it";
+                Err(Problem::new(Class::Unavailable, ErrorCode::Unavailable, detail))
+            }
             Ok(()) => {
                 let store = self.store([Access::Write(&key), Access::Lease(lease.get())])?;
                 store.acquire(&key, &value, lease, wait).await.map_err(Problem::from)

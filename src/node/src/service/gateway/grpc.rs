@@ -39,7 +39,7 @@ impl KeyValueService {
     fn admit<T>(&self, operation: &'static str, request: Request<T>) -> Result<(Admitted, T), Problem> {
         let parent =
             request.metadata().get("traceparent").and_then(|value| TraceParent::parse(value.to_str().ok()?));
-        let options = CallOptions { timeout: None, parent };
+        let options = CallOptions { parent, ..CallOptions::default() };
         // Simulated clients choose short timeouts, so that a brief outage can end a call.
         #[cfg(madsim)]
         let options = request.extensions().get().copied().unwrap_or(options);

@@ -186,8 +186,10 @@ impl Gateway {
         {
             return result.clone();
         }
-        let result =
-            store.probe(CallOptions { timeout: Some(CONFIRM_MAX), parent: None }).await.map_err(|error| {
+        let result = store
+            .probe(CallOptions { timeout: Some(CONFIRM_MAX), ..CallOptions::default() })
+            .await
+            .map_err(|error| {
                 let detail = format!("this server cannot reach its cluster: {}", error.message());
                 Problem::new(Class::Unavailable, ErrorCode::Unavailable, detail)
             });
@@ -208,6 +210,7 @@ impl Gateway {
                 observed.rejected(operation, problem);
             }
         })?;
+        options.pauses = caller.pauses();
         let meter = Meter::start(operation, &mut options.parent, observed, clock);
         Ok(Admitted { gateway: self.clone(), caller, options, permit, reserved: None, meter })
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Problem;
 use crate::service::machines::writes::{ETAGS_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
+use eraft_env::caller::Scope;
 use eraft_machine::kv::{ETag, unconditional};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{WriteKind, mutation};
@@ -76,7 +77,7 @@ impl Write {
     }
 
     /// Returns the mutation for a caller whose idempotency keys have `scope`.
-    pub(super) fn encode(self, scope: &str) -> Result<mutation::Operation, Problem> {
+    pub(super) fn encode(self, scope: Scope<'_>) -> Result<mutation::Operation, Problem> {
         if let Some(key) =
             self.idempotency_key.as_ref().filter(|key| !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()))
         {
@@ -90,8 +91,12 @@ impl Write {
             Change::Append(value) => (WriteKind::WriteAppend, value),
             Change::Delete => (WriteKind::WriteDelete, Bytes::new()),
         };
-        let idempotency =
-            |key| pb::Idempotency { key, caller: scope.to_owned(), ..pb::Idempotency::default() };
+        let idempotency = |key| pb::Idempotency {
+            key,
+            caller: scope.caller.to_owned(),
+            holder: scope.holder.to_owned(),
+            ..pb::Idempotency::default()
+        };
         let write = pb::Write {
             kind: kind.into(),
             key: self.key,

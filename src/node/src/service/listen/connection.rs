@@ -6,10 +6,12 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Notify;
 
 use super::direct::{self, Streams};
 use super::executor::Executor;
@@ -91,7 +93,11 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
     let stream = Paced::new(stream);
     let burst = stream.burst.clone();
     let executor = Executor::default();
+    let outdated = Notify::new();
     let service = service_fn(|request| {
+        if connection.predates_pause(&server.clock) {
+            outdated.notify_one();
+        }
         executor.classify_next(grpc::is_cheap_call(&request) || server.routes.custom_for(&request).is_some());
         server.call(request, &connection).map(Ok::<_, Infallible>)
     });
@@ -108,7 +114,11 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
             .serve_connection(TokioIo::new(stream), service)
     );
     let serving = async {
-        if shutdown.or(http.as_mut()).await.is_none() {
+        let ended = shutdown
+            .or(pin!(select(http.as_mut(), pin!(outdated.notified()))))
+            .await
+            .map(|it| matches!(it, Either::Left(_)));
+        if ended != Some(true) {
             http.as_mut().graceful_shutdown();
             let _ = http.await;
         }

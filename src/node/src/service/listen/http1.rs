@@ -175,6 +175,8 @@ impl Shared {
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 self.exchange().has_unread_body = true;
+            } else if self.connection.predates_pause(&self.server.clock) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(response)
         }))

@@ -27,6 +27,7 @@ use super::traffic::Uncounted;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_env::caller::Caller;
 use eraft_env::direct::poll_is_direct;
+use eraft_env::timers::{Clock, Pauses};
 
 /// The file descriptors reserved for outgoing connections to other groups and up to 14 peers, and for the files that
 /// LevelDB writes. Incoming connections and LevelDB's tables are counted separately.
@@ -117,6 +118,7 @@ impl ConnectionLimit {
             limit: self.clone(),
             number,
             known,
+            pauses: OnceLock::new(),
             permit: OnceLock::new(),
             close: Arc::default(),
         };
@@ -164,6 +166,8 @@ pub(super) struct ConnectionState {
     limit: Arc<ConnectionLimit>,
     number: u64,
     known: Known,
+    /// The pauses of this process that had ended before the caller connected.
+    pauses: OnceLock<Pauses>,
     /// A client's permit, which it holds until it disconnects.
     permit: OnceLock<OwnedSemaphorePermit>,
     /// Notified to close the connection, because its client has stopped reading.
@@ -173,7 +177,12 @@ pub(super) struct ConnectionState {
 impl ConnectionState {
     /// The identity of the caller.
     pub(super) fn caller(&self) -> Caller {
-        self.known.get().cloned().unwrap_or_else(Caller::nobody)
+        self.known.get().cloned().unwrap_or_else(Caller::nobody).with_pauses(self.pauses.get().copied())
+    }
+
+    /// Whether the caller connected before the end of the latest pause. Its writes are refused, so it needs a new connection.
+    pub(super) fn predates_pause(&self, clock: &Clock) -> bool {
+        self.pauses.get().is_some_and(|pauses| *pauses != clock.pauses())
     }
 
     fn note_handshake(&self) {
@@ -288,6 +297,13 @@ impl<S> Connection<S> {
             }
             Poll::Pending => Ok(()),
         }
+    }
+
+    /// Records the pauses of this process that had ended before the caller connected.
+    pub(super) fn with_pauses(self, pauses: Pauses) -> Self {
+        mutate!(Mutants::of_process(), (), ListenerIgnoresPauses => return self);
+        self.state.pauses.get_or_init(|| pauses);
+        self
     }
 
     /// Makes the connection fail if it has not completed its handshake when `timer` completes.

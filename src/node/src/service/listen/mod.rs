@@ -7,6 +7,8 @@ mod authenticator;
 #[cfg(not(madsim))]
 mod authority;
 #[cfg(not(madsim))]
+mod backlog;
+#[cfg(not(madsim))]
 mod connection;
 #[cfg(not(madsim))]
 mod counted;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::guard::Guarded;
 use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, admit_peer};
 use super::routes::{Routes, Server};
 use super::shutdown::Trigger;
-use super::{KEEPALIVE_INTERVAL, connection};
+use super::{KEEPALIVE_INTERVAL, backlog, connection};
 use crate::service::admission::unsent::Unsent;
 use crate::service::error::NodeError;
 use eraft_env::BoxFuture;
@@ -112,6 +113,8 @@ pub async fn serve_router(
     stopped: impl Future<Output = ()> + Send,
 ) {
     let Listener { tcp, unix, authenticator, handshake_max, limit } = listener;
+    let mut sockets: Vec<_> = tcp.iter().map(AsRawFd::as_raw_fd).collect();
+    sockets.extend(unix.as_ref().map(AsRawFd::as_raw_fd));
     let accepted = stream::select_all(tcp.into_iter().map(|tcp| {
         TcpIncoming::from(tcp)
             .with_nodelay(Some(true))
@@ -132,11 +135,11 @@ pub async fn serve_router(
                     connection::plain(accepted, streams.clone(), server.clone()).boxed(),
                 )
             };
-            connections(accepted, limit, handshake_max, node, clock).map(detect).boxed()
+            connections(accepted, sockets, limit, handshake_max, node, clock.clone()).map(detect).boxed()
         }
         (None, Some(authenticator)) => {
             let accepted = accepted.map(move |stream| authenticated(&*authenticator, stream?));
-            connections(accepted, limit, handshake_max, node, clock)
+            connections(accepted, sockets, limit, handshake_max, node, clock.clone())
                 .map(move |accepted| detect_http(accepted, &server))
                 .boxed()
         }
@@ -144,15 +147,18 @@ pub async fn serve_router(
             let accepted = stream::poll_fn(move |context| unix.poll_accept(context).map(Some));
             let caller = Known::new(Caller::trusted(([127, 0, 0, 1], 0).into()).into());
             let accepted = accepted.map(move |accepted| Ok((accepted?.0, caller.clone())));
-            connections(accepted, limit, handshake_max, node, clock)
+            connections(accepted, sockets, limit, handshake_max, node, clock.clone())
                 .map(move |accepted| detect_http(accepted, &server))
                 .boxed()
         }
     };
     let (open, mut all_closed) = mpsc::channel::<()>(1);
-    spawn_each(detections.take_until(stopped), open).await;
-    drop(trigger);
-    all_closed.recv().await;
+    let serving = async {
+        spawn_each(detections.take_until(stopped), open).await;
+        drop(trigger);
+        all_closed.recv().await;
+    };
+    clock.watching_pauses(serving).await;
 }
 
 /// The signal that closes a connection, and the detection of its protocol.
@@ -199,21 +205,25 @@ fn authenticated(authenticator: &dyn Authenticator, stream: TcpStream) -> io::Re
 /// the process may have no free file descriptor.
 fn connections<S: Send>(
     accepted: impl Stream<Item = io::Result<(S, Known)>> + Send,
+    sockets: Vec<RawFd>,
     limit: Arc<ConnectionLimit>,
     handshake_max: Duration,
     node: impl Display + Send + Sync,
     clock: Clock,
 ) -> impl Stream<Item = Connection<S>> + Send {
     async_stream::stream! {
-        let mut accepted = pin!(accepted);
+        let accepted = pin!(accepted);
+        let mut accepted = backlog::with_pauses(accepted, sockets, clock.clone());
         let mut said: Option<Moment> = None;
-        while let Some(next) = accepted.next().await {
+        while let Some((next, pauses)) = accepted.next().await {
             // Let pending connections read the requests that have already arrived, so that a burst does not evict them.
             if limit.is_crowded() {
                 tokio::task::yield_now().await;
             }
             match next {
-                Ok((stream, known)) => yield limit.accept(stream, known).with_deadline(clock.sleep(handshake_max)),
+                Ok((stream, known)) => {
+                    yield limit.accept(stream, known).with_pauses(pauses).with_deadline(clock.sleep(handshake_max));
+                }
                 // The other side closed the connection before it was accepted.
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
                 Err(error) => {
@@ -256,7 +266,7 @@ mod tests {
         let limit = ConnectionLimit::new(NodeId(1), 1024);
         let begun = Instant::now();
         let mut connections =
-            Box::pin(connections(accepted, limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
+            Box::pin(connections(accepted, Vec::new(), limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
         assert!(connections.next().await.is_some());
         assert!(begun.elapsed() >= 2 * ACCEPT_PAUSE);
     }

@@ -15,7 +15,7 @@ use crate::replica::{Decision, Handle};
 use crate::service::pipeline::erased::AnyServed;
 use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, ShardId};
-use eraft_env::timers::Clock;
+use eraft_env::timers::{Clock, PAUSE_MIN};
 use eraft_machine::session::{
     EXPIRED_PER_COMMAND, ExpiryQueue, IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS,
 };
@@ -24,8 +24,11 @@ use eraft_proto::kv::command;
 
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The age of a record in intervals when it expires, including a spare one for a clock jump.
-const INTERVALS_KEPT: usize = (IDEMPOTENCY_KEPT_MS / INTERVAL.as_millis() as u64) as usize + 1;
+/// The age of a record in intervals when it expires. The spare ones are for a clock jump, and for a last retry that is delayed
+/// by a pause that is too short to be detected.
+const INTERVALS_KEPT: usize = (IDEMPOTENCY_KEPT_MS / INTERVAL.as_millis() as u64
+    + 1
+    + PAUSE_MIN.as_secs().div_ceil(INTERVAL.as_secs())) as usize;
 
 /// More entries than a group commits in ten minutes.
 const UNREACHED_ENTRIES: u64 = 1_000_000_000;
@@ -94,8 +97,8 @@ mod tests {
         let mut history = History::default();
         let first =
             (1..).find_map(|end| history.advance(queue(1, 0..end)).pop().map(|expired| (end, expired)));
-        assert_eq!(first, Some((42, (Some(ShardId(3)), 0..1))), "41 intervals of 15 s after the first");
-        assert_eq!(history.advance(queue(1, 1..42)), [(Some(ShardId(3)), 1..2)]);
-        assert_eq!(history.advance(queue(2, 2..42)), [], "the shard has left and returned");
+        assert_eq!(first, Some((44, (Some(ShardId(3)), 0..1))), "43 intervals of 15 s after the first");
+        assert_eq!(history.advance(queue(1, 1..44)), [(Some(ShardId(3)), 1..2)]);
+        assert_eq!(history.advance(queue(2, 2..44)), [], "the shard has left and returned");
     }
 }

@@ -27,17 +27,24 @@ pub(crate) fn scope_idempotency(operation: &mut request::Operation, caller: &Cal
         _ => None,
     };
     let fields = match mutation {
-        Some(mutation::Operation::Write(write)) => {
-            write.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
-        }
-        Some(mutation::Operation::Step(step)) => {
-            step.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
-        }
+        Some(mutation::Operation::Write(write)) => write
+            .idempotency
+            .as_mut()
+            .map(|it| (&mut it.caller, &mut it.holder, &mut it.keep_ms, &mut it.keep_entries)),
+        Some(mutation::Operation::Step(step)) => step
+            .idempotency
+            .as_mut()
+            .map(|it| (&mut it.caller, &mut it.holder, &mut it.keep_ms, &mut it.keep_entries)),
         _ => None,
     };
-    if let Some((scope, keep_ms, keep_entries)) = fields {
+    if let Some((common_name, holder, keep_ms, keep_entries)) = fields {
         if !caller.forwards() {
-            caller.idempotency_scope().clone_into(scope);
+            let scope = caller.idempotency_scope();
+            scope.caller.clone_into(common_name);
+            scope.holder.clone_into(holder);
+        }
+        if !holder.is_empty() && !handle.all_apply(LogVersion::HOLDER_SCOPES) {
+            holder.clear();
         }
         (*keep_ms, *keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
     }

@@ -248,6 +248,7 @@ fn mutation(setup: &Setup, dice: &mut Dice) -> mutation::Operation {
                 caller: dice.pick(&["", "", "", "a"]).to_owned(),
                 keep_ms: setup.tick_ms * dice.pick(&[0, 3, 20]),
                 keep_entries: setup.stride * dice.pick(&[0, 3, 30]),
+                holder: String::new(),
             });
             let kind = dice.pick(&[0, 0, 0, 1, 1, 2]);
             let (if_match, if_none_match) = (tags(dice), tags(dice));

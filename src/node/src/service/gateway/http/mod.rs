@@ -154,7 +154,7 @@ impl Api {
     ) -> Result<Admitted, Problem> {
         let parent = headers.get("traceparent").and_then(|value| TraceParent::parse(value.to_str().ok()?));
         let caller = extensions.remove::<Caller>().unwrap_or_else(Caller::nobody);
-        self.gateway.admit(operation, caller, CallOptions { timeout: None, parent })
+        self.gateway.admit(operation, caller, CallOptions { parent, ..CallOptions::default() })
     }
 }
 
