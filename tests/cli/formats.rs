@@ -1,8 +1,9 @@
-//! Tests that the features that releases 0.1.2 to 0.1.7 added to data directories and backups still load.
+//! Tests that the features that releases 0.1.2 to 0.1.8 added to data directories and backups still load.
 
 use std::path::Path;
 use std::process::Command;
 
+use eraft_checker::{Options, Verdict, check_jsonl};
 use serde_json::Value;
 
 use crate::http::call;
@@ -68,6 +69,20 @@ fn lock_queue_of_ae153d3e_keeps_its_order() {
     assert_queue_keeps_its_order("ae153d3e");
 }
 
+#[test]
+fn lock_queue_of_355b9a68_keeps_its_order() {
+    assert_queue_keeps_its_order("355b9a68");
+}
+
+#[test]
+fn history_of_355b9a68_is_linearizable() {
+    let home = unpack("355b9a68", &["history.jsonl"]);
+    let history = std::fs::read_to_string(home.path().join("history.jsonl")).unwrap();
+    assert!(history.lines().count() > 10, "{history}");
+    let report = check_jsonl(history.as_bytes(), None, &Options::default()).unwrap();
+    assert_eq!(report.verdict, Verdict::Linearizable);
+}
+
 fn assert_queue_keeps_its_order(release: &str) {
     let (home, opened, restored) = open(release, "queues");
     let queue = saved(&home, "queue.json");
@@ -98,7 +113,7 @@ fn versions_leases_and_events_of_6d821b65_open_whole() {
 
 #[test]
 fn versions_leases_and_events_of_later_releases_open_whole() {
-    for release in ["458bd485", "48a585e0", "6e7aadca", "ae153d3e"] {
+    for release in ["458bd485", "48a585e0", "6e7aadca", "ae153d3e", "355b9a68"] {
         let items = restored_from_versions(release);
         assert!(
             items[0]["key"] == "expiring" && items[0]["ttl_ms"].as_u64() > Some(0),

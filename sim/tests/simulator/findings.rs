@@ -47,6 +47,22 @@ fn scheduler_artifact_of_the_last_release_replays_exactly() {
 }
 
 #[test]
+fn cluster_artifact_of_355b9a68_loads_and_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/data/355b9a68.tar.gz");
+    let mut tar = Command::new("tar");
+    assert!(
+        tar.args(["-xzf", archive, "simulator"]).current_dir(directory.path()).status().unwrap().success()
+    );
+    let mut replay = Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
+    let output =
+        replay.args(["replay", "simulator/failure.json"]).current_dir(directory.path()).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    // A later release need not repeat the run exactly.
+    assert!(!row(&text, "digest check").is_empty(), "{text}");
+}
+
+#[test]
 fn failure_prints_commands_that_replay_shrink_and_explain_it() {
     for (line, step) in
         [(RAFT, "election timer fires"), (SHARD, "applies config"), (MODEL, "sends OpenSession")]

@@ -13,7 +13,7 @@ use eraft_machine::view::Batch;
 use eraft_storage::Volume as _;
 use eraft_storage::leveldb::LevelDbVolume;
 
-const RELEASES: [&str; 3] = ["48a585e0", "6e7aadca", "ae153d3e"];
+const RELEASES: [&str; 4] = ["48a585e0", "6e7aadca", "ae153d3e", "355b9a68"];
 /// The revision of the sample's last write.
 const REVISION: i64 = 6;
 
