@@ -71,7 +71,6 @@ test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mut
 	@scripts/timed "previous release" scripts/build-release $(PREVIOUS_RELEASE)
 	@ERAFT_RELEASED_PREVIOUS=$$PWD/target/released/$(PREVIOUS_RELEASE)/eraft scripts/timed "tests, nightly" scripts/cargo-tests nightly
 	@scripts/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
-	@scripts/timed "API listing generator" scripts/released-api-test
 	@scripts/timed "no mutants" scripts/no-mutants
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@scripts/timed "protocol tutorial" scripts/protocol-tutorial

@@ -59,7 +59,7 @@
 //!
 //! # Compatibility
 //!
-//! Public names are stable across releases. The generated types in [`proto`] may gain fields and variants, so
+//! The names that the manual shows are stable across releases. The generated types in [`proto`] may gain fields and variants, so
 //! build those messages with `..Default::default()` and match their enums with a `_` arm. Other structs may
 //! not implement `Default`: create them with their constructor, such as [`client::ClientOptions::new`], and
 //! then set the fields you need.

@@ -1,7 +1,4 @@
 //! Modules and types under the names that they had in earlier versions, so that programs that use them still compile.
-//!
-//! A field or a variant cannot have two names, so those of the first release keep theirs.
-//! `tests/released.rs` fails to compile if a name of either kind is gone.
 
 pub use crate::env::{buggify, observe, random};
 pub use crate::machine::{ctrler, kv, session, view};

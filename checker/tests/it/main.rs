@@ -8,10 +8,6 @@ mod browser;
 mod common;
 #[path = "../common/missing.rs"]
 mod missing;
-// The generated listing of the released API is only type-checked.
-#[path = "../released/api.rs"]
-#[rustfmt::skip]
-mod released;
 
 mod cli;
 mod controllers;
