@@ -61,6 +61,9 @@ pub(super) struct PutWith {
     /// Delete the key after this time, such as 30s or 7d.
     #[arg(long, value_name = "TIME", value_parser = ttl, conflicts_with_all = ["lease", "history"])]
     ttl: Option<Duration>,
+    /// Keep the key's deadline, which any other put replaces. Fails if the key has a lease.
+    #[arg(long, conflicts_with_all = ["ttl", "lease", "history"])]
+    keep_ttl: bool,
     /// Delete the key when this lease ends; see `eraft lease`.
     #[arg(long, value_name = "ID", value_parser = lease_id, conflicts_with = "history")]
     lease: Option<LeaseId>,
@@ -203,14 +206,15 @@ impl Get {
 
 impl PutWith {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let Self { put, ttl, lease, if_version } = self;
-        if ttl.is_none() && lease.is_none() && if_version.is_none() {
+        let Self { put, ttl, keep_ttl, lease, if_version } = self;
+        if ttl.is_none() && !keep_ttl && lease.is_none() && if_version.is_none() {
             return put.run(output, |key, value| Operation::Put { key, value }).await;
         }
         let (key, value) = (put.data.key()?, put.source.read(put.value.as_deref())?);
         let op = match (ttl, lease) {
             (Some(ttl), _) => Op::put_with_ttl(key.clone(), value, ttl),
             (_, Some(lease)) => Op::put_with_lease(key.clone(), value, lease),
+            _ if keep_ttl => Op::put_keep_ttl(key.clone(), value),
             _ => Op::put(key.clone(), value),
         };
         let what = format!("put {}", shown(&key));

@@ -139,6 +139,8 @@ impl<'a> Parser<'a> {
                 let value = self.bytes(name, "VALUE", self.hex)?;
                 if self.skip("ttl") {
                     Op::put_with_ttl(key.clone(), value, self.parsed("ttl", "TIME", ttl)?)
+                } else if self.skip("keep-ttl") {
+                    Op::put_keep_ttl(key.clone(), value)
                 } else if self.skip("lease") {
                     Op::put_with_lease(key.clone(), value, self.parsed("lease", "ID", lease_id)?)
                 } else {
@@ -260,9 +262,10 @@ mod tests {
             .when(Compare::value("then", "else"))
             .when(Compare::version("and", 7))
             .then(Op::put_with_ttl("ttl", "ttl", Duration::from_secs(1)))
+            .then(Op::put_keep_ttl("a", "keep-ttl"))
             .then(Op::delete("else"))
             .otherwise(Op::get("if"));
-        let text = "if value then else and version and 7 then put ttl ttl ttl 1s delete else else get if";
+        let text = "if value then else and version and 7 then put ttl ttl ttl 1s put a keep-ttl keep-ttl delete else else get if";
         assert_eq!(parse(text), Ok(expected));
     }
 

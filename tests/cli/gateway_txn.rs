@@ -30,6 +30,12 @@ fn http_writes_take_a_version_condition_a_ttl_and_a_lease() {
     // The value is the same as before, but the version is not.
     call(&put, &[], "2").is_problem(412, "condition_failed");
     call(&format!("POST /v1/append/a?if_version={second}"), &[], "2").is(204, "").header("eraft-ttl-ms");
+    call("PUT /v1/kv/a?keep_ttl=true", &[], "12").is(204, "").header("eraft-ttl-ms");
+    let keep = json!({"then": [{"op": "put", "key": "a", "value": "12", "keep_ttl": true}]}).to_string();
+    assert!(call("POST /v1/txn", &[], &keep).json()["results"][0]["ttl_ms"].is_u64());
+    for invalid in ["PUT /v1/kv/a?keep_ttl&ttl=1", "PUT /v1/kv/a?keep_ttl=", "DELETE /v1/kv/a?keep_ttl"] {
+        call(invalid, &[], "").is_problem(400, "invalid_request");
+    }
     call("DELETE /v1/kv/b?if_version=0", &[], "").is_problem(404, "key_not_found");
     for invalid in ["PUT /v1/kv/a?ttl=0", "PUT /v1/kv/a?lease=", "POST /v1/append/a?ttl=1", "POST /v1/leases"]
     {
@@ -41,6 +47,7 @@ fn http_writes_take_a_version_condition_a_ttl_and_a_lease() {
     let (attach, renew) = (format!("PUT /v1/kv/b?lease={lease}"), format!("POST /v1/leases/{lease}/renew"));
     let version: u64 = call(&attach, &[], "3").header("eraft-version").parse().unwrap();
     assert_eq!(call(&renew, &[], "").json(), granted);
+    call("PUT /v1/kv/b?keep_ttl", &[], "4").is_problem(412, "key_leased");
     let items = |query: &str| call(&format!("GET /v1/kv?{query}"), &[], "").json()["items"].take();
     let state = json!([{"key": "b", "version": version, "created": version, "lease": lease}]);
     assert_eq!(items("after=a&versions&keys_only"), state);

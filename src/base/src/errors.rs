@@ -87,6 +87,8 @@ error_codes! {
     KeyLocked = "key_locked",
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound = "lease_not_found",
+    /// A put with `keep_ttl` met a key that belongs to a lease. Nothing was written.
+    KeyLeased = "key_leased",
     /// The shard has reached its limit of leases and keys with a time to live.
     TooManyLeases = "too_many_leases",
     /// Events after the watch's cursor are no longer available. Start a new watch, and read the keys again.

@@ -665,6 +665,9 @@ catalogue! {
     LeaseGuardsPostponeExpiry = "lease"."guards_postpone_expiry", caught by "lease.expires" at [Unit],
         "Transactions keep locking a key that is due, so it never expires.",
         seen in "this project: a key of 4 s lasted 23 s under guarded writes";
+    LeaseKeptByOtherWriter = "lease"."kept_by_other_writer", caught by "txn.serializable" at [Unit],
+        "A put that keeps a key's deadline also keeps its lease, so a former holder writes under its successor's lock.",
+        seen in "this project: the clients' `update` in release 0.1.8";
     LeaseLastWaiterFirst = "lease"."last_waiter_first", caught by "txn.locks_end" at [Simulation],
         "A lock goes to the waiter that has arrived last.",
         seen in "this project: waiters raced for a lock, and most starved";
@@ -689,6 +692,9 @@ catalogue! {
     BackupRestoreOverwritesNewKey = "backup"."restore_overwrites_new_key", caught by "admin.backup" at [Unit],
         "A restore of missing keys writes unconditionally after its check, and overwrites a key that was created in between.",
         seen in "no public report known";
+    BackupRestoreRevivesExpired = "backup"."restore_revives_expired", caught by "admin.backup" at [Unit],
+        "A restore counts a key's remaining time to live from the restore, so keys that have expired since the save return.",
+        seen in "this project: release 0.1.8";
     FencingCheckFailsOpen = "fencing"."check_fails_open", caught by "fencing.guards" at [Simulation],
         "A group accepts any group's part in a shard handover if the controllers do not answer.",
         seen in "no public report known";

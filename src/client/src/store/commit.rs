@@ -452,6 +452,11 @@ pub(crate) fn check_failure(failure: Failure) -> Result<(), Error> {
         Failure::LeaseNotFound => {
             (ErrorCode::LeaseNotFound, "the lease has ended or never existed; grant a new one".to_owned())
         }
+        Failure::KeyLeased => (
+            ErrorCode::KeyLeased,
+            "a put cannot keep the time to live of a key that has a lease; if the lease is yours, put the key with that lease"
+                .to_owned(),
+        ),
         Failure::LeaseIsWaiting => (
             ErrorCode::InvalidRequest,
             "the lease is waiting for another lock; grant one lease for each lock".to_owned(),

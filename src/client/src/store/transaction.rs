@@ -78,6 +78,15 @@ impl Op {
         Self(pb::Operation { lease: lease.get(), ..Self::put(key, value).0 })
     }
 
+    /// Sets a key and keeps its deadline, like Redis's `KEEPTTL`. A missing key is created without a time to live.
+    ///
+    /// If the key has a lease, the transaction fails with [`ErrorCode::KeyLeased`](crate::ErrorCode::KeyLeased); the lease's owner uses
+    /// [`Self::put_with_lease`]. It fails with [`ErrorCode::UpgradeRequired`](crate::ErrorCode::UpgradeRequired) until the key's group
+    /// has finished its upgrade to release 0.1.9.
+    pub fn put_keep_ttl(key: impl IntoBytes, value: impl IntoBytes) -> Self {
+        Self::new(Action::PutKeepTtl, key, value.into_bytes())
+    }
+
     /// Appends to a key's value, and creates the key if it is missing. The key keeps its time to live or lease.
     pub fn append(key: impl IntoBytes, value: impl IntoBytes) -> Self {
         Self::new(Action::Append, key, value.into_bytes())

@@ -29,6 +29,9 @@ pub const LOG_VERSION_QUEUES: u32 = 8;
 /// The first log version in which the queue of a lock has open turns.
 pub const LOG_VERSION_OPEN_TURNS: u32 = 10;
 
+/// The first log version with [`pb::Action::PutKeepTtl`]. Only a step with such a put is stamped with it.
+pub const LOG_VERSION_KEEP_TTL: u32 = 13;
+
 /// What an entry depends on, besides the state and its command.
 #[derive(Clone, Copy)]
 pub(crate) struct Context {

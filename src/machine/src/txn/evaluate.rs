@@ -127,6 +127,10 @@ impl Edit<'_> {
                 let deadline_ms = if *ttl_ms == 0 { 0 } else { self.state.clock_ms + ttl_ms };
                 Some((value.to_vec(), KeyRecord { lease: *lease, deadline_ms, ..written }))
             }
+            Action::PutKeepTtl => {
+                let KeyRecord { lease, deadline_ms, .. } = before.unwrap_or_default();
+                Some((value.to_vec(), KeyRecord { lease, deadline_ms, ..written }))
+            }
             Action::Append => {
                 let KeyRecord { lease, deadline_ms, .. } = before.unwrap_or_default();
                 let whole = [stored.as_ref().map_or(&[][..], |stored| &stored.value), value].concat();
@@ -139,6 +143,9 @@ impl Edit<'_> {
         let failure = match &new {
             _ if key.len() > limits.key_bytes_max => Failure::KeyTooLarge,
             Some((value, _)) if value.len() > limits.value_bytes_max => Failure::ValueTooLarge,
+            Some((_, record)) if operation.action() == Action::PutKeepTtl && record.lease != 0 => {
+                mutate!(self.context.mutants, Failure::KeyLeased, LeaseKeptByOtherWriter => Failure::None)
+            }
             Some(_) if *ttl_ms != 0 && is_full && before.is_none_or(|it| it.deadline_ms == 0) => {
                 Failure::TooManyLeases
             }

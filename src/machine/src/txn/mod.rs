@@ -52,7 +52,7 @@ pub use clock::{clock_at, ms_until_tick};
 pub use edit::{CLOCK_VERSION_MAX, STATE_KEY, load_pending, load_state, ttl_left_ms};
 pub(crate) use edit::{Context, Edit};
 #[doc(hidden)]
-pub use edit::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES, PENDING_KEY};
+pub use edit::{LOG_VERSION_KEEP_TTL, LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES, PENDING_KEY};
 pub use events::{covers, events_after};
 #[doc(hidden)]
 pub use events::{event_key, events_in, histories, history_at, history_for};
@@ -173,9 +173,13 @@ pub fn check(transaction: &pb::Transaction) -> Result<(), Invalid> {
     if transaction.encoded_len() > TRANSACTION_BYTES_MAX {
         return Err(Invalid::Bytes(transaction.encoded_len()));
     }
+    let is_malformed = |it: &pb::Operation| match Action::try_from(it.action) {
+        Ok(Action::PutKeepTtl) => it.lease != 0 || it.ttl_ms != 0,
+        Ok(_) => it.lease != 0 && it.ttl_ms != 0,
+        Err(_) => true,
+    };
     if compares.iter().any(|compare| compare.expected.is_none())
-        || operations_of(transaction)
-            .any(|it| Action::try_from(it.action).is_err() || (it.lease != 0 && it.ttl_ms != 0))
+        || operations_of(transaction).any(is_malformed)
     {
         return Err(Invalid::Malformed);
     }
@@ -243,6 +247,11 @@ pub fn operations_of(transaction: &pb::Transaction) -> impl Iterator<Item = &pb:
 /// Whether neither branch changes anything.
 pub fn is_read_only(transaction: &pb::Transaction) -> bool {
     operations_of(transaction).all(|operation| operation.action() == Action::Get)
+}
+
+/// Whether a branch has a put that needs [`LOG_VERSION_KEEP_TTL`].
+pub fn keeps_ttl(transaction: &pb::Transaction) -> bool {
+    operations_of(transaction).any(|operation| operation.action() == Action::PutKeepTtl)
 }
 
 /// All keys that a transaction names, with repetitions.

@@ -1,6 +1,7 @@
 //! Tests of one shard, entry by entry.
 
 mod contention;
+mod keep_ttl;
 mod open_turns;
 
 use std::collections::BTreeMap;

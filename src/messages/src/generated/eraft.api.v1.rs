@@ -197,7 +197,7 @@ pub struct Operation {
     pub kind: i32,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// Only for PUT and APPEND.
+    /// Only for PUT, PUT_KEEP_TTL and APPEND.
     #[prost(bytes = "bytes", tag = "3")]
     pub value: ::prost::bytes::Bytes,
     /// Only for PUT. The key is deleted when this lease ends. If it has already ended, the call fails with NOT_FOUND.
@@ -229,6 +229,9 @@ pub mod operation {
         /// Keeps the key's lease and time to live.
         Append = 3,
         Delete = 4,
+        /// Like PUT, but the key keeps its deadline, if it has one. If the key has a lease, the call fails with FAILED_PRECONDITION
+        /// and the code `key_leased`.
+        PutKeepTtl = 5,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -242,6 +245,7 @@ pub mod operation {
                 Self::Put => "PUT",
                 Self::Append => "APPEND",
                 Self::Delete => "DELETE",
+                Self::PutKeepTtl => "PUT_KEEP_TTL",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -252,6 +256,7 @@ pub mod operation {
                 "PUT" => Some(Self::Put),
                 "APPEND" => Some(Self::Append),
                 "DELETE" => Some(Self::Delete),
+                "PUT_KEEP_TTL" => Some(Self::PutKeepTtl),
                 _ => None,
             }
         }

@@ -153,7 +153,7 @@ pub struct Stamp {
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub monotonic_ms: u64,
-    /// the higher of 8 and 10 that all members can apply, or 0
+    /// 13 if the step needs that version; otherwise the higher of 8 and 10 that all members can apply, or 0
     #[prost(uint32, tag = "3")]
     pub log_version: u32,
 }
@@ -599,6 +599,8 @@ pub enum Action {
     Delete = 3,
     /// has no key; tells the lease's own shard that `shard` has keys of the lease
     Attach = 4,
+    /// (13) keeps the key's deadline, and fails if the key has a lease
+    PutKeepTtl = 5,
 }
 impl Action {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -612,6 +614,7 @@ impl Action {
             Self::Append => "ACTION_APPEND",
             Self::Delete => "ACTION_DELETE",
             Self::Attach => "ACTION_ATTACH",
+            Self::PutKeepTtl => "ACTION_PUT_KEEP_TTL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -622,6 +625,7 @@ impl Action {
             "ACTION_APPEND" => Some(Self::Append),
             "ACTION_DELETE" => Some(Self::Delete),
             "ACTION_ATTACH" => Some(Self::Attach),
+            "ACTION_PUT_KEEP_TTL" => Some(Self::PutKeepTtl),
             _ => None,
         }
     }
@@ -637,6 +641,8 @@ pub enum Failure {
     TooManyLeases = 5,
     /// for another lock
     LeaseIsWaiting = 6,
+    /// (13)
+    KeyLeased = 7,
 }
 impl Failure {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -652,6 +658,7 @@ impl Failure {
             Self::LeaseNotFound => "FAILURE_LEASE_NOT_FOUND",
             Self::TooManyLeases => "FAILURE_TOO_MANY_LEASES",
             Self::LeaseIsWaiting => "FAILURE_LEASE_IS_WAITING",
+            Self::KeyLeased => "FAILURE_KEY_LEASED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -664,6 +671,7 @@ impl Failure {
             "FAILURE_LEASE_NOT_FOUND" => Some(Self::LeaseNotFound),
             "FAILURE_TOO_MANY_LEASES" => Some(Self::TooManyLeases),
             "FAILURE_LEASE_IS_WAITING" => Some(Self::LeaseIsWaiting),
+            "FAILURE_KEY_LEASED" => Some(Self::KeyLeased),
             _ => None,
         }
     }

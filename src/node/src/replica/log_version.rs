@@ -4,7 +4,7 @@
 //! Each release has a version of its own, even if it adds no entries. A group finishes an upgrade by recording that version, and an
 //! operator can hold the upgrade to postpone that. The version therefore also guards new formats of files and backups.
 
-use eraft_machine::txn::{LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
+use eraft_machine::txn::{LOG_VERSION_KEEP_TTL, LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES};
 
 /// A version of the log entry format. The constants name it by what it has added; 0 is the first release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,6 +47,8 @@ impl LogVersion {
     pub const HANDOVER_ENDS: Self = Self(12);
     /// Idempotency keys whose scope is the name in a certificate's role URI.
     pub const HOLDER_SCOPES: Self = Self(13);
+    /// Puts that keep a key's deadline.
+    pub const KEEP_TTL: Self = Self(LOG_VERSION_KEEP_TTL);
 
     /// The version of the previous release, at which a group starts if it is bootstrapped during a held upgrade.
     pub const PREVIOUS: Self = Self(12);

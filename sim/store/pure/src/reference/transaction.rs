@@ -28,6 +28,11 @@ impl KeyState {
         }
     }
 
+    /// Whether `operation` makes its branch fail, because it would write under a lease that it does not name.
+    pub fn rejects(&self, operation: &Operation) -> bool {
+        operation.action() == Action::PutKeepTtl && self.lease != 0
+    }
+
     /// Executes `operation` of a transaction whose writes get `version`, and returns its result.
     pub fn execute(&mut self, operation: &Operation, version: u64) -> Self {
         let created = if self.value.is_some() { self.created } else { version };
@@ -37,6 +42,9 @@ impl KeyState {
             Action::Put => {
                 let (value, lease) = (Some(operation.value.clone()), operation.lease);
                 *self = Self { value, version, created, lease, has_ttl: operation.ttl_ms != 0 };
+            }
+            Action::PutKeepTtl => {
+                *self = Self { value: Some(operation.value.clone()), version, created, ..*self }
             }
             Action::Append => {
                 let value = [self.value.as_deref().unwrap_or_default(), &operation.value].concat();

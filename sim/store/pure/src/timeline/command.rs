@@ -231,6 +231,7 @@ pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::T
             txn::Action::Put if it.lease != 0 => format!("put {key} with lease {:016x}", it.lease),
             txn::Action::Put if it.ttl_ms != 0 => format!("put {key} for {} ms", it.ttl_ms),
             txn::Action::Put => format!("put {key}"),
+            txn::Action::PutKeepTtl => format!("put {key} and keep its deadline"),
             txn::Action::Append => format!("append {key}"),
             txn::Action::Delete => format!("delete {key}"),
             txn::Action::Attach => format!("attach shard {} to lease {:016x}", it.shard, it.lease),

@@ -43,6 +43,7 @@ struct Operation {
 enum Verb {
     Get,
     Put,
+    PutKeepTtl,
     Append,
     Delete,
 }
@@ -77,6 +78,7 @@ pub(super) fn serialize<S: Serializer>(transaction: &pb::Transaction, to: S) -> 
         let action = match it.action() {
             Action::Get => Verb::Get,
             Action::Put => Verb::Put,
+            Action::PutKeepTtl => Verb::PutKeepTtl,
             Action::Append => Verb::Append,
             Action::Delete => Verb::Delete,
             Action::Attach => return None,
@@ -117,6 +119,7 @@ fn branch(operations: Vec<Operation>) -> Vec<pb::Operation> {
         let action = match action {
             Verb::Get => Action::Get,
             Verb::Put => Action::Put,
+            Verb::PutKeepTtl => Action::PutKeepTtl,
             Verb::Append => Action::Append,
             Verb::Delete => Action::Delete,
         };

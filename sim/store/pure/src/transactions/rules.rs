@@ -57,22 +57,37 @@ impl Applied<'_> {
         Ok(())
     }
 
+    fn first_failure(&self, branch: Branch<'_>) -> Failure {
+        let mut states = std::collections::BTreeMap::new();
+        for operation in branch.operations {
+            if operation.action() == Action::Attach {
+                if !self.before.is_live(operation.lease, self.clock_ms()) {
+                    return Failure::LeaseNotFound;
+                }
+                continue;
+            }
+            let state = states.entry(&operation.key).or_insert_with(|| self.before.key(&operation.key).state);
+            if state.rejects(operation) {
+                return Failure::KeyLeased;
+            }
+            state.execute(operation, branch.version);
+        }
+        Failure::None
+    }
+
     /// Checks the results of evaluating `branch`.
     pub fn check_outcome(&self, branch: Branch<'_>, outcome: &pb::Outcome) -> Result<(), Broken> {
-        let mut attachments =
-            branch.operations.iter().filter(|operation| operation.action() == Action::Attach);
-        let has_leases = attachments.all(|attachment| self.before.is_live(attachment.lease, self.clock_ms()));
-        let expected = if has_leases { Failure::None } else { Failure::LeaseNotFound };
+        let expected = self.first_failure(branch);
         require!(
             outcome.failure() == expected,
             "lease.expires",
             "answers with {actual} instead of {expected}; {cause}",
             actual = words::outcome(outcome.failure()),
             expected = words::outcome(expected),
-            cause = if has_leases {
-                "all of its leases are live"
-            } else {
-                "it uses a lease that has expired or never existed"
+            cause = match expected {
+                Failure::None => "all of its leases are live",
+                Failure::KeyLeased => "it keeps the deadline of a key that has a lease",
+                _ => "it uses a lease that has expired or never existed",
             }
         );
         for key in KEYS {

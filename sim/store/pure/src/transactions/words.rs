@@ -52,6 +52,7 @@ pub(super) fn operation(operation: &pb::Operation) -> Statement {
         Action::Put if lease != 0 => statement!("put {key} = {value} with lease {lease}", key, value),
         Action::Put if ttl_ms != 0 => statement!("put {key} = {value} for {ttl_ms} ms", key, value),
         Action::Put => statement!("put {key} = {value}", key, value),
+        Action::PutKeepTtl => statement!("put {key} = {value} and keep its deadline", key, value),
         Action::Append => statement!("append {value} to {key}", key, value),
         Action::Delete => statement!("delete {key}", key),
         Action::Attach => format!("attach a key to lease {lease}").into(),

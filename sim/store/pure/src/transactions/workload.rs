@@ -322,6 +322,7 @@ impl<'a> Generator<'a> {
                 0 => operation.set_action(Action::Get),
                 1 => operation.set_action(Action::Append),
                 2 => operation.set_action(Action::Delete),
+                3 if self.values.is_multiple_of(2) => operation.set_action(Action::PutKeepTtl),
                 3 => {}
                 4 | 5 => operation.ttl_ms = self.dice.pick(&TTLS_MS),
                 _ => operation.lease = self.lease(),

@@ -285,6 +285,7 @@ impl Caller {
                 (Action::Get | Action::Attach, _) => store.get(key).await.map(plain),
                 (Action::Delete, _) => store.delete(key).await.map(|existed| plain(existed.then(Bytes::new))),
                 (Action::Append, _) => store.append(key, value).await.map(|()| conditional(true)),
+                (Action::PutKeepTtl, _) => unreachable!("only a transaction can keep a deadline"),
                 (Action::Put, _) if !is_conditional => {
                     store.put(key, value).await.map(|()| conditional(true))
                 }

@@ -108,6 +108,7 @@ fn operation(operation: pb::Operation) -> api::Operation {
     let kind = match operation.action() {
         Action::Get | Action::Attach => Kind::Get,
         Action::Put => Kind::Put,
+        Action::PutKeepTtl => Kind::PutKeepTtl,
         Action::Append => Kind::Append,
         Action::Delete => Kind::Delete,
     };

@@ -152,6 +152,7 @@ pub(super) fn build(transaction: &pb::Transaction) -> Transaction {
     let op = |operation: pb::Operation| match (operation.action(), operation) {
         (Action::Get | Action::Attach, it) => Op::get(it.key),
         (Action::Delete, it) => Op::delete(it.key),
+        (Action::PutKeepTtl, it) => Op::put_keep_ttl(it.key, it.value),
         (Action::Append, it) => Op::append(it.key, it.value),
         (Action::Put, it) if it.lease != 0 => Op::put_with_lease(it.key, it.value, lease_id(it.lease)),
         (Action::Put, it) if it.ttl_ms != 0 => {

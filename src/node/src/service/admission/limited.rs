@@ -89,7 +89,9 @@ pub(crate) fn of_transaction(transaction: &txn::Transaction) -> impl Iterator<It
 fn of_operation(operation: &txn::Operation) -> impl Iterator<Item = Access<'_>> {
     let key = match Action::try_from(operation.action) {
         Ok(Action::Get) => Some(Access::Read(&operation.key)),
-        Ok(Action::Put | Action::Append | Action::Delete) => Some(Access::Write(&operation.key)),
+        Ok(Action::Put | Action::PutKeepTtl | Action::Append | Action::Delete) => {
+            Some(Access::Write(&operation.key))
+        }
         Ok(Action::Attach) => None,
         Err(_) => Some(Access::Unlimited("an action that this node does not know")),
     };

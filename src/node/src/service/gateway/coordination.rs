@@ -15,6 +15,9 @@ use eraft_proto::api::{self as pb, compare::Expected, operation::Kind};
 /// The time for which a prefix watch or a request for a lock waits, unless the caller asks for another time.
 pub(super) const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
+pub(super) const KEEP_TTL_CONFLICT: &str =
+    "a put that keeps the time to live cannot set a lease or a time to live; remove one";
+
 impl Gateway {
     /// The maximum encoded size of a transaction. A lower limit for values does not reduce it.
     pub(crate) fn transaction_bytes_max(&self) -> usize {
@@ -45,7 +48,9 @@ pub(super) fn operation(operation: pb::Operation) -> Result<Op, Problem> {
     let (kind, pb::Operation { key, value, lease, ttl_ms, .. }) = (operation.kind(), operation);
     let invalid = |detail| Err(Problem::invalid(detail));
     match (kind, lease.as_str(), ttl_ms) {
-        (Kind::Unspecified, ..) => invalid("the kind is missing or unknown; set GET, PUT, APPEND or DELETE"),
+        (Kind::Unspecified, ..) => {
+            invalid("the kind is missing or unknown; set GET, PUT, PUT_KEEP_TTL, APPEND or DELETE")
+        }
         (Kind::Get | Kind::Delete, ..) if !value.is_empty() => invalid("only a put or an append has a value"),
         (Kind::Get, "", 0) => Ok(Op::get(key)),
         (Kind::Delete, "", 0) => Ok(Op::delete(key)),
@@ -54,6 +59,8 @@ pub(super) fn operation(operation: pb::Operation) -> Result<Op, Problem> {
         (Kind::Put, "", _) => Ok(Op::put_with_ttl(key, value, Duration::from_millis(ttl_ms))),
         (Kind::Put, _, 0) => Ok(Op::put_with_lease(key, value, lease.parse()?)),
         (Kind::Put, ..) => invalid("a key cannot have both a lease and a time to live; remove one"),
+        (Kind::PutKeepTtl, "", 0) => Ok(Op::put_keep_ttl(key, value)),
+        (Kind::PutKeepTtl, ..) => invalid(KEEP_TTL_CONFLICT),
         _ => invalid("only a put can set a lease or a time to live"),
     }
 }

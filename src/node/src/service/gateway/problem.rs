@@ -87,7 +87,7 @@ impl From<Error> for Problem {
         let class = match code {
             _ if !matches!(error, Error::NotExecuted { .. }) => Class::Unknown,
             ErrorCode::InvalidRequest => Class::Invalid,
-            ErrorCode::LeaseNotFound | ErrorCode::EventsGone => Class::ConditionFailed,
+            ErrorCode::LeaseNotFound | ErrorCode::KeyLeased | ErrorCode::EventsGone => Class::ConditionFailed,
             ErrorCode::IdempotencyKeyReused => Class::IdempotencyKeyReused,
             ErrorCode::KeyTooLarge
             | ErrorCode::ValueTooLarge

@@ -29,7 +29,8 @@ fn needs_room(command: &command::Operation) -> bool {
         Some(Step(step)) => {
             let mut operations = transaction_of(step).into_iter().flat_map(operations_of);
             matches!(step.kind, Some(Kind::Grant(_)))
-                || operations.any(|it| matches!(it.action(), Action::Put | Action::Append))
+                || operations
+                    .any(|it| matches!(it.action(), Action::Put | Action::PutKeepTtl | Action::Append))
         }
         other => matches!(other, Some(Put(_) | PutBatch(_) | Append(_) | Cas(_))),
     }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::services::NodePipeline;
 use super::txn;
-use crate::replica::{Service, TxnMonitor as _};
+use crate::replica::Service;
 use crate::service::Refusal;
 use crate::service::pipeline::flow::{Call, Flow};
 use crate::service::pipeline::replies::{accepted, refusal, refusal_of};
+use eraft_base::types::ShardId;
 use eraft_env::permissions::Permissions;
 use eraft_env::timers::Moment;
 use eraft_proto::kv as pb;
@@ -24,8 +25,9 @@ impl NodePipeline {
         if let Operation::Pull(pull) = &mut call.operation {
             call.responder.set_caller_version(txn::log_version_of(pull));
             // Refusing the first pull keeps the shard in service here.
-            if self.services.monitor.is_in_use() && txn::log_version_of(pull) < txn::log_version(&self.handle)
-            {
+            let needed =
+                txn::log_version_to_receive(&self.handle, &self.services.monitor, ShardId(pull.shard));
+            if txn::log_version_of(pull) < needed {
                 let pulled = eraft_proto::shardkv::Pulled { what: Some(txn::withheld()), client_requests: 0 };
                 return Flow::reply(call.responder, accepted(id, pb::done::Result::Pulled(pulled), 0));
             }

@@ -121,12 +121,16 @@ pub(crate) fn unsupported(command: &command::Operation, handle: &Handle) -> Opti
         }
         _ => return None,
     };
-    // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its loop
-    // handles the proposal.
-    Some(match handle.leadership().term() {
+    Some(at_leader(refusal, handle))
+}
+
+/// Returns `refusal` at the leader, and sends the client on elsewhere. A follower may not have heard from the other members. It must
+/// refuse too, because it may lead by the time its loop handles the proposal.
+pub(super) fn at_leader<M>(refusal: Refusal, handle: &Handle<M>) -> Refusal {
+    match handle.leadership().term() {
         Some(_) => refusal,
         None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
-    })
+    }
 }
 
 /// The refusal of a command whose log version some member may not know.

@@ -39,7 +39,9 @@ impl Part {
         for operation in transaction.then.iter().chain(&transaction.otherwise) {
             match operation.action() {
                 Action::Get => part.read.insert(operation.key.clone()),
-                Action::Put | Action::Append | Action::Delete => part.written.insert(operation.key.clone()),
+                Action::Put | Action::PutKeepTtl | Action::Append | Action::Delete => {
+                    part.written.insert(operation.key.clone())
+                }
                 Action::Attach => continue,
             };
         }

@@ -72,7 +72,7 @@ fn compare(value: Value) -> Result<Compare, Problem> {
 
 fn operation(value: Value) -> Result<Op, Problem> {
     const KINDS: &str = r#""get", "put", "append" or "delete""#;
-    let names = ["op", "key", "key_base64", "value", "value_base64", "lease", "ttl_ms"];
+    let names = ["op", "key", "key_base64", "value", "value_base64", "lease", "ttl_ms", "keep_ttl"];
     let mut object = Object::new(value, &names)?;
     let kind = object.take("op", KINDS, |it| match it.as_str()? {
         "get" => Some(Kind::Get),
@@ -89,6 +89,11 @@ fn operation(value: Value) -> Result<Op, Problem> {
     // An empty lease or a time of zero must not create a key that never expires.
     let lease = object.take("lease", "the ID of a lease", |it| text(it).filter(|id| !id.is_empty()))?;
     let ttl_ms = object.take("ttl_ms", "a whole number above 0", |it| it.as_u64().filter(|ms| *ms > 0))?;
+    let kind = match (kind, object.take("keep_ttl", "true or false", |it| it.as_bool())?) {
+        (Kind::Put, Some(true)) => Kind::PutKeepTtl,
+        (_, Some(true)) => return Err(Problem::invalid("only a put can have keep_ttl")),
+        _ => kind,
+    };
     coordination::operation(pb::Operation {
         kind: kind.into(),
         key: object.key()?,
@@ -174,6 +179,8 @@ mod tests {
             (json!({"then": [{"op": "put", "key": "a"}]}), "then[0]: a put or an append needs a value"),
             (json!({"then": [{"op": "get", "key": "a", "ttl_ms": 1}]}), "then[0]: only a put"),
             (put("ttl_ms", json!(0)), "else[0]: ttl_ms:"),
+            (put("keep_ttl", json!(1)), "else[0]: keep_ttl:"),
+            (json!({"then": [{"op": "get", "key": "a", "keep_ttl": true}]}), "then[0]: only a put"),
             (put("lease", json!("")), "else[0]: lease:"),
             (put("lease", json!("0")), "else[0]: invalid lease ID"),
             (put("key_base64", json!("YQ==")), "else[0]: set either key or key_base64"),
@@ -185,7 +192,7 @@ mod tests {
 
     /// JSON that has the API's names and values in arbitrary places.
     fn nearly_valid() -> impl Strategy<Value = Value> {
-        let name = "op|key|(key|value)_base64|value|version|etag|exists|lease|ttl_ms";
+        let name = "op|key|(key|value)_base64|value|version|etag|exists|lease|ttl_ms|keep_ttl";
         let leaf = prop_oneof![
             "get|put|append|YQ==|é|1f|".prop_map(Value::from),
             any::<i64>().prop_map(Value::from),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::service::gateway::Problem;
 
 /// The parameters whose bare name, as in `?stale`, means `true`.
-const SWITCHES: [&str; 5] = ["stale", "versions", "keys_only", "dry_run", "allow_empty_prefix"];
+const SWITCHES: [&str; 6] = ["keep_ttl", "stale", "versions", "keys_only", "dry_run", "allow_empty_prefix"];
 
 /// Decodes percent-encoded `text`. `what` names the text in error messages.
 fn decode(text: &str, what: &str) -> Result<Bytes, Problem> {
@@ -62,7 +62,7 @@ pub(super) fn switch(name: &str, value: Option<Bytes>) -> Result<bool, Problem> 
     strict_switch(name, value.filter(|value| !value.is_empty()))
 }
 
-/// Parses a switch that decides whether keys are deleted. `name=` is an error, because either guess at its meaning can be harmful.
+/// Parses a switch that decides whether keys are deleted or expire. `name=` is an error, because either guess at its meaning can be harmful.
 pub(super) fn strict_switch(name: &str, value: Option<Bytes>) -> Result<bool, Problem> {
     let Some(value) = value else { return Ok(false) };
     match &value.to_ascii_lowercase()[..] {

@@ -6,6 +6,7 @@ use axum::http::{HeaderName, HeaderValue};
 use bytes::Bytes;
 
 use super::url;
+use crate::service::gateway::coordination::KEEP_TTL_CONFLICT;
 use crate::service::gateway::{Admitted, Change, Class, Problem, Tags, Write};
 use eraft_base::errors::ErrorCode;
 use eraft_client::store::{Compare, Item, LeaseId, Op, Transaction};
@@ -16,14 +17,21 @@ pub(super) struct WriteOptions {
     if_version: Option<u64>,
     ttl: Option<Duration>,
     lease: Option<LeaseId>,
+    keep_ttl: bool,
 }
 
 impl WriteOptions {
     /// Returns `None` for a write without parameters, which needs no versions.
     pub fn parse(query: Option<&str>, is_put: bool) -> Result<Option<Box<Self>>, Problem> {
-        let [if_version, ttl, lease] = url::parameters(query, ["if_version", "ttl", "lease"])?;
+        let [if_version, ttl, lease, keep_ttl] =
+            url::parameters(query, ["if_version", "ttl", "lease", "keep_ttl"])?;
+        let keep_ttl = url::strict_switch("keep_ttl", keep_ttl)?;
         if !is_put && (ttl.is_some() || lease.is_some()) {
             return Err(Problem::invalid("only a PUT can set a lease or a time to live"));
+        } else if !is_put && keep_ttl {
+            return Err(Problem::invalid("only a PUT can have keep_ttl"));
+        } else if keep_ttl && (ttl.is_some() || lease.is_some()) {
+            return Err(Problem::invalid(KEEP_TTL_CONFLICT));
         } else if ttl.is_some() && lease.is_some() {
             return Err(Problem::invalid("a key cannot have both a lease and a time to live; remove one"));
         }
@@ -35,6 +43,7 @@ impl WriteOptions {
             if_version: if_version.map(version).transpose()?,
             ttl: ttl.map(|ttl| url::duration("ttl", &ttl)).transpose()?,
             lease: lease.map(|lease| String::from_utf8_lossy(&lease).parse()).transpose()?,
+            keep_ttl,
         };
         Ok((options != Self::default()).then(|| Box::new(options)))
     }
@@ -43,7 +52,7 @@ impl WriteOptions {
         let Write { key, change, if_match, if_none_match, idempotency_key } = write;
         let unsupported = || {
             Problem::invalid(
-                "with if_version, ttl or lease, If-Match must be one ETag or *, and If-None-Match must be *",
+                "with if_version, ttl, keep_ttl or lease, If-Match must be one ETag or *, and If-None-Match must be *",
             )
         };
         let mut compares =
@@ -66,6 +75,7 @@ impl WriteOptions {
         let operation = match (change, self.ttl, self.lease) {
             (Change::Put(value), Some(ttl), _) => Op::put_with_ttl(key, value, ttl),
             (Change::Put(value), _, Some(lease)) => Op::put_with_lease(key, value, lease),
+            (Change::Put(value), ..) if self.keep_ttl => Op::put_keep_ttl(key, value),
             (Change::Put(value), ..) => Op::put(key, value),
             (Change::Append(value), ..) => Op::append(key, value),
             (Change::Delete, ..) => Op::delete(key),

@@ -21,11 +21,13 @@ mod worker;
 use prost::Message as _;
 
 use crate::replica::LogVersion;
-use crate::replica::{Denial, Handle};
+use crate::replica::{Denial, Handle, TxnMonitor as _};
 use crate::service::Refusal;
+use eraft_base::types::ShardId;
 use eraft_env::timers::Clock;
 use eraft_machine::txn::{
-    CLOCK_VERSION_MAX, LOG_VERSION_QUEUES, STATE_KEY, check_step, clock_at, load_state,
+    CLOCK_VERSION_MAX, LOG_VERSION_QUEUES, STATE_KEY, check_step, clock_at, keeps_ttl, load_state,
+    transaction_of,
 };
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::kv::{self, RefusedReason, done, mutation_result, reply};
@@ -43,10 +45,19 @@ fn is_supported<M>(handle: &Handle<M>) -> bool {
 
 /// The latest log version of steps that all members of the group can apply, or 0.
 pub(crate) fn log_version<M>(handle: &Handle<M>) -> u32 {
+    if handle.all_apply(LogVersion::KEEP_TTL) {
+        return LogVersion::KEEP_TTL.0;
+    }
     stamped_version(handle).unwrap_or_else(|| if is_supported(handle) { LogVersion::STEPS.0 } else { 0 })
 }
 
-/// The same among the versions that a stamp can name.
+/// The [`log_version`] that the new owner of `shard` needs, as far as this node knows. [`withhold_state`] has the last word.
+pub(crate) fn log_version_to_receive<M>(handle: &Handle<M>, monitor: &Monitor, shard: ShardId) -> u32 {
+    let of_shard = monitor.lock().log_versions.get(&Some(shard)).copied().unwrap_or_default();
+    if monitor.is_in_use() { of_shard.max(stamped_version(handle).unwrap_or(LogVersion::STEPS.0)) } else { 0 }
+}
+
+/// The latest version that all members can apply, among those with which every step is stamped.
 fn stamped_version<M>(handle: &Handle<M>) -> Option<u32> {
     [LogVersion::OPEN_TURNS, LogVersion::QUEUES]
         .into_iter()
@@ -115,7 +126,15 @@ pub(crate) fn stamp<M>(handle: &Handle<M>, clock: &Clock) -> Result<pb::Stamp, R
 
 /// Sets the fields of a client's `step` that the leader decides, or returns the reason why it must not propose the step.
 pub(crate) fn complete<M>(step: &mut pb::Step, handle: &Handle<M>, clock: &Clock) -> Result<(), Refusal> {
+    let keeps_ttl = transaction_of(step).is_some_and(keeps_ttl);
     let stamp = step.stamp.insert(stamp(handle, clock)?);
+    if keeps_ttl {
+        if !handle.all_apply(LogVersion::KEEP_TTL) {
+            return Err(super::writes::at_leader(super::writes::not_upgraded(), handle));
+        }
+        // The shard's state records the stamp, and so stays away from groups that could neither commit nor repeat this step.
+        stamp.log_version = LogVersion::KEEP_TTL.0;
+    }
     if matches!(step.kind, Some(Kind::Acquire(_))) && stamp.log_version < LOG_VERSION_QUEUES {
         return Err(super::writes::not_upgraded());
     }
@@ -130,8 +149,8 @@ pub(crate) fn complete<M>(step: &mut pb::Step, handle: &Handle<M>, clock: &Clock
 
 /// The answer to a pull by a group that would ignore the locks of a shard.
 pub(crate) fn withheld() -> pulled::What {
-    let reason = "the source group keeps versions, but a member of the new owner runs an earlier version or has been down since \
-                  its leader started; finish the rolling upgrade and start all members";
+    let reason = "the source group keeps versions, but a member of the new owner runs an earlier version, holds its upgrade, or has \
+                  been down since its leader started; finish the rolling upgrade and start all members";
     pulled::What::NotYet(reason.to_owned())
 }
 

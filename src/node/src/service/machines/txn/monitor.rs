@@ -38,6 +38,8 @@ pub(super) struct Known {
     marked: BTreeSet<Option<ShardId>>,
     /// The status of each shard that this node serves as the leader.
     pub shards: BTreeMap<Option<ShardId>, pb::Status>,
+    /// The log version in the state of each of those shards.
+    pub log_versions: BTreeMap<Option<ShardId>, u32>,
     /// For each shard and slot, when the leader last issued a cursor of that history, and the highest number that any cursor has.
     pub cursors: BTreeMap<Option<ShardId>, BTreeMap<u32, (Moment, u64)>>,
     /// The greatest recent lag of a poll, and its time.

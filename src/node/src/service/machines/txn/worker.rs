@@ -136,6 +136,7 @@ impl Worker {
             }
             self.monitor.waits.reset(false);
             self.monitor.lock().shards.clear();
+            self.monitor.lock().log_versions.clear();
         }
     }
 
@@ -169,6 +170,11 @@ impl Worker {
             park!(self.store.buggify(), ParkShardsInspected);
             for shard in marked.iter().filter(|shard| self.monitor.waits.expire(**shard, now)) {
                 tasks.look_again(*shard, now);
+            }
+            {
+                let log_versions = &mut self.monitor.lock().log_versions;
+                log_versions.retain(|shard, _| !marked.contains(shard));
+                log_versions.extend(seen.iter().map(|seen| (seen.shard, seen.state.log_version)));
             }
             let statuses: Vec<_> =
                 seen.into_iter().map(|seen| (seen.shard, self.plan(seen, &mut tasks))).collect();
