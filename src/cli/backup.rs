@@ -7,6 +7,7 @@ use bytesize::ByteSize;
 use serde_json::json;
 
 use super::client::{ClientArgs, signals};
+use super::deadlines::DeadlineArgs;
 use super::failure::Failure;
 use super::operations::reporter;
 use super::output::{Output, command_line, note};
@@ -16,6 +17,7 @@ use crate::ops::Error;
 use crate::ops::backup::{
     self, Listing, PruneOptions, Pruned, RestoreError, RestoreOptions, Restored, SaveOptions, Saved, Verified,
 };
+use crate::ops::loader::Deadlines;
 use crate::types::ShardId;
 
 const HEADER: [&str; 7] = ["FILE", "KIND", "SAVED", "KEYS", "CHANGED", "SIZE", "CLUSTER"];
@@ -53,7 +55,8 @@ Exits with code 5 and names the file if a backup is corrupt or incomplete.")]
                                                  count the deleted keys under orders/ that would come back
 
 The backup is verified before any key is written. Unless --missing-only or --into-existing is given, the cluster must
-be empty or, with --prefix, have no key with that prefix. A restore never deletes a key.")]
+be empty or, with --prefix, have no key with that prefix. A restore never deletes a key. Keys keep their deadlines, and
+those that have expired since the save are skipped and counted.")]
     Restore(Restore),
     /// Delete expired backups from a directory.
     #[command(after_help = "Examples:
@@ -149,6 +152,8 @@ pub(super) struct Restore {
     /// across shards partly applied.
     #[arg(long = "shard", value_name = "SHARD", requires = "existing", conflicts_with = "skip")]
     shards: Vec<u64>,
+    #[command(flatten)]
+    deadlines: DeadlineArgs,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -290,6 +295,7 @@ impl Restore {
         let prefixes = self.prefixes.iter().map(|prefix| argument("--prefix", prefix, self.key_hex));
         options.prefixes = prefixes.collect::<Result<_, _>>()?;
         options.missing_only = self.missing_only;
+        options.deadlines = self.deadlines.into();
         options.dry_run = self.dry_run;
         let restore = backup::Restore::prepare(
             &self.client.connect(Fallback::Never).await?,
@@ -307,7 +313,8 @@ impl Restore {
         if output.is_json() {
             return output.json(&json!({
                 "file": restored.path, "keys": restored.total_keys, "bytes": restored.total_bytes, "skipped": self.skip,
-                "omitted_keys": restored.omitted_keys, "existing_keys": restored.existing_keys, "dry_run": self.dry_run,
+                "omitted_keys": restored.omitted_keys, "existing_keys": restored.existing_keys,
+                "expired_keys": restored.expired_keys, "dry_run": self.dry_run,
             }));
         }
         output.line(&summary(&options, &restored))
@@ -335,6 +342,11 @@ impl Restore {
         flags.extend(
             self.prefixes.iter().map(|prefix| format!("--prefix={}", command_line([prefix.as_str()]))),
         );
+        flags.extend(match resume.deadlines {
+            Deadlines::Keep => None,
+            Deadlines::Restart => Some("--restart-ttl".to_owned()),
+            Deadlines::Drop => Some("--drop-ttl".to_owned()),
+        });
         flags.extend(self.key_hex.then(|| "--key-hex".to_owned()));
         let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
         flags.extend(ClientArgs::flags_in(arguments).iter().map(|word| command_line([word.as_str()])));
@@ -361,6 +373,12 @@ fn summary(options: &RestoreOptions, restored: &Restored) -> String {
             (true, true) => format!("; would keep {existing} existing keys"),
             (false, _) => format!("; would overwrite {existing} existing keys"),
         };
+    }
+    if restored.expired_keys > 0 {
+        line += &format!(
+            "; left out {} keys that have expired, which --restart-ttl restores",
+            restored.expired_keys
+        );
     }
     if options.skip > 0 {
         line += &format!("; skipped the first {}", options.skip);

@@ -5,10 +5,12 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 
 use super::client::ClientArgs;
+use super::deadlines::expires_at_ms;
 use super::failure::{Code, Failure, outcome};
 use super::output::{Output, note};
 use super::target::Fallback;
 use super::values::argument;
+use crate::env::timers::Clock;
 use crate::ops::import::Line;
 use crate::proto::txn::Item;
 
@@ -30,7 +32,8 @@ pub(super) struct Export {
 impl Export {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
-        let client = self.client.connect(Fallback::Silent).await?.client(None);
+        let connection = self.client.connect(Fallback::Silent).await?;
+        let client = connection.client(None);
         let (mut keys, mut leased) = (0, 0);
         for part in outcome("export", client.parts().await, "export again")? {
             let mut after: Option<Bytes> = None;
@@ -40,7 +43,7 @@ impl Export {
                 after = items.last().map(|(key, _)| key.clone());
                 // An import could only make them permanent.
                 leased += items.extract_if(.., |(_, item)| item.lease != 0).count();
-                if !output.part(&lines(&items)?)? {
+                if !output.part(&lines(&items, &connection.surroundings.clock)?)? {
                     return Ok(()); // the reader closed the pipe
                 }
                 keys += items.len();
@@ -62,12 +65,18 @@ struct ExpiringLine<'a> {
     line: Line<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at_ms: Option<u64>,
 }
 
-fn lines(items: &[(Bytes, Item)]) -> Result<Vec<u8>, Failure> {
+fn lines(items: &[(Bytes, Item)], clock: &Clock) -> Result<Vec<u8>, Failure> {
     let mut lines = Vec::new();
     for (key, Item { value, ttl_ms, .. }) in items {
-        let line = ExpiringLine { line: Line { key, value }, ttl_ms: NonZeroU64::new(*ttl_ms) };
+        let line = ExpiringLine {
+            line: Line { key, value },
+            ttl_ms: NonZeroU64::new(*ttl_ms),
+            expires_at_ms: expires_at_ms(*ttl_ms, clock),
+        };
         serde_json::to_writer(&mut lines, &line)
             .map_err(|error| Failure::new(Code::Internal, format!("export: cannot encode JSON: {error}")))?;
         lines.push(b'\n');

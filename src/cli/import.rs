@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::client::ClientArgs;
+use super::deadlines::DeadlineArgs;
 use super::failure::Failure;
 use super::operations::reporter;
 use super::output::{Output, note};
@@ -32,6 +33,15 @@ enum Escape {
     None,
 }
 
+/// What becomes of the keys that `eraft data dump` has marked as outdated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Outdated {
+    /// Skip and count them.
+    Skip,
+    /// Import them, because the group that had later values has lost its data.
+    Import,
+}
+
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Import {
     /// The file to import, or - for standard input.
@@ -45,9 +55,25 @@ pub(super) struct Import {
     /// Skip Redis lists, sets and hashes instead of failing. eraft stores only byte strings.
     #[arg(long)]
     strings_only: bool,
-    /// Keep the time to live that a Redis dump or `eraft data dump` states, and skip keys that have expired.
-    #[arg(long)]
+    #[command(flatten)]
+    deadlines: DeadlineArgs,
+    /// Keep deadlines as far as the input allows, instead of failing. A remaining time without a deadline counts from now, and
+    /// a leased key gets the time of its lease or, if that is unknown, is skipped.
+    #[arg(long, conflicts_with_all = ["restart_ttl", "drop_ttl"])]
     keep_ttl: bool,
+    /// Skip keys that have a lease, such as locks, instead of failing.
+    #[arg(long)]
+    skip_leased: bool,
+    /// Let the keys of `eraft data dump` overwrite those of the cluster, even if their values are older.
+    #[arg(long)]
+    into_existing: bool,
+    /// Write only the keys that the cluster lacks. No key is overwritten, even with --into-existing.
+    #[arg(long)]
+    missing_only: bool,
+    /// What to do with a dump's keys from shards that its group had handed over or not received completely. By default, they
+    /// are rejected.
+    #[arg(long, value_enum, value_name = "ACTION")]
+    outdated: Option<Outdated>,
     /// Accept an etcd dump that lacks some keys (etcdctl --limit) or has no values (etcdctl --keys-only).
     #[arg(long)]
     allow_partial: bool,
@@ -79,7 +105,7 @@ impl Import {
             }
             Err(failure) => return Err(failure),
         };
-        let Imported { read, written, skipped, expiring, .. } = match &connection {
+        let Imported { read, written, skipped, expired, existing, expiring, .. } = match &connection {
             Some(connection) if !self.dry_run => {
                 import::import(connection, input, &options, &reporter()).await?
             }
@@ -88,7 +114,7 @@ impl Import {
         if output.is_json() {
             return output.json(&serde_json::json!({
                 "read": read, "written": written, "left_out": skipped, "expiring": expiring,
-                "dry_run": self.dry_run,
+                "expired": expired, "existing": existing, "dry_run": self.dry_run,
             }));
         }
         let skipped = if skipped == 0 { String::new() } else { format!(", skipped {skipped}") };
@@ -108,7 +134,15 @@ impl Import {
             Escape::None => import::Escape::None,
         });
         options.strings_only = self.strings_only;
+        options.deadlines = self.deadlines.into();
         options.keep_ttl = self.keep_ttl;
+        options.skip_leased = self.skip_leased;
+        options.into_existing = self.into_existing;
+        options.missing_only = self.missing_only;
+        options.outdated = self.outdated.map(|outdated| match outdated {
+            Outdated::Skip => import::Outdated::Skip,
+            Outdated::Import => import::Outdated::Import,
+        });
         options.allow_partial = self.allow_partial;
         options.allow_empty = self.allow_empty;
         options

@@ -13,6 +13,7 @@ mod compare;
 mod config;
 mod dashboard;
 mod data;
+mod deadlines;
 mod delete_prefix;
 mod drain;
 #[cfg(feature = "mutants")]
@@ -275,7 +276,7 @@ Comparisons, all of which must hold:
   created KEY VERSION                    the version that created the key, such as the token of `eraft lock`
 Operations:
   get KEY, delete KEY, append KEY VALUE
-  put KEY VALUE [ttl TIME | lease ID]
+  put KEY VALUE [ttl TIME | keep-ttl | lease ID]
 
 The word `and` is optional. A transaction may use up to 64 keys of any shards.
 Each executed operation prints a line with its name, the key, the key's version and, for a get, the value. Tabs
@@ -339,13 +340,14 @@ each group, use `eraft backup save`.")]
     #[command(after_help = "Examples:
   eraft import all.jsonl --endpoints db1:5001
   eraft import all.jsonl --dry-run       report all errors and write nothing
-  etcdctl get --prefix '' -w json | eraft import - --from etcd
-  redis-dump -d 0 | eraft import - --from redis --strings-only --keep-ttl
-  eraft data dump /var/lib/eraft/n1 -o json | eraft import - --keep-ttl
-  rdb --command json --escape raw --db 0 dump.rdb | eraft import - --from rdbtools --escape raw
+  etcdctl get --prefix '' -w json | eraft import - --from etcd --skip-leased
+  redis-dump -d 0 | eraft import - --from redis --strings-only --restart-ttl
+  eraft data dump /var/lib/eraft/n1 -o json | eraft import - --missing-only --skip-leased
+  rdb --command json --escape raw --db 0 dump.rdb | eraft import - --from rdbtools --escape raw --drop-ttl
 
-Existing keys are overwritten. Errors are reported with their line number. After an error, it is safe to import the
-same file again.")]
+Existing keys are overwritten, unless --missing-only is given; the keys of `eraft data dump` need it or --into-existing
+if the cluster has keys. Keys keep their deadlines, expired keys are skipped, and a key with an unknown deadline is an
+error. Errors are reported with their line number. After an error, it is safe to import the same file again.")]
     Import(import::Import),
     /// Back up all keys to files, or restore a backup into a new cluster.
     #[command(subcommand)]

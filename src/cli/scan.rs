@@ -4,14 +4,16 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::client::ClientArgs;
-use super::failure::Failure;
+use super::deadlines::expires_at_ms;
+use super::failure::{Failure, outcome};
 use super::items::{column, failed, json_bytes, json_item};
 use super::output::Output;
 use super::target::Fallback;
 use super::values::argument;
 use crate::client::store::{CallOptions, Item};
 use crate::client::{Error, Store};
-use crate::proto::txn::Form;
+use crate::env::timers::Clock;
+use crate::proto::txn::{self as pb, Form};
 
 /// The most pairs in one request.
 const PAGE_PAIRS_MAX: u64 = 256;
@@ -33,7 +35,7 @@ pub(super) struct Scan {
     /// Do not transfer or print the values.
     #[arg(long)]
     keys_only: bool,
-    /// Print each key's version after the key. JSON output also has the lease and the time to live.
+    /// Print each key's version after the key. JSON output with values always has a key's lease or expiry.
     #[arg(long)]
     versions: bool,
     #[command(flatten)]
@@ -43,7 +45,11 @@ pub(super) struct Scan {
 impl Scan {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
-        let store = Store::from(self.client.connect(Fallback::Silent).await?.client(None));
+        let connection = self.client.connect(Fallback::Silent).await?;
+        let (store, clock) = (Store::from(connection.client(None)), &connection.surroundings.clock);
+        // `eraft import` reads this output, and would make keys permanent if it lacked their expiry.
+        let exporter =
+            (output.is_json() && !self.versions && !self.keys_only).then(|| connection.client(None));
         let form = match (self.versions, self.keys_only) {
             (false, false) => Form::Values,
             (false, true) => Form::Keys,
@@ -54,22 +60,45 @@ impl Scan {
         let (mut after, mut left) = (None, self.limit.unwrap_or(u64::MAX));
         while left > 0 {
             let pairs_max = usize::try_from(left.min(PAGE_PAIRS_MAX)).unwrap_or(usize::MAX);
-            let page =
-                store.page_as(form, prefix.clone(), after.take(), pairs_max, CallOptions::default()).await;
-            let page = page.map_err(failed)?;
-            let lines = page.pairs.iter().map(|(key, value)| self.line(key, value, output));
-            let lines = lines.collect::<Result<String, _>>().map_err(failed)?;
-            let is_read = output.part(lines.as_bytes())?;
-            left -= page.pairs.len() as u64;
-            after = page.pairs.into_iter().next_back().map(|(key, _)| key);
-            if !is_read || !page.more || after.is_none() {
+            let (mut lines, has_more): (Vec<(Bytes, String)>, bool) = if let Some(client) = &exporter {
+                let page = client.export_page(prefix.clone(), after.take(), pairs_max).await;
+                let (items, has_more) = outcome("scan", page, "scan again")?;
+                let line =
+                    |(key, item): &(Bytes, pb::Item)| (key.clone(), self.line_with_expiry(key, item, clock));
+                (items.iter().map(line).collect(), has_more)
+            } else {
+                let page = store
+                    .page_as(form, prefix.clone(), after.take(), pairs_max, CallOptions::default())
+                    .await;
+                let page = page.map_err(failed)?;
+                let line =
+                    |(key, value): &(Bytes, Bytes)| Ok((key.clone(), self.line(key, value, output, clock)?));
+                (page.pairs.iter().map(line).collect::<Result<_, Error>>().map_err(failed)?, page.more)
+            };
+            let is_read =
+                output.part(lines.iter().map(|(_, line)| &line[..]).collect::<String>().as_bytes())?;
+            left -= lines.len() as u64;
+            after = lines.pop().map(|(key, _)| key);
+            if !is_read || !has_more || after.is_none() {
                 break;
             }
         }
         Ok(())
     }
 
-    fn line(&self, key: &Bytes, value: &Bytes, output: Output) -> Result<String, Error> {
+    fn line_with_expiry(&self, key: &Bytes, item: &pb::Item, clock: &Clock) -> String {
+        let mut json =
+            json!({ "key": json_bytes(key, self.hex), "value": json_bytes(&item.value, self.hex) });
+        if item.lease != 0 {
+            json["lease"] = format!("{:016x}", item.lease).into();
+        } else if let Some(at_ms) = expires_at_ms(item.ttl_ms, clock) {
+            json["ttl_ms"] = item.ttl_ms.into();
+            json["expires_at_ms"] = at_ms.into();
+        }
+        format!("{json}\n")
+    }
+
+    fn line(&self, key: &Bytes, value: &Bytes, output: Output, clock: &Clock) -> Result<String, Error> {
         let item = self.versions.then(|| Item::decode(value.clone())).transpose()?;
         let value = (!self.keys_only).then(|| item.as_ref().map_or(value, |item| &item.value));
         if output.is_json() {
@@ -77,6 +106,10 @@ impl Scan {
             let mut json = if self.versions { json_item(key, item.as_ref()) } else { json!({ "key": key }) };
             if let Some(value) = value {
                 json["value"] = json_bytes(value, self.hex);
+            }
+            let ttl_ms = item.as_ref().and_then(|item| item.ttl).map_or(0, |ttl| ttl.as_millis() as u64);
+            if let Some(at_ms) = expires_at_ms(ttl_ms, clock) {
+                json["expires_at_ms"] = at_ms.into();
             }
             return Ok(format!("{json}\n"));
         }

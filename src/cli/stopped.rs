@@ -76,8 +76,9 @@ Exit codes: 2 the directory does not exist, 3 the node is running, 5 the data is
   eraft data dump /var/lib/eraft/n1 | grep ^key
   eraft data dump /var/lib/eraft/n1 -o json | jq -r 'select(.what == \"entry\") | .index'
 
-Prints one item per line. Keys are shown as stored. An application's key also has user_key and, if it expires, ttl_ms,
-lease_id or both. All other keys are marked as internal. `eraft import --keep-ttl` reads the JSON output.
+Prints one item per line. Keys are shown as stored. An application's key also has user_key and, if it expires, ttl_ms and
+expires_at_ms, lease_id, or all three. It is marked as outdated if the group does not serve that copy of its shard. All
+other keys are marked as internal. `eraft import` reads the JSON output.
 Exit codes are the same as for `eraft data verify`.")]
     Dump(Dump),
 }

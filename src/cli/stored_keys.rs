@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use eraft_machine::kv::USER_PREFIX;
-use eraft_machine::shardkv::data_of_key;
+use eraft_machine::kv::{KvStatus, USER_PREFIX};
+use eraft_machine::shardkv::{data_of_key, is_current_copy};
 use eraft_machine::txn::{Expiring, lease_left_ms, load_state, ttl_left_ms};
 use eraft_machine::view::{KeyRange, PageLimit, View, ViewError, Within};
 use serde_json::{Value, json};
@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::data::Text;
 
 /// The fields that follow `key` and `value`, which keep their columns in text output.
-pub(super) const DETAILS: [&str; 5] = ["internal", "user_key", "ttl_ms", "lease_id", "expiry_error"];
+pub(super) const DETAILS: [&str; 7] =
+    ["internal", "user_key", "ttl_ms", "expires_at_ms", "lease_id", "expiry_error", "outdated"];
 
 /// The records of one state.
 pub(super) struct Records<'a> {
@@ -54,6 +55,11 @@ impl<'a> Records<'a> {
             None => line["internal"] = true.into(),
             Some((shard, key)) => {
                 line["user_key"] = json!(Text(key));
+                if let Some((number, born, _)) = data_of_key(shard)
+                    && matches!(is_current_copy(self.view, number, born), Ok(false))
+                {
+                    line["outdated"] = true.into();
+                }
                 // The value is worth rescuing even if the records about it are corrupt.
                 if self.add_expiry(&mut line, shard, key).is_err() {
                     line["expiry_error"] = "the key's expiry cannot be read".into();
@@ -67,17 +73,29 @@ impl<'a> Records<'a> {
         let view = Within::new(self.view, shard);
         let (lease, deadline_ms) = Expiring::of(&view)?.lease_and_deadline(key)?;
         if deadline_ms != 0 {
-            line["ttl_ms"] = ttl_left_ms(deadline_ms, load_state(&view)?.unwrap_or_default().clock_ms).into();
+            add_times(
+                line,
+                &view,
+                ttl_left_ms(deadline_ms, load_state(&view)?.unwrap_or_default().clock_ms),
+            )?;
         } else if lease != 0 {
             line["lease_id"] = format!("{lease:016x}").into();
             // The latest copy of a shard sorts last.
             for home in self.shards.iter().rev() {
-                if let Some(left_ms) = lease_left_ms(&Within::new(self.view, home), lease)? {
-                    line["ttl_ms"] = left_ms.into();
-                    break;
+                let home = Within::new(self.view, home);
+                if let Some(left_ms) = lease_left_ms(&home, lease)? {
+                    return add_times(line, &home, left_ms);
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Adds the time that was left at the last entry of `shard`, and the deadline that follows from that entry's time. The node may have
+/// stopped long ago.
+fn add_times(line: &mut Value, shard: &dyn View, left_ms: u64) -> Result<(), ViewError> {
+    line["ttl_ms"] = left_ms.into();
+    line["expires_at_ms"] = KvStatus::of(shard)?.time_ms.saturating_add(left_ms).into();
+    Ok(())
 }

@@ -135,8 +135,9 @@ fn backup_and_export_keep_the_time_to_live_and_count_leased_keys() {
     let import = |cluster: &Cluster, lines: &str| {
         run_with_input(&mut cluster.command(&["import", "-"]), lines.as_bytes())
     };
+    let lines = Vec::from_iter((0..300).map(|key| line(key).to_string())).join("\n");
     assert_eq!(
-        import(&old, &Vec::from_iter((0..300).map(|key| line(key).to_string())).join("\n")).code,
+        run_with_input(&mut old.command(&["import", "-", "--restart-ttl"]), lines.as_bytes()).code,
         Some(0)
     );
     import(&old, r#"{"key":"a","value":"v","ttl_ms":"1h"}"#).failed(2, &["line 1", "`ttl_ms` must be"]);

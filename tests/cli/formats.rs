@@ -32,8 +32,9 @@ fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
     let home = unpack(release, &[]);
     let (opened, restored) =
         (Single::start(&home.path().join(name)), Single::start(&home.path().join("new")));
-    let restore =
-        restored.run(&["backup", "restore", home.path().join(format!("{name}-backups")).to_str().unwrap()]);
+    let backups = home.path().join(format!("{name}-backups"));
+    // The deadlines in the samples pass as the calendar advances.
+    let restore = restored.run(&["backup", "restore", backups.to_str().unwrap(), "--restart-ttl"]);
     assert_eq!(restore.code, Some(0), "{restore:?}");
     // Only this release had expiring keys, but left them out of backups.
     assert_eq!(restore.text().contains("time to live"), release == "6d821b65", "{restore:?}");
@@ -120,6 +121,19 @@ fn versions_leases_and_events_of_later_releases_open_whole() {
             "{release}: {items:?}"
         );
     }
+}
+
+#[test]
+fn backup_of_an_earlier_release_counts_deadlines_from_its_date() {
+    let home = unpack("ae153d3e", &[]);
+    let (node, backups) = (Single::start(&home.path().join("new")), home.path().join("versions-backups"));
+    let backup = |command| node.run(&["backup", command, backups.to_str().unwrap(), "-o", "json"]).json();
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let left_ms = (backup("list")["saved_ms"].as_u64().unwrap() + 30 * 86_400_000).saturating_sub(now_ms);
+    let expired = backup("restore")["expired_keys"].as_u64();
+    let ttl_ms = json(&node, "GET /v1/kv?versions&prefix=expiring")["items"][0]["ttl_ms"].as_u64();
+    assert!(ttl_ms.unwrap_or(0).abs_diff(left_ms) < 60_000, "{ttl_ms:?} instead of {left_ms}");
+    assert_eq!(expired, Some(u64::from(ttl_ms.is_none())));
 }
 
 /// Checks the sample `versions` of a release, and returns the items that its backup restores.

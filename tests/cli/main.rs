@@ -23,6 +23,7 @@ mod delete_prefix;
 mod deploy;
 mod endpoints;
 mod endurance;
+mod expiry;
 mod fencing;
 mod formats;
 mod gateway;

@@ -108,6 +108,26 @@ fn restore_of_a_prefix_overwrites_only_its_keys_and_only_with_consent() {
 
 #[test]
 #[ignore = "slow"]
+fn restore_of_a_directory_refuses_if_only_an_earlier_backup_has_the_keys() {
+    let site = Site::start();
+    let save = || site.run("backup save backups -o json").json()["file"].as_str().unwrap().to_owned();
+    site.succeed(&["put a/1 old", "put b/1 old", "backup save backups", "put b/2 old"]);
+    let wanted = save();
+    site.succeed(&["delete a/1", "backup save backups", "put b/3 old"]);
+    let latest = save();
+    let restore = |arguments: &str| site.run(&format!("backup restore --missing-only {arguments}"));
+    restore("backups --prefix b/ --prefix a/").failed(1, &["no key with the prefix \"a/\"", &wanted]);
+    for arguments in ["backups --prefix b/", "backups --prefix typo/", &format!("{latest} --prefix a/")] {
+        assert_eq!(restore(arguments).code, Some(0), "{arguments}");
+    }
+    site.succeed(&["delete-prefix b/"]);
+    let empty = save();
+    restore("backups").failed(1, &["has no keys", &latest]);
+    assert_eq!(restore(&empty).code, Some(0));
+}
+
+#[test]
+#[ignore = "slow"]
 fn interrupted_partial_restore_resumes_with_the_same_limits() {
     let site = Site::start();
     let keys: String = (0..20_000)

@@ -180,8 +180,17 @@ fn dump_and_import_keep_the_expiry_of_keys() {
                 .as_u64()
                 .map(|ms| ms.div_ceil(600_000) * 10)
         };
-        (Vec::from_iter(new.run(&["export"]).text().lines().map(minutes)), said.err.contains("--keep-ttl"))
+        Vec::from_iter(new.run(&["export"]).text().lines().map(minutes))
     };
-    assert_eq!(import(&["import", "-"]), (vec![None; 3], true));
-    assert_eq!(import(&["import", "-", "--keep-ttl"]), (vec![None, Some(60), Some(120)], false));
+    assert_eq!(import(&["import", "-", "--keep-ttl"]), [None, Some(60), Some(120)]);
+    assert_eq!(import(&["import", "-", "--drop-ttl", "--into-existing"]), [None; 3]);
+
+    let import = |arguments: &[&str]| run_with_input(&mut new.eraft(arguments), dump.text().as_bytes());
+    new.run(&["put", "0", "newer"]).printed("OK\n");
+    new.run(&["delete", "1"]).printed("OK\n");
+    import(&["import", "-"]).failed(1, &["--missing-only", "--into-existing"]);
+    let said = import(&["import", "-", "--missing-only", "--skip-leased", "-o", "json"]).json();
+    assert_eq!([&said["written"], &said["existing"], &said["left_out"]], [1, 1, 2]);
+    new.run(&["scan"]).printed("0\tnewer\n1\tv\n2\tv\n");
+    import(&["import", "-", "--missing-only"]).failed(2, &["key \"2\"", "has a lease", "--skip-leased"]);
 }

@@ -52,6 +52,8 @@ struct Query {
     pairs_max: usize,
     parent: Option<TraceParent>,
     form: Form,
+    /// Whether a shard without versions answers without starting to keep them.
+    is_passive: bool,
 }
 
 impl Client {
@@ -78,13 +80,17 @@ impl Client {
         pairs_max: usize,
         deadline: Moment,
     ) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent, form };
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent, form, is_passive: false };
+        self.merged_page(&query, deadline).await
+    }
+
+    async fn merged_page(&self, query: &Query, deadline: Moment) -> Outcome<Page> {
         match &self.target {
             Target::Group(group, _) => {
-                let page = page(&**group, None, &query, deadline).await;
+                let page = page(&**group, None, query, deadline).await;
                 page.and_then(|page| Outcome::Ok(merge(vec![page], query.pairs_max)))
             }
-            Target::Shards(shards) => whole_page(shards, &query, deadline).await,
+            Target::Shards(shards) => whole_page(shards, query, deadline).await,
         }
     }
 
@@ -97,6 +103,7 @@ impl Client {
             pairs_max: 1,
             parent: None,
             form: Form::Values,
+            is_passive: false,
         };
         let mut shards = BTreeMap::from([(None, None)]);
         if let Target::Shards(router) = &self.target {
@@ -138,7 +145,14 @@ impl Client {
         after: Option<Bytes>,
         pairs_max: usize,
     ) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent: None, form: Form::Values };
+        let query = Query {
+            prefix,
+            after,
+            pairs_max: pairs_max.max(1),
+            parent: None,
+            form: Form::Values,
+            is_passive: false,
+        };
         let deadline = self.context.deadline();
         match &self.target {
             Target::Group(group, _) => page(&**group, part, &query, deadline).await,
@@ -156,35 +170,51 @@ impl Client {
         after: Option<Bytes>,
         pairs_max: usize,
     ) -> Outcome<(Vec<(Bytes, Item)>, bool)> {
-        let scan = pb::Scan {
-            prefix: prefix.clone(),
-            after: after.clone(),
-            pairs_max: pairs_max as u64,
-            stale: false,
-        };
-        let lookup = pb::Lookup {
-            read: Some(pb::lookup::Read::Scan(scan)),
-            form: Form::Items.into(),
-            is_passive: true,
-            is_for_deletion: false,
-        };
-        let request = Request { shard: part, ..Request::new(pb::request::Operation::Lookup(lookup)) };
-        let mut page = self.send(&request, self.context.deadline()).await.and_then(page_of);
-        // Such a group has no keys that expire.
-        let is_old = page.code() == Some(ErrorCode::UpgradeRequired);
-        if is_old {
-            page = self.scan_part(part, prefix, after, pairs_max).await;
-        }
-        let item = |(key, value)| {
-            Ok((key, if is_old { Item { value, ..Item::default() } } else { Item::decode(value)? }))
-        };
-        page.and_then(|page| {
-            match page.pairs.into_iter().map(item).collect::<Result<_, prost::DecodeError>>() {
-                Ok(items) => Outcome::Ok((items, page.more)),
-                Err(error) => unexpected(&error),
-            }
-        })
+        let read = |query| async move { page(self, part, &query, self.context.deadline()).await };
+        items(prefix, after, pairs_max, read).await
     }
+
+    /// Like [`Self::export_part`], in the key order of the whole store.
+    #[doc(hidden)]
+    pub async fn export_page(
+        &self,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        pairs_max: usize,
+    ) -> Outcome<(Vec<(Bytes, Item)>, bool)> {
+        let read = |query| async move { self.merged_page(&query, self.context.deadline()).await };
+        items(prefix, after, pairs_max, read).await
+    }
+}
+
+/// Reads a page with each key's lease and time to live, and returns whether more keys may follow.
+async fn items<F: Future<Output = Outcome<Page>>>(
+    prefix: Bytes,
+    after: Option<Bytes>,
+    pairs_max: usize,
+    read: impl Fn(Query) -> F,
+) -> Outcome<(Vec<(Bytes, Item)>, bool)> {
+    let query = Query {
+        prefix,
+        after,
+        pairs_max: pairs_max.max(1),
+        parent: None,
+        form: Form::Items,
+        is_passive: true,
+    };
+    let mut page = read(query.clone()).await;
+    // Such a group has no keys that expire.
+    let is_old = page.code() == Some(ErrorCode::UpgradeRequired);
+    if is_old {
+        page = read(Query { form: Form::Values, ..query }).await;
+    }
+    let item = |(key, value)| {
+        Ok((key, if is_old { Item { value, ..Item::default() } } else { Item::decode(value)? }))
+    };
+    page.and_then(|page| match page.pairs.into_iter().map(item).collect::<Result<_, prost::DecodeError>>() {
+        Ok(items) => Outcome::Ok((items, page.more)),
+        Err(error) => unexpected(&error),
+    })
 }
 
 /// Reads a page from all shards.
@@ -253,11 +283,11 @@ async fn page(
         pairs_max: query.pairs_max as u64,
         stale: false,
     };
-    let request = Request {
-        shard,
-        parent: query.parent,
-        ..Request::new(read_operation(query.form, pb::lookup::Read::Scan(scan)))
-    };
+    let mut operation = read_operation(query.form, pb::lookup::Read::Scan(scan));
+    if let pb::request::Operation::Lookup(lookup) = &mut operation {
+        lookup.is_passive = query.is_passive;
+    }
+    let request = Request { shard, parent: query.parent, ..Request::new(operation) };
     router.send(&request, deadline).await.and_then(page_of)
 }
 

@@ -1,6 +1,9 @@
 //! Writes many keys in concurrent batches, and keeps an exact count of the outcomes.
 
 mod batch;
+mod destination;
+mod entry;
+mod key_by_key;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,11 +15,16 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use self::batch::{Batch, Record, Sent};
+pub(crate) use self::destination::Destination;
+pub use self::entry::Deadlines;
+pub(crate) use self::entry::{Entry, Lifetime};
+pub(crate) use self::key_by_key::KeyByKey;
 use crate::Connection;
 use crate::error::{Error, ErrorKind};
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_client::{Client, Outcome};
+use eraft_env::timers::Clock;
 use eraft_machine::ctrler::shard_of;
 
 /// The maximum number of requests in flight.
@@ -58,6 +66,7 @@ impl fmt::Display for WriteCounts {
 /// caller must end with [`Loader::finish`].
 pub struct Loader {
     clients: Vec<Arc<Client>>,
+    clock: Clock,
     /// The number of shards, which is 1 in an unsharded cluster, once it is known.
     shards: Option<usize>,
     /// False after the cluster has rejected a batch, for example during a rolling upgrade.
@@ -68,12 +77,15 @@ pub struct Loader {
     buffered: BTreeMap<ShardId, Batch>,
     in_flight: FuturesUnordered<BoxFuture<'static, Sent>>,
     requests: usize,
-    /// The first sequence number of each batch that is buffered or in flight, and those of the failed writes.
-    unacknowledged: BTreeSet<u64>,
+    /// The first sequence number of each batch that is buffered or in flight, and those of the failed writes. Each has its
+    /// position in the input.
+    unacknowledged: BTreeMap<u64, u64>,
     /// The keys and total size of the writes that are buffered or in flight.
     keys: BTreeSet<Bytes>,
     bytes: usize,
     started: u64,
+    /// The number of keys of the input that were not passed to the loader.
+    skipped: u64,
     written: u64,
     /// The number of writes that are in flight, or have failed and may have taken effect.
     unknown: u64,
@@ -86,16 +98,18 @@ impl Loader {
     pub fn new(connection: &Connection) -> Self {
         Self {
             clients: (0..CLIENTS).map(|_| Arc::new(connection.client(None))).collect(),
+            clock: connection.surroundings.clock.clone(),
             shards: (!connection.is_sharded).then_some(1),
             is_batching: true,
             input: "".into(),
             buffered: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
             requests: 0,
-            unacknowledged: BTreeSet::new(),
+            unacknowledged: BTreeMap::new(),
             keys: BTreeSet::new(),
             bytes: 0,
             started: 0,
+            skipped: 0,
             written: 0,
             unknown: 0,
             failure: None,
@@ -116,19 +130,18 @@ impl Loader {
     ///
     /// If an earlier write has failed, accepts nothing and returns the error of [`Self::finish`].
     pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.put_from(key, value, 0, None).await
+        self.put_from(Entry { key, value, lifetime: Lifetime::Permanent }, None).await
     }
 
-    /// Like [`Self::put`], with a time to live unless `ttl_ms` is 0. If this write fails, its error message names `line`.
+    /// Like [`Self::put`], for a key that may expire. If this write fails, its error message names `line`.
     pub(crate) async fn put_from(
         &mut self,
-        key: Bytes,
-        value: Bytes,
-        ttl_ms: u64,
+        Entry { key, value, lifetime }: Entry,
         line: Option<u64>,
     ) -> Result<(), Error> {
         let shard = shard_of(&key, self.shards().await);
-        if self.keys.contains(&key) || self.buffered.get(&shard).is_some_and(|batch| !batch.accepts(ttl_ms)) {
+        if self.keys.contains(&key) || self.buffered.get(&shard).is_some_and(|batch| !batch.accepts(lifetime))
+        {
             self.send(shard).await;
         }
         while self.keys.len() >= KEYS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
@@ -140,12 +153,19 @@ impl Loader {
         if self.failure.is_some() {
             return self.finish().await;
         }
-        let record = Record { number: self.started, line, key, value, ttl_ms };
+        let record = Record {
+            number: self.started,
+            position: self.started + self.skipped,
+            line,
+            key,
+            value,
+            lifetime,
+        };
         self.started += 1;
         self.bytes += record.bytes();
         self.keys.insert(record.key.clone());
         let batch = self.buffered.entry(shard).or_insert_with(|| {
-            self.unacknowledged.insert(record.number);
+            self.unacknowledged.insert(record.number, record.position);
             Batch::default()
         });
         batch.push(record);
@@ -167,8 +187,18 @@ impl Loader {
 
     /// Returns the outcomes of the writes so far.
     pub fn counts(&self) -> WriteCounts {
-        let written_in_order = self.unacknowledged.first().copied().unwrap_or(self.started);
+        let written_in_order = self.unacknowledged.keys().next().copied().unwrap_or(self.started);
         WriteCounts { written: self.written, written_in_order, unknown: self.unknown }
+    }
+
+    /// Counts a key of the input that is not written.
+    pub(crate) fn skip(&mut self) {
+        self.skipped += 1;
+    }
+
+    /// The number of leading keys of the input that have been written or skipped.
+    pub(crate) fn position(&self) -> u64 {
+        self.unacknowledged.values().next().copied().unwrap_or(self.started + self.skipped)
     }
 
     /// Closes the loader's sessions, so that the cluster does not have to wait for them to expire.
@@ -208,7 +238,8 @@ impl Loader {
         self.requests += 1;
         self.unknown += batch.records.len() as u64;
         let client = self.clients[self.requests % CLIENTS].clone();
-        self.in_flight.push(batch.send(client, self.is_batching, self.input.clone()).boxed());
+        self.in_flight
+            .push(batch.send(client, self.clock.clone(), self.is_batching, self.input.clone()).boxed());
     }
 
     fn release(&mut self, batch: &Batch) {
@@ -225,8 +256,9 @@ impl Loader {
         self.unacknowledged.remove(&batch.records[0].number);
         self.written += (batch.records.len() - failures.len()) as u64;
         self.unknown -= batch.records.len() as u64;
-        for (number, failure) in failures {
-            self.unacknowledged.insert(number);
+        for (place, failure) in failures {
+            let Record { number, position, .. } = batch.records[place];
+            self.unacknowledged.insert(number, position);
             self.unknown += u64::from(failure.kind == ErrorKind::OutcomeUnknown);
             if self.failure.as_ref().is_none_or(|(earliest, _)| number < *earliest) {
                 self.failure = Some((number, failure));

@@ -47,7 +47,8 @@ pub async fn import(operator: &Operator, choice: u64) -> Result<(), Error> {
     let dump = dump(format, &pairs).into_bytes();
     std::fs::write(&file, &dump[..dump.len() - if is_whole { 0 } else { 10 }])?;
 
-    let import = format!("import {file} --from {format}");
+    let consent = if format == "rdbtools" { " --drop-ttl" } else { "" };
+    let import = format!("import {file} --from {format}{consent}");
     let checked = command::run(&format!("{import} --dry-run")).await;
     if checked.is_ok() != is_whole {
         operator.node.violate("import", format!("a dry run misjudges a dump of {format}: {checked:?}"));

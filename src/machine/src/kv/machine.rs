@@ -21,7 +21,8 @@ pub struct KvMachine {
 }
 
 impl KvStatus {
-    pub(crate) fn of(view: &dyn View) -> Result<Self, ViewError> {
+    /// Reads the status of the shard in `view`.
+    pub fn of(view: &dyn View) -> Result<Self, ViewError> {
         let table = load_table(view)?;
         Ok(Self { sessions: table.sessions, time_ms: table.time_ms })
     }

@@ -79,5 +79,5 @@ pub use migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures}
 pub use query::{Held, Pulled, ShardAnswer, ShardQuery};
 pub use record::data_of_key;
 #[doc(hidden)]
-pub use record::shard_of_tenures_key;
+pub use record::{is_current_copy, shard_of_tenures_key};
 pub use task::{Answered, Question, Task, TaskId, Tasks, due, due_or_begun};

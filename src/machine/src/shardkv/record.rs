@@ -254,6 +254,16 @@ pub fn data_of_key(key: &[u8]) -> Option<(ShardId, ConfigNum, &[u8])> {
     Some((ShardId(u16::from_be_bytes(*shard).into()), ConfigNum(u64::from_be_bytes(*born)), rest))
 }
 
+/// Whether the data of `shard` from the data epoch `born` is complete, and has not been frozen for another group.
+#[doc(hidden)]
+pub fn is_current_copy(view: &dyn View, shard: ShardId, born: ConfigNum) -> Result<bool, ViewError> {
+    Ok(load_tenures(view, shard)?.0.get(&born).is_some_and(|tenure| match tenure.stage {
+        Stage::Here => !matches!(tenure.next, Next::Group(_)),
+        Stage::Leaving => true,
+        Stage::Pulling(_) | Stage::Deleting => false,
+    }))
+}
+
 /// Returns the shard whose tenures are stored under `key`. They change with every write to the shard, and with its migration.
 #[doc(hidden)]
 pub fn shard_of_tenures_key(key: &[u8]) -> Option<ShardId> {

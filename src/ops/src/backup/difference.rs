@@ -88,10 +88,11 @@ impl<'a> Difference<'a> {
         Ok(())
     }
 
-    /// Completes the part. `index` is the last log entry of `group` that the data reflects, and `clock_ms` the lease clock.
-    pub(super) fn end(mut self, group: Option<u64>, index: u64, clock_ms: u64) -> Result<(), Trouble> {
+    /// Completes the part. `index` is the last log entry of `group` that the data reflects, and `clocks` are the
+    /// lease clock and the wall clock at that time.
+    pub(super) fn end(mut self, group: Option<u64>, index: u64, clocks: (u64, u64)) -> Result<(), Trouble> {
         self.leave_while(|_| true)?;
-        Ok(self.writer.end(group, index, clock_ms, self.content)?)
+        Ok(self.writer.end(group, index, clocks, self.content)?)
     }
 
     /// Skips keys of the previous state while `gone` is true for them. An incremental backup records them as deleted.

@@ -94,6 +94,9 @@ pub(super) struct Part {
     /// The shard's lease clock at that entry. The deadlines of keys refer to it, also those in earlier files of the chain.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub clock_ms: u64,
+    /// The time on the saving machine's clock at that reading of the lease clock. Releases before 0.1.9 wrote none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub read_ms: u64,
     /// The digest of all keys and values in the shard, including those stored in earlier files of the chain.
     pub state: Sum,
     /// The number of keys that this file sets or deletes.
@@ -133,6 +136,11 @@ impl Manifest {
             Some(local_clock_ms) if self.saved_ms > now_ms => local_clock_ms,
             _ => self.saved_ms,
         }
+    }
+
+    /// The time on the saving machine's clock at which `part` was read, or else at which the save started.
+    pub(super) fn read_ms(&self, part: &Part) -> u64 {
+        if part.read_ms == 0 { self.local_clock_ms.unwrap_or(self.saved_ms) } else { part.read_ms }
     }
 
     /// The number of parts in a complete backup.

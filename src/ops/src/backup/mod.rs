@@ -32,7 +32,8 @@
 // | `source.rs`, `difference.rs`, `save.rs` | copying data from the cluster to a file |
 // | `cut.rs` | keeping transactions whole |
 // | `before.rs`, `rest.rs` | reusing data from earlier backups and interrupted saves |
-// | `restore.rs`, `selection.rs`, `key_by_key.rs` | loading files into a cluster |
+// | `restore.rs`, `selection.rs` | loading files into a cluster |
+// | `earlier.rs` | finding the keys that the latest backup lacks |
 // | `keep.rs`, `retention.rs` | listing, verifying and pruning backups |
 // | `origin.rs` | telling the backups of different clusters apart |
 
@@ -40,9 +41,9 @@ mod before;
 mod chain;
 mod cut;
 mod difference;
+mod earlier;
 mod frames;
 mod keep;
-mod key_by_key;
 mod manifest;
 mod origin;
 mod reader;

@@ -18,14 +18,14 @@ use eraft_proto::admin::{Status, StatusRequest};
 use eraft_proto::txn::{Track, step::Kind};
 use futures_util::future::join_all;
 
-use super::Manifest;
 use super::chain::{self, Chain, State};
 use super::keep::verify_chain;
-use super::key_by_key::KeyByKey;
 use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
-use super::selection::{Record, Selection};
-use crate::loader::{Loader, WriteCounts};
+use super::save::CLOCK_SKEW_MAX_MS;
+use super::selection::Selection;
+use super::{Manifest, earlier, time};
+use crate::loader::{Deadlines, Destination, Entry, KeyByKey, Lifetime, Loader, WriteCounts};
 use crate::rpc::{ANSWER_MAX, ask_each};
 use crate::text::{command_line, shown};
 use crate::{Connection, Error, ErrorKind, Reporter, Stage, outcome};
@@ -36,6 +36,8 @@ const SHARDS_AT_ONCE_MAX: usize = 8;
 const PLACES_MAX: usize = 256;
 /// After passing over this much unselected data, a restore completes its requests and lets other tasks run.
 const UNSELECTED_BYTES_MAX: u64 = 4 << 20;
+/// The latest time that can be printed.
+const YEAR_9999_MS: u64 = 253_402_300_799_999;
 
 /// The options of a [`Restore`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +57,8 @@ pub struct RestoreOptions {
     pub missing_only: bool,
     /// Whether to count the keys that would be restored, without changing the cluster.
     pub dry_run: bool,
+    /// What becomes of keys that have a time to live.
+    pub deadlines: Deadlines,
 }
 
 impl RestoreOptions {
@@ -91,6 +95,8 @@ pub struct Restored {
     /// The number of selected keys that the cluster already had. With `missing_only` they are unchanged, and otherwise `keys`
     /// includes them. Only `missing_only` and a dry run count them.
     pub existing_keys: Option<u64>,
+    /// The number of selected keys that were left out because they have expired since the save.
+    pub expired_keys: u64,
     /// Like `keys`, but including the skipped keys.
     pub total_keys: u64,
     /// Like `bytes`, but including the skipped keys.
@@ -124,6 +130,8 @@ pub struct Restore {
     connection: Connection,
     selection: Selection,
     raises_versions: bool,
+    expired_keys: u64,
+    expired_bytes: u64,
     options: RestoreOptions,
     reporter: Reporter,
 }
@@ -153,7 +161,12 @@ impl Restore {
         let loader = Loader::new(connection);
         checks.check_destination(loader.client(), &manifest.cluster_id).await?;
         let config = checks.config(loader.client()).await?;
-        if config.is_some() && manifest.key_version_max > 0 {
+        let selection = Selection::new(&options.prefixes, &options.shards, config);
+        if path.is_dir() {
+            checks.check_selected_keys(&chain, &selection)?;
+        }
+        checks.check_clock(&chain, &selection)?;
+        if !options.shards.is_empty() && manifest.key_version_max > 0 {
             reporter.warn(
                 "restore: --shard restores only some shards, so a transaction across shards may be left partly applied",
             );
@@ -171,7 +184,9 @@ impl Restore {
             chain,
             destination,
             connection: connection.clone(),
-            selection: Selection::new(&options.prefixes, &options.shards, config),
+            selection,
+            expired_keys: 0,
+            expired_bytes: 0,
             raises_versions: !options.dry_run && !is_undo,
             options: options.clone(),
             reporter: reporter.clone(),
@@ -215,17 +230,26 @@ impl Restore {
         }
         let mut selected_bytes = 0;
         let mut unselected_bytes = 0;
+        let deadlines = mutate!(self.connection.mutants, self.options.deadlines, BackupRestoreRevivesExpired => Deadlines::Restart);
         // `Iterator::skip` would discard read errors along with the skipped keys.
-        for (number, record) in (0..).zip(Interleaved::new(&self.chain)) {
-            let record = record?;
+        for (number, saved) in (0..).zip(Interleaved::new(&self.chain)) {
+            let now_ms = self.connection.surroundings.clock.wall_ms();
+            let entry = saved?.entry(deadlines, now_ms);
             if number < self.options.skip {
                 continue;
             }
-            if self.selection.takes(&record.key) {
-                selected_bytes += record.bytes();
-                self.destination.add(record).await?;
+            if !self.selection.takes(&entry.key) {
+                unselected_bytes += entry.bytes();
+            } else if entry.lifetime.has_ended(now_ms) {
+                self.expired_keys += 1;
+                self.expired_bytes += entry.bytes();
+                unselected_bytes += entry.bytes();
+                if let Destination::Batches(loader) = &mut self.destination {
+                    loader.skip();
+                }
             } else {
-                unselected_bytes += record.bytes();
+                selected_bytes += entry.bytes();
+                self.destination.add(entry, None).await?;
             }
             // Reading never waits, so requests would time out and signals go unnoticed in a long run of unselected keys.
             if unselected_bytes >= UNSELECTED_BYTES_MAX {
@@ -266,8 +290,13 @@ impl Restore {
             keys,
             bytes,
             existing_keys,
+            expired_keys: self.expired_keys,
             total_keys: self.options.skip + keys,
-            total_bytes: if self.options.is_partial() { bytes } else { manifest.bytes() },
+            total_bytes: if self.options.is_partial() {
+                bytes
+            } else {
+                manifest.bytes().saturating_sub(self.expired_bytes)
+            },
             omitted_keys: manifest.omitted_keys(),
             may_omit_expiring_keys: manifest.may_omit_expiring_keys(),
         }
@@ -275,48 +304,17 @@ impl Restore {
 
     fn error(self, cause: Error) -> RestoreError {
         let mut resume = self.options;
-        let counts = match &self.destination {
-            // The same options find what is still missing.
-            Destination::KeyByKey(found) => found.counts(),
-            Destination::Batches(loader) => {
-                let counts = loader.counts();
-                resume.skip = if resume.is_partial() { 0 } else { resume.skip + counts.written_in_order };
-                // Keys after the failed one may already have been written, so the cluster may not be empty.
-                resume.into_existing = resume.skip == 0;
-                counts
+        let counts = self.destination.counts();
+        // Otherwise, the same options find what is still missing.
+        if let Destination::Batches(loader) = &self.destination {
+            // A resumed restore refuses an empty cluster, so expired keys alone are no progress.
+            if !resume.is_partial() && counts.written_in_order > 0 {
+                resume.skip += loader.position();
             }
-        };
+            // Keys after the failed one may already have been written, so the cluster may not be empty.
+            resume.into_existing = resume.skip == 0;
+        }
         RestoreError { cause, counts, path: self.chain.newest().path.clone(), resume }
-    }
-}
-
-/// Receives the selected keys.
-enum Destination {
-    /// Overwrites existing keys.
-    Batches(Box<Loader>),
-    KeyByKey(Box<KeyByKey>),
-}
-
-impl Destination {
-    async fn add(&mut self, record: Record) -> Result<(), Error> {
-        match self {
-            Self::Batches(loader) => loader.put_from(record.key, record.value, record.ttl_ms, None).await,
-            Self::KeyByKey(writer) => writer.add(record).await,
-        }
-    }
-
-    async fn finish(&mut self) -> Result<(), Error> {
-        match self {
-            Self::Batches(loader) => loader.finish().await,
-            Self::KeyByKey(writer) => writer.finish().await,
-        }
-    }
-
-    async fn close(&mut self) {
-        match self {
-            Self::Batches(loader) => loader.close().await,
-            Self::KeyByKey(writer) => writer.close().await,
-        }
     }
 }
 
@@ -418,10 +416,49 @@ impl Checks<'_> {
             earlier.manifest.keys(),
             command_line(["eraft", "backup", "restore", &earlier.path.to_string_lossy()])
         );
-        if is_empty && evidence.is_some() {
+        if is_empty {
             return Err(Error::new(ErrorKind::Refused, message));
         }
         self.reporter.warn(&message);
+        Ok(())
+    }
+
+    /// Checks that no earlier backup in the directory has keys of a prefix, or of the shards, for which the `latest` has none.
+    fn check_selected_keys(&self, latest: &Chain, selection: &Selection) -> Result<(), Error> {
+        for (part, key) in selection.parts() {
+            if let Some(earlier) = earlier::with_keys(self.path, latest, &part)? {
+                let message = format!(
+                    "restore: refused: the latest backup, {}, has no {key}, but an earlier one does; to restore from that one, pass \
+                     {} instead of the directory",
+                    latest.newest().path.display(),
+                    command_line([&*earlier.to_string_lossy()])
+                );
+                return Err(Error::new(ErrorKind::Refused, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the age of the backup is known, if a selected key's deadline depends on it.
+    fn check_clock(&self, chain: &Chain, selection: &Selection) -> Result<(), Error> {
+        let (manifest, now_ms) = (&chain.newest().manifest, self.connection.surroundings.clock.wall_ms());
+        let read_ms = manifest.parts.iter().map(|part| manifest.read_ms(part)).max().unwrap_or_default();
+        if self.options.deadlines != Deadlines::Keep || read_ms <= now_ms + CLOCK_SKEW_MAX_MS {
+            return Ok(());
+        }
+        for saved in Interleaved::new(chain) {
+            let saved = saved?;
+            if saved.ttl_ms != 0 && selection.contains(&saved.key) {
+                let message = format!(
+                    "restore: refused: the backup was saved at {}, but this machine's clock shows {}, so it is unknown whether keys \
+                     such as {} have expired; correct the clock, or add --restart-ttl to give them the time that they had left",
+                    time(read_ms.min(YEAR_9999_MS)),
+                    time(now_ms),
+                    shown(&saved.key)
+                );
+                return Err(Error::new(ErrorKind::Refused, message));
+            }
+        }
         Ok(())
     }
 
@@ -536,12 +573,33 @@ fn shards_at_once(files: usize) -> usize {
     (PLACES_MAX / files).clamp(1, Limit::ConcurrentCalls.of(SHARDS_AT_ONCE_MAX))
 }
 
+/// A key of a backup.
+struct SavedKey {
+    key: Bytes,
+    value: Bytes,
+    /// The time to live that the key had left at `read_ms`, or 0.
+    ttl_ms: u64,
+    read_ms: u64,
+}
+
+impl SavedKey {
+    fn entry(self, deadlines: Deadlines, now_ms: u64) -> Entry {
+        let lifetime = match (deadlines, self.ttl_ms) {
+            (Deadlines::Drop, _) | (_, 0) => Lifetime::Permanent,
+            (Deadlines::Restart, ttl_ms) => Lifetime::For(ttl_ms),
+            // A clock that is slightly behind that of the save must not prolong the key's life beyond the time that it had left.
+            (Deadlines::Keep, ttl_ms) => Lifetime::Until(self.read_ms.min(now_ms).saturating_add(ttl_ms)),
+        };
+        Entry { key: self.key, value: self.value, lifetime }
+    }
+}
+
 /// Iterates over the pairs of all shards, alternating between several shards in a deterministic order.
 struct Interleaved<'a> {
     chain: &'a Chain,
     shards: Range<u64>,
-    /// Each shard with its lease clock at the time of the save.
-    open: Vec<(State, u64)>,
+    /// Each shard with its lease clock and the wall clock at the time of the save.
+    open: Vec<(State, (u64, u64))>,
     turn: usize,
 }
 
@@ -552,27 +610,29 @@ impl<'a> Interleaved<'a> {
 }
 
 impl Iterator for Interleaved<'_> {
-    type Item = Result<Record, Error>;
+    type Item = Result<SavedKey, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             while self.open.len() < shards_at_once(self.chain.backups.len())
                 && let Some(shard) = self.shards.next()
             {
-                let clock_ms = self.chain.newest().manifest.part(shard).map_or(0, |part| part.clock_ms);
-                self.open.push((self.chain.state(shard), clock_ms));
+                let manifest = &self.chain.newest().manifest;
+                let clocks = manifest.part(shard).map(|part| (part.clock_ms, manifest.read_ms(part)));
+                self.open.push((self.chain.state(shard), clocks.unwrap_or_default()));
             }
             if self.open.is_empty() {
                 return None;
             }
             self.turn = (self.turn + 1) % self.open.len();
-            let (state, clock_ms) = &mut self.open[self.turn];
+            let (state, (clock_ms, read_ms)) = &mut self.open[self.turn];
             match state.next() {
                 Some(pair) => {
-                    return Some(pair.map(|it| Record {
+                    return Some(pair.map(|it| SavedKey {
                         key: it.key,
                         value: it.value.unwrap_or_default(),
                         ttl_ms: ttl_left_ms(it.deadline_ms, *clock_ms),
+                        read_ms: *read_ms,
                     }));
                 }
                 None => drop(self.open.remove(self.turn)),

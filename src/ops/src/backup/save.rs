@@ -56,7 +56,7 @@ const RESTARTS_MAX: u32 = 5;
 /// The delay after a round in which no shard could be read.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The difference up to which the clocks of two saves count as equal.
-const CLOCK_SKEW_MAX_MS: u64 = 60_000;
+pub(super) const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 /// The options of [`save`]. All but `compression` apply only to a save into a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -671,7 +671,7 @@ impl Copy<'_> {
                 }
             }
             let clock_ms = source.opened.activities.get(nth).map_or(0, |activity| activity.clock_ms);
-            part.end(group, source.opened.index, clock_ms)?;
+            part.end(group, source.opened.index, (clock_ms, source.opened_ms))?;
             self.missing.remove(&shard);
         }
         Ok(())

@@ -5,23 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::text::shown;
 use eraft_base::types::ShardId;
 use eraft_machine::ctrler::Config;
-
-/// A key of a backup.
-#[derive(Clone)]
-pub(super) struct Record {
-    pub key: Bytes,
-    pub value: Bytes,
-    /// The time to live that the key had left, or 0.
-    pub ttl_ms: u64,
-}
-
-impl Record {
-    pub(super) fn bytes(&self) -> u64 {
-        (self.key.len() + self.value.len()) as u64
-    }
-}
 
 /// A key is selected if it has one of the prefixes and belongs to one of the shards. An empty list accepts every key.
 pub(super) struct Selection {
@@ -41,6 +27,22 @@ impl Selection {
 
     pub(super) fn takes(&mut self, key: &[u8]) -> bool {
         self.unmatched.retain(|prefix| !key.starts_with(prefix));
+        self.contains(key)
+    }
+
+    /// Returns one selection for each prefix, or this selection if it has none, each with a description.
+    pub(super) fn parts(&self) -> Vec<(Self, String)> {
+        let of_shards = if self.config.is_some() { " of the selected shards" } else { "" };
+        let part = |prefixes: &[Bytes]| Self::new(prefixes, &self.shards, self.config.clone());
+        if self.prefixes.is_empty() {
+            return vec![(part(&[]), format!("key{of_shards}"))];
+        }
+        let described =
+            |one: &[Bytes]| (part(one), format!("key{of_shards} with the prefix {}", shown(&one[0])));
+        self.prefixes.chunks(1).map(described).collect()
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
         let has_prefix =
             self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix));
         has_prefix && self.config.as_ref().is_none_or(|config| self.shards.contains(&config.shard_of(key)))

@@ -32,6 +32,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A stream of chunks from a single snapshot.
 pub(super) struct Source {
     pub opened: Opened,
+    /// The time on this machine's clock at which `opened` arrived.
+    pub opened_ms: u64,
     around: Surroundings,
     frames: Frames,
     joiner: Joiner,
@@ -129,9 +131,12 @@ impl Source {
         let answer = BackupClient::new(dial(node, around).await?).read(request.clone()).await?;
         let frames = incoming(answer.into_inner(), |frame| frame.payload);
         let opened = Opened::default();
-        let mut source = Self { opened, around: around.clone(), frames, joiner: Joiner::default() };
+        let mut source =
+            Self { opened, opened_ms: 0, around: around.clone(), frames, joiner: Joiner::default() };
         match source.piece().await.map_err(tonic::Status::unavailable)? {
-            Some(Content::Opened(opened)) => Ok(Ok(Self { opened, ..source })),
+            Some(Content::Opened(opened)) => {
+                Ok(Ok(Self { opened, opened_ms: around.clock.wall_ms(), ..source }))
+            }
             Some(Content::NotLeader(not_leader)) => Ok(Err(not_leader.leader_address)),
             other => Err(tonic::Status::unavailable(format!("unexpected response: {other:?}"))),
         }

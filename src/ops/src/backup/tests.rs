@@ -43,7 +43,7 @@ fn write(writer: &mut Writer, shard: u64, before: &Before<'_>, keys: &Keys) {
         part.add(Pair { key: key.clone().into(), value: Some(value.clone().into()), deadline_ms: 0 })
             .unwrap();
     }
-    part.end(Some(100), 1, 0).unwrap();
+    part.end(Some(100), 1, (0, 0)).unwrap();
 }
 
 /// Saves `shards` to the file `number`, as an incremental backup if there is a `base`.

@@ -110,14 +110,25 @@ impl Writer {
         &mut self,
         group: Option<u64>,
         index: u64,
-        clock_ms: u64,
+        (clock_ms, read_ms): (u64, u64),
         state: Content,
     ) -> Result<(), Error> {
         self.write_chunk(true)?;
         let Open { shard, begin, changes, checksum, .. } = std::mem::take(&mut self.open);
         let checksum = format!("{:016x}", checksum.digest());
         let (state, end) = (Sum::from(state), self.offset);
-        self.parts.push(Part { shard, group, index, clock_ms, state, changes, begin, end, checksum });
+        self.parts.push(Part {
+            shard,
+            group,
+            index,
+            clock_ms,
+            read_ms,
+            state,
+            changes,
+            begin,
+            end,
+            checksum,
+        });
         Ok(())
     }
 

@@ -1,68 +1,129 @@
-//! Reads the expiry that a record states.
+//! Reads the expiry that a record states, and decides what becomes of it.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use eraft_machine::txn::check_ttl;
+use eraft_machine::txn::{TTL_MS_MAX, check_ttl};
 
-use super::Format;
 use super::json::Field;
-use super::records::{Fields, is_dumped_key};
+use super::records::{Fields, is_known};
+use super::{Format, ImportOptions};
+use crate::loader::{Deadlines, Lifetime};
+use crate::text::shown;
 
-/// What becomes of a key's expiry.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Expiry {
-    /// The key has none.
-    Never,
-    /// The key gets this time to live, in milliseconds.
-    After(u64),
-    /// The key becomes permanent.
-    Dropped,
-    /// The key has already expired, and is skipped.
-    Past,
-    /// The key has a lease that the dumped node does not store, and is skipped.
-    Unknown,
+/// What a record says about its key's expiry. The default is a permanent key.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Expiry {
+    /// The deadline, in milliseconds since the Unix epoch.
+    pub at_ms: Option<u64>,
+    /// The time that was left when the record was written. 0 means that the key had expired.
+    pub left_ms: Option<u64>,
+    /// Whether the key has a lease. The times are then those of the lease, which its owner may have renewed.
+    pub is_leased: bool,
+    /// The reason why the expiry cannot be read.
+    pub problem: Option<String>,
 }
 
-/// Returns the expiry of a record in `form`. With `keep_from`, the time of the import, a stated expiry is kept.
-pub(super) fn of(fields: &Fields, form: Format, keep_from: Option<SystemTime>) -> Result<Expiry, String> {
-    let field = |name| fields.get(name).filter(|field| **field != Field::Null);
-    if form == Format::Eraft {
-        let is_dump = is_dumped_key(fields, form);
-        return match (field("ttl_ms"), field("lease_id").filter(|_| is_dump)) {
-            (None, None) => Ok(Expiry::Never),
-            _ if is_dump && keep_from.is_none() => Ok(Expiry::Dropped),
-            (None, Some(_)) => Ok(Expiry::Unknown),
-            (Some(Field::Integer(ms)), _) if u64::try_from(*ms).is_ok_and(|ms| check_ttl(ms).is_ok()) => {
-                Ok(Expiry::After(*ms as u64))
-            }
-            _ => Err("`ttl_ms` must be a whole number of milliseconds, from 1 ms to 10 years; omit the field if the key \
-                      does not expire"
-                .to_owned()),
-        };
+/// What becomes of a key.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Fate {
+    Written(Lifetime),
+    /// The key is written without the expiry that it had.
+    MadePermanent,
+    SkippedAsExpired,
+    SkippedAsLeased,
+}
+
+impl Expiry {
+    /// Reads the fields of a record in `form`.
+    pub(super) fn of(fields: &Fields, form: Format) -> Self {
+        Self::parse(fields, form).unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
     }
-    let Some(now) = keep_from.filter(|_| form == Format::Redis) else {
-        let expires = field("expiration").is_some()
-            || matches!(field("ttl"), Some(Field::Integer(1..)))
-            || field("lease")
-                .is_some_and(|id| *id != Field::Integer(0) && !matches!(id, Field::Text(id) if id == "0"));
-        return Ok(if expires { Expiry::Dropped } else { Expiry::Never });
-    };
-    let left_ms = match (field("expiration"), field("ttl")) {
-        (Some(time), _) => {
-            let end =
-                timestamp(time).ok_or("`expiration` must be a time such as \"2030-01-31T12:00:00+01:00\"")?;
-            end.duration_since(now).map_or(0, |left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
+
+    fn parse(fields: &Fields, form: Format) -> Result<Self, String> {
+        let field = |name: &str| fields.get(name).filter(|field| **field != Field::Null);
+        let is_about_expiry = |name: &&String| {
+            let lower = name.to_ascii_lowercase();
+            let has_word = |word: &str| ["ttl", "pttl", "ttlms"].contains(&word) || word.contains("expir");
+            lower.split(|c: char| !c.is_ascii_alphabetic()).any(has_word) && field(name).is_some()
+        };
+        if let Some(name) = fields.keys().filter(|name| !is_known(name, form)).find(is_about_expiry) {
+            return Err(format!(
+                "the field {} is about its expiry, but is not part of this format",
+                shown(name.as_bytes())
+            ));
         }
-        // Redis reports -1 for a permanent key, -2 for one that is gone, and 0 for one with less than a second.
-        (None, None | Some(Field::Integer(-1))) => return Ok(Expiry::Never),
-        (None, Some(Field::Integer(seconds @ -2..))) => (*seconds as f64 * 1e3) as u64,
-        (None, Some(Field::Float(seconds))) if *seconds >= 0.0 => (seconds * 1e3).ceil() as u64,
-        _ => return Err("`ttl` must be a number of seconds, or -1 if the key does not expire".to_owned()),
-    };
-    match left_ms {
-        0 => Ok(Expiry::Past),
-        ms if check_ttl(ms).is_ok() => Ok(Expiry::After(ms)),
-        _ => Err("its time to live exceeds the limit of 10 years; shorten or remove it".to_owned()),
+        match form {
+            Format::Eraft => {
+                let ms = |name, is_valid: fn(u64) -> bool| match field(name) {
+                    None => Ok(None),
+                    Some(Field::Integer(ms)) => u64::try_from(*ms).ok().filter(|ms| is_valid(*ms)).map(Some).ok_or(()),
+                    Some(_) => Err(()),
+                };
+                let left_ms = ms("ttl_ms", |ms| check_ttl(ms).is_ok())
+                    .map_err(|()| "`ttl_ms` must be a whole number of milliseconds, from 1 ms to 10 years")?;
+                let at_ms = ms("expires_at_ms", |_| true)
+                    .map_err(|()| "`expires_at_ms` must be a whole number of milliseconds since 1970")?;
+                Ok(Self { at_ms, left_ms, is_leased: field("lease").or(field("lease_id")).is_some(), problem: None })
+            }
+            Format::Etcd => {
+                let is_set = |id: &Field| *id != Field::Integer(0) && !matches!(id, Field::Text(id) if id == "0");
+                Ok(Self { is_leased: field("lease").is_some_and(is_set), ..Self::default() })
+            }
+            Format::Redis => {
+                let at_ms = field("expiration").map(|time| {
+                    let end = timestamp(time).ok_or("`expiration` must be a time such as \"2030-01-31T12:00:00+01:00\"")?;
+                    Ok::<_, &str>(end.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
+                });
+                let left_ms = match field("ttl") {
+                    // Redis reports -1 for a permanent key, -2 for one that is gone, and 0 for one with less than a second.
+                    None | Some(Field::Integer(-1)) => None,
+                    Some(Field::Integer(seconds @ -2..)) => Some((*seconds as f64 * 1e3) as u64),
+                    Some(Field::Float(seconds)) if *seconds >= 0.0 => Some((seconds * 1e3).ceil() as u64),
+                    _ => return Err("`ttl` must be a number of seconds, or -1 if the key does not expire".to_owned()),
+                };
+                Ok(Self { at_ms: at_ms.transpose()?, left_ms, ..Self::default() })
+            }
+            Format::Rdbtools => Err("the output of redis-rdb-tools does not say which keys expire, unlike a dump for --from redis".to_owned()),
+        }
+    }
+
+    /// Applies the `options` at `now_ms`. The error names the options that resolve it.
+    pub(super) fn fate(&self, options: &ImportOptions, now_ms: u64) -> Result<Fate, String> {
+        let ImportOptions { deadlines, keep_ttl, skip_leased, .. } = *options;
+        let counts_from_now = keep_ttl || deadlines == Deadlines::Restart;
+        if *self == Self::default() {
+            return Ok(Fate::Written(Lifetime::Permanent));
+        } else if self.is_leased && skip_leased {
+            return Ok(Fate::SkippedAsLeased);
+        } else if deadlines == Deadlines::Drop {
+            return Ok(Fate::MadePermanent);
+        } else if let Some(problem) = &self.problem {
+            return Err(format!("{problem}; to make all keys permanent instead, add --drop-ttl"));
+        } else if self.is_leased && !(counts_from_now && self.left_ms.is_some()) {
+            let problem = "it has a lease, so its expiry is unknown; add --skip-leased to leave such keys out, or --drop-ttl to make \
+                           all keys permanent";
+            return if keep_ttl { Ok(Fate::SkippedAsLeased) } else { Err(problem.to_owned()) };
+        }
+        let lifetime = match (self.at_ms, self.left_ms) {
+            (_, Some(0)) => return Ok(Fate::SkippedAsExpired),
+            (_, Some(left_ms)) if deadlines == Deadlines::Restart => Lifetime::For(left_ms),
+            // A clock that is behind that of the source must not prolong the key's life beyond the time that it had left.
+            (Some(at_ms), left_ms) => {
+                Lifetime::Until(at_ms.min(now_ms.saturating_add(left_ms.unwrap_or(u64::MAX))))
+            }
+            (None, Some(left_ms)) if counts_from_now => Lifetime::For(left_ms),
+            (None, _) => {
+                return Err("the input states its remaining time but not its deadline, so it may have expired since; add \
+                            --restart-ttl to count that time from now, or --drop-ttl to make all keys permanent"
+                    .to_owned());
+            }
+        };
+        let is_too_long = matches!(lifetime, Lifetime::For(ms) if ms > TTL_MS_MAX)
+            || matches!(lifetime, Lifetime::Until(ms) if ms.saturating_sub(now_ms) > TTL_MS_MAX);
+        if is_too_long {
+            return Err("its time to live exceeds the limit of 10 years; shorten or remove it".to_owned());
+        }
+        Ok(if lifetime.has_ended(now_ms) { Fate::SkippedAsExpired } else { Fate::Written(lifetime) })
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{BufRead, BufReader, Read};
-use std::time::SystemTime;
 
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor};
 
@@ -32,8 +31,6 @@ pub(super) struct Options {
     pub escape: Option<Escape>,
     pub allow_empty: bool,
     pub allow_partial: bool,
-    /// Reads the wall clock. Present if the expiry of keys is kept.
-    pub keep_ttl: Option<fn() -> SystemTime>,
     /// Whether to continue after an invalid record, in order to find further errors.
     pub keep_going: bool,
     pub record_bytes_max: u64,
@@ -197,7 +194,7 @@ impl Parser<'_, '_> {
 
     /// Checks and emits the record with these fields.
     fn record(&mut self, fields: Fields) -> Result<(), Stopped> {
-        let Options { form, escape, keep_ttl, .. } = *self.options;
+        let Options { form, escape, .. } = *self.options;
         self.position.start_record();
         self.state.key = None;
         let is_dumped_key = records::is_dumped_key(&fields, form);
@@ -216,11 +213,10 @@ impl Parser<'_, '_> {
         let may_be_altered = escape == Some(Escape::None)
             && matches!(fields.get("key"), Some(Field::Text(key)) if strings::ambiguity(key, form).is_some());
         self.state.has_values |= fields.contains_key("value");
-        let record =
-            match records::convert(fields, form, escape, keep_ttl.map(|now| now()), self.position.line()) {
-                Ok(record) => record,
-                Err(problem) => return self.invalid(&problem),
-            };
+        let record = match records::convert(fields, form, escape, self.position.line()) {
+            Ok(record) => record,
+            Err(problem) => return self.invalid(&problem),
+        };
         if record.value.is_ok() {
             if may_be_altered && !self.state.ambiguous.insert(record.key.clone()) {
                 let key = shown(&record.key);

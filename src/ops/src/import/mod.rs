@@ -7,7 +7,7 @@
 // | `input.rs` | text encodings, and recognizing files of the wrong kind |
 // | `json.rs`, `forms.rs` | streaming the JSON structure of each format |
 // | `records.rs`, `strings.rs` | converting one JSON object to a key and a value |
-// | `expiry.rs` | the time to live that an object states |
+// | `expiry.rs` | the expiry that an object states, and what becomes of it |
 // | `limits.rs` | the size limits of the cluster |
 
 mod expiry;
@@ -25,17 +25,18 @@ use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
+use eraft_env::timers::Clock;
 use tokio::sync::mpsc;
 
-use self::expiry::Expiry;
+use self::expiry::Fate;
 use self::forms::{Event, Options};
 use self::limits::Sizes;
 #[doc(hidden)] // shared with the command line
 pub use self::line::Line;
 use self::records::Record;
-use crate::loader::Loader;
+use crate::loader::{Deadlines, Destination, Entry, KeyByKey, Lifetime, Loader};
 use crate::text::{command_line, on_a_line, shown};
-use crate::{Connection, Error, ErrorKind, Reporter, Stage};
+use crate::{Connection, Error, ErrorKind, Reporter, Stage, outcome};
 
 /// The maximum number of parsed records that wait to be written.
 const RECORDS_MAX: usize = 16;
@@ -95,8 +96,28 @@ pub struct ImportOptions {
     pub allow_partial: bool,
     /// Whether to accept empty input.
     pub allow_empty: bool,
-    /// Whether to keep the time to live that a Redis dump or `eraft data dump` states. That of an export is always kept.
+    /// What becomes of keys that expire. With [`Deadlines::Keep`], a key with an unknown deadline is an error.
+    pub deadlines: Deadlines,
+    /// Whether to keep deadlines as far as the input allows: a remaining time without a deadline counts from the import, and a leased
+    /// key gets the time of its lease or, if that is unknown, is skipped.
     pub keep_ttl: bool,
+    /// Whether to skip keys that have a lease.
+    pub skip_leased: bool,
+    /// Whether the keys of `eraft data dump` may overwrite those of the cluster, as the keys of other formats always do.
+    pub into_existing: bool,
+    /// Whether to write only the keys that the cluster lacks, even with `into_existing`.
+    pub missing_only: bool,
+    /// What becomes of the keys that `eraft data dump` has marked as outdated. By default, such a key is an error.
+    pub outdated: Option<Outdated>,
+}
+
+/// What becomes of the keys of a shard that the dumped group has handed over, or has not received completely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outdated {
+    /// They are skipped and counted.
+    Skip,
+    /// They are imported like other keys.
+    Import,
 }
 
 /// The data to import.
@@ -146,22 +167,26 @@ pub struct Imported {
     pub read: u64,
     /// The number of keys that were written, which is 0 in a dry run.
     pub written: u64,
-    /// The number of keys that were skipped because of [`ImportOptions::strings_only`] or [`ImportOptions::keep_ttl`].
+    /// The number of keys that were skipped because they have expired, or because of an option.
     pub skipped: u64,
+    /// The number of skipped keys that have expired.
+    pub expired: u64,
+    /// The number of skipped keys that the cluster already had. Only [`ImportOptions::missing_only`] counts them, and not in a dry run.
+    pub existing: u64,
     /// The number of keys that had a TTL or lease in the source, and are imported without it.
     pub expiring: u64,
 }
 
 /// Writes the keys in `input` to the cluster, and stops at the first error.
 ///
-/// Existing keys are overwritten. After an error, it is safe to import the same input again.
+/// Existing keys are overwritten unless the `options` say otherwise. After an error, it is safe to import the same input again.
 pub async fn import(
     connection: &Connection,
     input: Input,
     options: &ImportOptions,
     reporter: &Reporter,
 ) -> Result<Imported, Error> {
-    run(Some(connection), Some(Loader::new(connection)), input, options, reporter).await
+    run(Some(connection), false, input, options, reporter).await
 }
 
 /// Checks `input` without writing anything. If there is a `connection`, also checks the size limits of its cluster.
@@ -173,18 +198,17 @@ pub async fn dry_run(
     options: &ImportOptions,
     reporter: &Reporter,
 ) -> Result<Imported, Error> {
-    run(connection, None, input, options, reporter).await
+    run(connection, true, input, options, reporter).await
 }
 
-/// Runs an import, or a dry run if there is no `loader`.
 async fn run(
     connection: Option<&Connection>,
-    loader: Option<Loader>,
+    is_dry_run: bool,
     input: Input,
     options: &ImportOptions,
     reporter: &Reporter,
 ) -> Result<Imported, Error> {
-    let ImportOptions { format, escape, strings_only, allow_partial, allow_empty, keep_ttl } = *options;
+    let ImportOptions { format, escape, allow_partial, allow_empty, .. } = *options;
     if escape.is_some() && !matches!(format, Format::Redis | Format::Rdbtools) {
         return Err(Error::invalid_input("import: --escape requires --from redis or --from rdbtools"));
     }
@@ -193,11 +217,19 @@ async fn run(
         Some(connection) => limits::of_cluster(connection).await,
         None => Err("there is no connection to a cluster".to_owned()),
     };
-    let (known, is_dry_run) = (cluster_limits.as_ref().ok().copied(), loader.is_none());
+    let known = cluster_limits.as_ref().ok().copied();
+    let destination = |connection| match options.missing_only {
+        true => Destination::KeyByKey(Box::new(KeyByKey::new(connection, false))),
+        false => Destination::Batches(Box::new(Loader::new(connection).reading(&prefix))),
+    };
+    let has_consent = options.into_existing || options.missing_only;
     let mut run = Run {
-        loader: loader.map(|loader| loader.reading(&prefix)),
+        loader: connection.filter(|_| !is_dry_run).map(destination),
+        // A dry run also works if the cluster does not answer.
+        must_be_empty: connection.filter(|_| !has_consent && (!is_dry_run || known.is_some())),
+        clock: connection.map(|connection| connection.surroundings.clock.clone()).unwrap_or_default(),
         prefix,
-        strings_only,
+        options,
         // In a real import the leader decides, and its limit may be higher than that of other nodes.
         limits: known.filter(|_| is_dry_run).unwrap_or(Sizes::CEILING),
         accepted: known.unwrap_or_default(),
@@ -207,19 +239,19 @@ async fn run(
         expiring: 0,
         expired: 0,
         leased: 0,
+        outdated: 0,
         ignored_fields: Vec::new(),
     };
-    let options = Options {
+    let parsing = Options {
         form: format,
         escape,
         allow_empty,
         allow_partial,
-        keep_ttl: keep_ttl.then_some(std::time::SystemTime::now),
         keep_going: is_dry_run,
         record_bytes_max: RECORD_BYTES_MAX,
         file,
     };
-    run.process(input, options, reporter).await?;
+    run.process(input, parsing, reporter).await?;
     let Run {
         loader,
         largest: Sizes { key, value },
@@ -228,6 +260,7 @@ async fn run(
         expiring,
         expired,
         leased,
+        outdated,
         ignored_fields,
         ..
     } = run;
@@ -240,44 +273,42 @@ async fn run(
     if !ignored_fields.is_empty() {
         reporter.warn(&format!("ignored unknown fields: {}", ignored_fields.join(", ")));
     }
+    let existing = if let Some(Destination::KeyByKey(found)) = &loader { found.existing_keys } else { 0 };
+    for (keys, what) in [
+        (expired, "have already expired"),
+        (leased, "have a lease"),
+        (outdated, "are outdated copies"),
+        (existing, "the cluster already has"),
+    ] {
+        if keys > 0 {
+            reporter.warn(&format!("skipped {keys} keys that {what}"));
+        }
+    }
+    // This format has no keys that are known to expire.
+    let expiring = if format == Format::Rdbtools { 0 } else { expiring };
     if expiring > 0 {
-        let hint = match format {
-            Format::Etcd => {
-                ", even with --keep-ttl, because etcd's output does not state the time to live of a lease"
-            }
-            _ if keep_ttl => "",
-            _ => " unless you import them with --keep-ttl",
-        };
-        reporter.warn(&format!(
-            "{expiring} keys had a TTL or lease in the source; they will not expire in eraft{hint}"
-        ));
-    }
-    if keep_ttl && format == Format::Rdbtools {
-        reporter.warn("--keep-ttl has no effect, because this format states no time to live; use a dump for --from redis");
-    }
-    if expired > 0 {
-        reporter.warn(&format!("skipped {expired} keys that have already expired"));
-    }
-    if leased > 0 {
-        reporter.warn(&format!(
-            "skipped {leased} keys whose leases are not in the dump, so their time to live is unknown"
-        ));
+        reporter.warn(&format!("{expiring} keys had a time to live or a lease in the source, and are permanent because of --drop-ttl"));
     }
     Ok(Imported {
         read,
         written: loader.map_or(0, |loader| loader.counts().written),
-        skipped: left_out + expired + leased,
+        skipped: left_out + expired + leased + outdated + existing,
+        expired,
+        existing,
         expiring,
     })
 }
 
 /// The state of an import or dry run in progress.
-struct Run {
+struct Run<'a> {
     /// The start of every error message.
     prefix: String,
-    strings_only: bool,
+    options: &'a ImportOptions,
     /// `None` in a dry run.
-    loader: Option<Loader>,
+    loader: Option<Destination>,
+    /// The cluster, until the first key of a dump has found it empty, unless the options say what becomes of existing keys.
+    must_be_empty: Option<&'a Connection>,
+    clock: Clock,
     /// Larger records are rejected without being sent.
     limits: Sizes,
     /// The largest sizes that the cluster is known to accept.
@@ -286,13 +317,13 @@ struct Run {
     read: u64,
     left_out: u64,
     expiring: u64,
-    /// The keys with [`Expiry::Past`], and those with [`Expiry::Unknown`].
     expired: u64,
     leased: u64,
+    outdated: u64,
     ignored_fields: Vec<String>,
 }
 
-impl Run {
+impl Run<'_> {
     /// Parses the input, and writes its records unless this is a dry run.
     async fn process(
         &mut self,
@@ -365,7 +396,7 @@ impl Run {
     }
 
     async fn handle(&mut self, event: Event) -> Result<(), Error> {
-        let Record { line, key, value, expiry } = match event {
+        let Record { line, key, value, expiry, source } = match event {
             Event::Record(record) => record,
             Event::Invalid(problem) => {
                 return Err(Error::invalid_input(format!("{}: {problem}", self.prefix)));
@@ -375,11 +406,16 @@ impl Run {
                 return Ok(());
             }
         };
+        if source != records::Source::Other
+            && let Some(connection) = self.must_be_empty.take()
+        {
+            check_is_empty(connection).await?;
+        }
         self.read += 1;
         let place = || format!("{}: line {line}: ", self.prefix);
         let value = match value {
             Ok(value) => value,
-            Err(_) if self.strings_only => {
+            Err(_) if self.options.strings_only => {
                 self.left_out += 1;
                 return Ok(());
             }
@@ -391,21 +427,45 @@ impl Run {
                 )));
             }
         };
-        self.expiring += u64::from(expiry == Expiry::Dropped);
-        self.expired += u64::from(expiry == Expiry::Past);
-        self.leased += u64::from(expiry == Expiry::Unknown);
-        let ttl_ms = match expiry {
-            Expiry::Never | Expiry::Dropped => 0,
-            Expiry::After(ttl_ms) => ttl_ms,
-            Expiry::Past | Expiry::Unknown => return Ok(()),
-        };
+        let invalid =
+            |problem: &str| Error::invalid_input(format!("{}key {}: {problem}", place(), shown(&key)));
+        match self.options.outdated {
+            _ if source != records::Source::OutdatedCopy => {}
+            Some(Outdated::Import) => {}
+            Some(Outdated::Skip) => {
+                self.outdated += 1;
+                return Ok(());
+            }
+            None => {
+                return Err(invalid(
+                    "the dumped group had handed this shard over, or had not received all of it, so another group had later values; \
+                     add --outdated skip, or --outdated import if that group's data is lost",
+                ));
+            }
+        }
+        let lifetime =
+            match expiry.fate(self.options, self.clock.wall_ms()).map_err(|problem| invalid(&problem))? {
+                Fate::Written(lifetime) => lifetime,
+                Fate::MadePermanent => {
+                    self.expiring += 1;
+                    Lifetime::Permanent
+                }
+                Fate::SkippedAsExpired => {
+                    self.expired += 1;
+                    return Ok(());
+                }
+                Fate::SkippedAsLeased => {
+                    self.leased += 1;
+                    return Ok(());
+                }
+            };
         let sizes = Sizes { key: key.len(), value: value.len() };
         self.largest = self.largest.max(sizes);
         if let Some(excess) = sizes.excess(self.limits) {
             return Err(Error::new(ErrorKind::Refused, format!("{}key {}: {excess}", place(), shown(&key))));
         }
         let Some(loader) = &mut self.loader else { return Ok(()) };
-        loader.put_from(key.into(), value.into(), ttl_ms, Some(line)).await?;
+        loader.add(Entry { key: key.into(), value: value.into(), lifetime }, Some(line)).await?;
         if sizes.excess(self.accepted).is_some() {
             // The cluster may reject this record. Wait for the result, so that no later record is written in that case.
             loader.finish().await?;
@@ -413,4 +473,14 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// A dump shows a node's past, so its values may be older than those of the cluster.
+async fn check_is_empty(connection: &Connection) -> Result<(), Error> {
+    if outcome("import", connection.client(None).scan("".into(), None, 1).await, "scan")?.pairs.is_empty() {
+        return Ok(());
+    }
+    let message = "import: refused: the cluster has keys, whose values may be newer than those of the dump; add --missing-only to \
+                   keep all of them, or --into-existing to overwrite those that are also in the dump";
+    Err(Error::new(ErrorKind::Refused, message))
 }

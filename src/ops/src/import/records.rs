@@ -1,9 +1,8 @@
 //! Converts the fields of one JSON object into a record, and recognizes fields that belong to another format.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
-use super::expiry::{self, Expiry};
+use super::expiry::Expiry;
 use super::json::Field;
 use super::{Escape, Format, strings};
 use crate::text::shown;
@@ -20,6 +19,17 @@ pub(super) struct Record {
     /// The value, or the name of its Redis type if it is not a string.
     pub value: Result<Vec<u8>, String>,
     pub expiry: Expiry,
+    pub source: Source,
+}
+
+/// Where a record comes from.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Source {
+    Other,
+    /// `eraft data dump`.
+    Dump,
+    /// The same, from a copy of a shard that the dumped group did not serve.
+    OutdatedCopy,
 }
 
 const ETCD_FIELDS: [&str; 6] = ["key", "value", "create_revision", "mod_revision", "version", "lease"];
@@ -30,7 +40,9 @@ const REDIS_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream
 /// Whether `name` is a field of the records in `form`.
 pub(super) fn is_known(name: &str, form: Format) -> bool {
     match form {
-        Format::Eraft => ["key", "value", "ttl_ms"].contains(&name),
+        Format::Eraft => {
+            ["key", "value", "ttl_ms", "expires_at_ms", "lease", "version", "created"].contains(&name)
+        }
         Format::Rdbtools => ["key", "value"].contains(&name),
         Format::Etcd => ETCD_FIELDS.contains(&name),
         Format::Redis => REDIS_FIELDS.contains(&name),
@@ -44,7 +56,7 @@ pub(super) fn is_dumped_key(fields: &Fields, form: Format) -> bool {
 
 /// Whether `name` is a further field of such a key.
 pub(super) fn is_of_dump(name: &str) -> bool {
-    ["what", "user_key", "lease_id"].contains(&name)
+    ["what", "user_key", "lease_id", "outdated"].contains(&name)
 }
 
 /// Returns an error message if a field shows that the input is not in `form`, so that ignoring the field would store the
@@ -55,10 +67,13 @@ pub(super) fn foreign_field(fields: &Fields, form: Format, file: &str) -> Option
         _ => String::new(),
     };
     let is_encoding = |text: &str| ["base64", "b64", "hex"].iter().any(|encoding| text.contains(encoding));
+    // The ID of one of eraft's leases has 16 digits.
+    let has_foreign_lease =
+        form == Format::Eraft && fields.get("lease") != Some(&Field::Null) && text("lease").len() != 16;
     fields.keys().find_map(|name| {
         let (source, fix) = match &name[..] {
             "encoding" if is_encoding(&text(name)) => ("an encoded value", None),
-            name if is_known(name, form) => return None,
+            name if is_known(name, form) && !(name == "lease" && has_foreign_lease) => return None,
             "create_revision" | "mod_revision" | "createRevision" | "modRevision" | "lease"
                 if form != Format::Etcd =>
             {
@@ -101,7 +116,6 @@ pub(super) fn convert(
     mut fields: Fields,
     form: Format,
     escape: Option<Escape>,
-    keep_from: Option<SystemTime>,
     line: u64,
 ) -> Result<Record, String> {
     let decode = |field| match form {
@@ -110,6 +124,11 @@ pub(super) fn convert(
         Format::Redis | Format::Rdbtools => strings::redis(field, form, escape),
     };
     let is_dump = is_dumped_key(&fields, form);
+    let source = match fields.get("outdated") {
+        _ if !is_dump => Source::Other,
+        Some(Field::Bool(true)) => Source::OutdatedCopy,
+        _ => Source::Dump,
+    };
     let key = fields.remove("key").ok_or("missing field `key`; for another tool's format, use --from")?;
     let key = match fields.get_mut("user_key").filter(|_| is_dump) {
         Some(own) => std::mem::replace(own, Field::Null),
@@ -134,7 +153,13 @@ pub(super) fn convert(
     };
     if let Some(kind) = kind {
         // This key is never written, so its exact bytes do not matter.
-        return Ok(Record { line, key: spelled.into_bytes(), value: Err(kind), expiry: Expiry::Never });
+        return Ok(Record {
+            line,
+            key: spelled.into_bytes(),
+            value: Err(kind),
+            expiry: Expiry::default(),
+            source,
+        });
     }
     let key = decode(key).map_err(|problem| match &spelled[..] {
         "" => format!("the key {problem}"),
@@ -156,7 +181,5 @@ pub(super) fn convert(
         (None, None) if form == Format::Etcd => Vec::new(),
         (None, None) => return Err(format!("key {}: missing field `value`", shown(&key))),
     };
-    let expiry =
-        expiry::of(&fields, form, keep_from).map_err(|problem| format!("key {}: {problem}", shown(&key)))?;
-    Ok(Record { line, key, value: Ok(value), expiry })
+    Ok(Record { line, key, value: Ok(value), expiry: Expiry::of(&fields, form), source })
 }

@@ -3,10 +3,11 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::expiry::Expiry;
+use super::expiry::{Expiry, Fate};
 use super::forms::{Event, Options, read};
-use super::records::Record;
-use super::{Escape, Format, Line};
+use super::records::{Record, Source};
+use super::{Escape, Format, ImportOptions, Line};
+use crate::loader::{Deadlines, Lifetime};
 
 const PAIR: &str = "{\"key\":\"a\",\"value\":\"1\"}\n";
 
@@ -16,7 +17,6 @@ fn options(form: Format) -> Options {
         escape: None,
         allow_empty: false,
         allow_partial: false,
-        keep_ttl: None,
         keep_going: false,
         record_bytes_max: 4096,
         file: "in".to_owned(),
@@ -72,7 +72,7 @@ proptest! {
         let line = |(key, value): &(Vec<u8>, Vec<u8>)| serde_json::to_string(&Line { key, value }).unwrap() + "\n";
         let text: String = pairs.iter().map(line).collect();
         let read = parse(&Options { allow_empty: true, ..options(Format::Eraft) }, text.as_bytes()).unwrap();
-        let expected = (1..).zip(pairs).map(|(line, (key, value))| Record { line, key, value: Ok(value), expiry: Expiry::Never });
+        let expected = (1..).zip(pairs).map(|(line, (key, value))| Record { line, key, value: Ok(value), expiry: Expiry::default(), source: Source::Other });
         prop_assert_eq!(read, expected.collect::<Vec<_>>());
     }
 
@@ -90,7 +90,7 @@ proptest! {
         let line = serde_json::json!({ "key": "k", "value": value }).to_string() + if crlf { "\r\n" } else { "\n" };
         // Concatenated files have a byte order mark in the middle.
         let text = format!("{}{line}", if bom { "\u{feff}" } else { "" }).repeat(5);
-        let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expiry: Expiry::Never };
+        let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expiry: Expiry::default(), source: Source::Other };
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             prop_assert_eq!(records(Format::Eraft, &bytes).unwrap(), (1..=5).map(record).collect::<Vec<_>>());
@@ -102,7 +102,7 @@ proptest! {
         let raw = |bytes: &[u8]| serde_json::json!(bytes.iter().copied().map(char::from).collect::<String>());
         let dump = format!("[{{\r\n{}:{}}}]", raw(&key), raw(&value));
         let read = parse(&Options { escape: Some(Escape::Raw), ..options(Format::Rdbtools) }, dump.as_bytes());
-        prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expiry: Expiry::Never }]);
+        prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expiry: Expiry::default(), source: Source::Other }]);
     }
 }
 
@@ -111,7 +111,7 @@ fn the_forms_of_others_are_read() {
     let etcd = r#"{"header":{"revision":5},"kvs":[{"key":"YQ==","create_revision":2,"value":"MQ=="},
         {"key":"Yg==","version":1,"lease":7}],"count":2}"#;
     assert_eq!(told(Format::Etcd, etcd), [at(1, "a", "1"), at(2, "b", "")]);
-    assert_eq!(records(Format::Etcd, etcd.as_bytes()).unwrap()[1].expiry, Expiry::Dropped);
+    assert!(records(Format::Etcd, etcd.as_bytes()).unwrap()[1].expiry.is_leased);
     assert_eq!(told(Format::Etcd, r#"{"header":{"revision":5}}"#), []);
     let dump = r#"{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}
         {"db":0,"key":"l","ttl":-1,"type":"list","value":["x"],"size":1}"#;
@@ -293,44 +293,97 @@ fn parser_finds_further_errors_when_asked_to_keep_going() {
     assert_eq!(summary.collect::<Vec<_>>(), ["line 1", "ok", "line 3", "ok", "line 5", "line 6", "ok"]);
 }
 
-/// Keeps times to live, at the start of the year 2030.
-fn keeping(form: Format) -> Options {
-    Options { keep_ttl: Some(|| humantime::parse_rfc3339("2030-01-01T00:00:00Z").unwrap()), ..options(form) }
+/// The start of the year 2030.
+const NOW_MS: u64 = 1_893_456_000_000;
+
+/// Returns what becomes of the only key of `text` by default, and with `--keep-ttl`, `--restart-ttl`, `--skip-leased` and `--drop-ttl`.
+fn fates(form: Format, text: &str) -> [String; 5] {
+    let default = ImportOptions::default;
+    let expiry = records(form, text.as_bytes()).unwrap().remove(0).expiry;
+    let all = [
+        default(),
+        ImportOptions { keep_ttl: true, ..default() },
+        ImportOptions { deadlines: Deadlines::Restart, ..default() },
+        ImportOptions { skip_leased: true, ..default() },
+        ImportOptions { deadlines: Deadlines::Drop, ..default() },
+    ];
+    all.map(|options| match expiry.fate(&options, NOW_MS) {
+        Ok(Fate::Written(Lifetime::Permanent)) => "permanent".to_owned(),
+        Ok(Fate::Written(Lifetime::For(ms))) => format!("for:{ms}"),
+        Ok(Fate::Written(Lifetime::Until(ms))) => format!("until:{}", ms - NOW_MS),
+        Ok(Fate::MadePermanent) => "dropped".to_owned(),
+        Ok(Fate::SkippedAsExpired) => "expired".to_owned(),
+        Ok(Fate::SkippedAsLeased) => "leased".to_owned(),
+        Err(_) => "error".to_owned(),
+    })
 }
 
-fn redis_expiry(options: &Options, field: &str) -> Result<Expiry, String> {
-    let text = format!(r#"{{"key":"a","type":"string","value":"v",{field}}}"#);
-    parse(options, text.as_bytes()).map(|records| records[0].expiry)
+fn redis_fates(fields: &str) -> String {
+    fates(Format::Redis, &format!(r#"{{"key":"a","type":"string","value":"v",{fields}}}"#)).join(" ")
+}
+
+const PERMANENT: &str = "permanent permanent permanent permanent permanent";
+const EXPIRED: &str = "expired expired expired expired dropped";
+const UNKNOWN: &str = "error error error error dropped";
+const LEASED: &str = "error leased error leased dropped";
+
+#[test]
+fn redis_deadline_is_kept_and_a_remaining_time_needs_consent() {
+    let until = |ms: u64| format!("until:{ms} ").repeat(4) + "dropped";
+    for (fields, expected) in [
+        (r#""ttl":600"#, "error for:600000 for:600000 error dropped"),
+        (r#""ttl":1.5"#, "error for:1500 for:1500 error dropped"),
+        (r#""ttl":-1"#, PERMANENT),
+        (r#""ttl":0"#, EXPIRED),
+        (r#""ttl":-2"#, EXPIRED),
+        (r#""expiration":null"#, PERMANENT),
+        (r#""expiration":"2030-01-01T00:00:01Z""#, until(1_000).as_str()),
+        (r#""expiration":"2030-01-01T08:00:00.25+08:00""#, until(250).as_str()),
+        (r#""expiration":"2029-12-31T20:31:00-03:30""#, until(60_000).as_str()),
+        (r#""expiration":"2030-01-01T00:30:00+01:00""#, EXPIRED),
+        (r#""expiration":"2041-01-01T00:00:00Z""#, UNKNOWN),
+        (r#""expiration":"tomorrow""#, UNKNOWN),
+        (r#""ttl":"1h""#, UNKNOWN),
+        (r#""ttl":-3"#, UNKNOWN),
+        (r#""ttl":400000000"#, UNKNOWN),
+        (r#""pttl":5"#, UNKNOWN),
+        (r#""expireAt":5"#, UNKNOWN),
+        (r#""settled":true"#, PERMANENT),
+    ] {
+        assert_eq!(redis_fates(fields), expected, "{fields}");
+    }
 }
 
 #[test]
-fn redis_expiry_is_kept_only_on_request() {
-    for (field, kept, by_default) in [
-        (r#""ttl":600"#, Expiry::After(600_000), Expiry::Dropped),
-        (r#""ttl":1.5"#, Expiry::After(1_500), Expiry::Never),
-        (r#""ttl":-1"#, Expiry::Never, Expiry::Never),
-        (r#""ttl":0"#, Expiry::Past, Expiry::Never),
-        (r#""ttl":-2"#, Expiry::Past, Expiry::Never),
-        (r#""expiration":null"#, Expiry::Never, Expiry::Never),
-        (r#""expiration":"2030-01-01T00:00:01Z""#, Expiry::After(1_000), Expiry::Dropped),
-        (r#""expiration":"2030-01-01T08:00:00.25+08:00""#, Expiry::After(250), Expiry::Dropped),
-        (r#""expiration":"2029-12-31T20:31:00-03:30""#, Expiry::After(60_000), Expiry::Dropped),
-        (r#""expiration":"2030-01-01T00:30:00+01:00""#, Expiry::Past, Expiry::Dropped),
+fn own_deadline_is_kept_and_a_lease_needs_consent() {
+    let times = |at_ms: u64| format!(r#""ttl_ms":5000,"expires_at_ms":{at_ms}"#);
+    for (fields, expected) in [
+        (r#""ttl_ms":null,"lease":null,"version":7,"created":7"#.to_owned(), PERMANENT),
+        (times(NOW_MS + 2_000), "until:2000 until:2000 for:5000 until:2000 dropped"),
+        (times(NOW_MS), "expired expired for:5000 expired dropped"),
+        (times(NOW_MS + 9_000), "until:5000 until:5000 for:5000 until:5000 dropped"),
+        (r#""ttl_ms":5"#.to_owned(), "error for:5 for:5 error dropped"),
+        (r#""lease":"5f3a9c0e7b21d648""#.to_owned(), LEASED),
+        (r#""lease_id":"07","ttl_ms":5"#.to_owned(), "error for:5 for:5 leased dropped"),
+        (r#""expiry_error":"corrupt""#.to_owned(), UNKNOWN),
     ] {
-        let found = [keeping, options].map(|options| redis_expiry(&options(Format::Redis), field));
-        assert_eq!(found, [Ok(kept), Ok(by_default)], "{field}");
+        let line = format!(r#"{{"key":"a","value":"v",{fields}}}"#);
+        assert_eq!(fates(Format::Eraft, &line).join(" "), expected, "{fields}");
     }
-    for field in [r#""ttl":"1h""#, r#""ttl":-3"#, r#""ttl":400000000"#, r#""expiration":"tomorrow""#] {
-        assert!(redis_expiry(&keeping(Format::Redis), field).unwrap_err().contains("key \"a\""), "{field}");
-        assert!(redis_expiry(&options(Format::Redis), field).is_ok(), "{field}");
-    }
+}
+
+#[test]
+fn formats_without_deadlines_need_consent() {
+    let etcd = |lease| format!(r#"{{"kvs":[{{"key":"YQ==","value":"MQ==","lease":{lease}}}]}}"#);
+    assert_eq!([0, 7].map(|lease| fates(Format::Etcd, &etcd(lease)).join(" ")), [PERMANENT, LEASED]);
+    assert_eq!(fates(Format::Rdbtools, r#"[{"a":"1"}]"#).join(" "), UNKNOWN);
 }
 
 proptest! {
     #[test]
     fn redis_expiration_never_panics(time in "(2030-01-01T00:00:0[0-9é])?[-+:.Z0-9é]{0,9}") {
-        let expiry = redis_expiry(&keeping(Format::Redis), &format!(r#""expiration":"{time}""#));
-        prop_assert!(matches!(expiry, Ok(Expiry::After(_) | Expiry::Past) | Err(_)));
+        let fates = redis_fates(&format!(r#""expiration":"{time}""#));
+        prop_assert!(!fates.contains("permanent"));
     }
 }
 
@@ -339,19 +392,12 @@ fn dump_yields_only_the_keys_of_applications() {
     let dump = r#"{"what":"node","node":1}
         {"what":"entry","index":1,"content":[1]}
         {"what":"key","key":"k/a","value":"","user_key":"a"}
-        {"what":"key","key":"k/b","value":"","user_key":"b","ttl_ms":5,"lease_id":"07"}
-        {"what":"key","key":"k/c","value":"","user_key":"c","lease_id":"08"}
+        {"what":"key","key":"k/b","value":"","user_key":"b","outdated":true}
         {"what":"key","key":"tz","value":"","internal":true}"#;
-    for (options, expected) in [
-        (keeping(Format::Eraft), [Expiry::Never, Expiry::After(5), Expiry::Unknown]),
-        (options(Format::Eraft), [Expiry::Never, Expiry::Dropped, Expiry::Dropped]),
-    ] {
-        let record =
-            |((line, key), expiry)| Event::Record(Record { line, key: vec![key], value: Ok(vec![]), expiry });
-        assert_eq!(
-            events(&options, dump.as_bytes()),
-            Vec::from_iter((3..).zip(*b"abc").zip(expected).map(record))
-        );
-    }
+    let record = |(line, key, source)| {
+        Event::Record(Record { line, key: vec![key], value: Ok(vec![]), expiry: Expiry::default(), source })
+    };
+    let expected = [(3, b'a', Source::Dump), (4, b'b', Source::OutdatedCopy)].map(record);
+    assert_eq!(events(&options(Format::Eraft), dump.as_bytes()), expected);
     assert_rejected(Format::Eraft, dump.replace(r#","user_key":"a""#, ""), &["line 3", "of this version"]);
 }

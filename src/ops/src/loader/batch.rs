@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use super::Lifetime;
 use crate::error::{Error, outcome};
 use crate::text::shown;
 use eraft_base::limits::Limit;
 use eraft_client::{Client, ErrorCode, Outcome, Refused};
+use eraft_env::timers::Clock;
 
 /// A batch is sent when it has this many keys, or bytes. Other clients of the group wait while it is applied.
 const KEYS_MAX: usize = 512;
@@ -19,11 +21,12 @@ const TRIES: usize = 5;
 pub(super) struct Record {
     /// The position among all writes of the load.
     pub number: u64,
+    /// The same, including the keys that were skipped.
+    pub position: u64,
     pub line: Option<u64>,
     pub key: Bytes,
     pub value: Bytes,
-    /// 0 if the key does not expire.
-    pub ttl_ms: u64,
+    pub lifetime: Lifetime,
 }
 
 /// Writes of different keys of one shard, in input order.
@@ -37,8 +40,8 @@ pub(super) struct Batch {
 /// The result of sending a batch.
 pub(super) struct Sent {
     pub batch: Batch,
-    /// The number and the error of each failed record.
-    pub failures: Vec<(u64, Error)>,
+    /// The index in the batch and the error of each failed record.
+    pub failures: Vec<(usize, Error)>,
     /// Whether the cluster rejected the batch, so that its records were sent one by one.
     pub was_rejected: bool,
 }
@@ -48,26 +51,26 @@ impl Record {
         self.key.len() + self.value.len()
     }
 
-    fn failure(&self, input: &str, result: Outcome<()>) -> Option<(u64, Error)> {
+    fn failure(&self, input: &str, result: Outcome<()>) -> Option<Error> {
         if result == Outcome::Ok(()) {
             return None;
         }
         let place = self.line.map(|line| format!("{input}: line {line}: ")).unwrap_or_default();
-        let error = outcome(&format!("{place}put {}", shown(&self.key)), result, "read the key").err()?;
-        Some((self.number, error))
+        outcome(&format!("{place}put {}", shown(&self.key)), result, "read the key").err()
     }
 }
 
 impl Batch {
     pub(super) fn push(&mut self, record: Record) {
         self.bytes += record.bytes();
-        self.has_ttl |= record.ttl_ms != 0;
+        self.has_ttl |= record.lifetime != Lifetime::Permanent;
         self.records.push(record);
     }
 
-    /// Whether a record with `ttl_ms` may be added. A batch with a time to live is a transaction, which has fewer keys.
-    pub(super) fn accepts(&self, ttl_ms: u64) -> bool {
-        self.records.len() < eraft_machine::txn::KEYS_MAX || (ttl_ms == 0 && !self.has_ttl)
+    /// Whether a record with `lifetime` may be added. A batch with a time to live is a transaction, which has fewer keys.
+    pub(super) fn accepts(&self, lifetime: Lifetime) -> bool {
+        self.records.len() < eraft_machine::txn::KEYS_MAX
+            || (lifetime == Lifetime::Permanent && !self.has_ttl)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -76,30 +79,46 @@ impl Batch {
 
     /// Writes the records, with one request if `is_batching`. If that is rejected, single puts find out which record is at
     /// fault, or succeed on a group that does not support batches.
-    pub(super) async fn send(self, client: Arc<Client>, is_batching: bool, input: Arc<str>) -> Sent {
+    pub(super) async fn send(
+        self,
+        client: Arc<Client>,
+        clock: Clock,
+        is_batching: bool,
+        input: Arc<str>,
+    ) -> Sent {
         let is_batching = is_batching && self.records.len() > 1;
         if is_batching {
-            let result = retried(|| write(&client, &self.records)).await;
+            let result = retried(|| write(&client, &self.records, clock.wall_ms())).await;
             if !is_rejection(&result) {
-                let failures =
-                    self.records.iter().filter_map(|it| it.failure(&input, result.clone())).collect();
+                let failures = self
+                    .records
+                    .iter()
+                    .enumerate()
+                    .filter_map(|(place, it)| Some((place, it.failure(&input, result.clone())?)))
+                    .collect();
                 return Sent { batch: self, failures, was_rejected: false };
             }
         }
-        let puts = self.records.chunks(1).map(|one| retried(|| write(&client, one)));
+        let puts = self.records.chunks(1).map(|one| retried(|| write(&client, one, clock.wall_ms())));
         let results = self.records.iter().zip(join_all(puts).await);
-        let failures = results.filter_map(|(record, result)| record.failure(&input, result)).collect();
+        let failures = results
+            .enumerate()
+            .filter_map(|(place, (record, result))| Some((place, record.failure(&input, result)?)))
+            .collect();
         Sent { batch: self, failures, was_rejected: is_batching }
     }
 }
 
 /// Writes `records` with the oldest kind of request that can hold them.
-async fn write(client: &Client, records: &[Record]) -> Outcome<()> {
+async fn write(client: &Client, records: &[Record], now_ms: u64) -> Outcome<()> {
     match records {
-        _ if records.iter().any(|it| it.ttl_ms != 0) => {
+        _ if records.iter().any(|it| it.lifetime != Lifetime::Permanent) => {
             client
                 .put_expiring(
-                    records.iter().map(|it| (it.key.clone(), it.value.clone(), it.ttl_ms)).collect(),
+                    records
+                        .iter()
+                        .map(|it| (it.key.clone(), it.value.clone(), it.lifetime.ttl_ms(now_ms)))
+                        .collect(),
                 )
                 .await
         }

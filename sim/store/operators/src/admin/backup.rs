@@ -217,8 +217,12 @@ impl Admin {
         };
         let (leased, expected): (Pairs, Pairs) =
             self.expected_contents(&saved, written)?.into_iter().partition(|(_, it)| it.record.lease != 0);
-        // Restoring a directory can be refused if its latest backup is from another cluster or epoch, so name the file.
-        let path = if self.world.had_other_history(Duration::ZERO) { &saved.path } else { path };
+        // Restoring a directory can be refused if its latest backup is empty, or from another cluster or epoch, so name the file.
+        let path = if expected.is_empty() || self.world.had_other_history(Duration::ZERO) {
+            &saved.path
+        } else {
+            path
+        };
         let restored = self.restored(path, draw).await?;
         check_contents(&expected, &restored)?;
         let values = restored.iter().map(|(key, stored)| (key.clone(), stored.value.clone())).collect();

@@ -123,7 +123,9 @@ async fn next_version(store: &Store) -> Result<u64, eraft_client::Error> {
 }
 
 async fn restore(path: &Path, connection: &Connection, draw: &mut Draw) -> Result<(), Statement> {
-    let (reporter, fresh) = (Reporter::default(), RestoreOptions::default());
+    let (reporter, mut fresh) = (Reporter::default(), RestoreOptions::default());
+    // The new cluster then shows the exact time that each key has in the backup, even if that time has run out since.
+    fresh.deadlines = eraft_ops::loader::Deadlines::Restart;
     let failed = |error: &dyn std::fmt::Display| format!("the backup cannot be restored: {error}");
     let first =
         Restore::prepare(connection, path, &fresh, &reporter).await.map_err(|error| failed(&error))?;

@@ -108,6 +108,7 @@ drills! {
     cancelled_deletion_by_prefix_accounts_for_every_missing_key: deletion::cancelled,
     restore_of_missing_keys_touches_no_other_key_under_faults: undo::under_faults,
     restore_of_missing_keys_overwrites_no_concurrent_write: undo::with_concurrent_writes,
+    restore_keeps_deadlines_and_revives_no_expired_key: undo::after_expiry,
     leaders_are_spread_under_faults_without_losing_a_write: leaders::under_faults,
     lock_needs_only_its_own_group_and_its_waiter_outlasts_an_outage: leases::locks,
     expiry_does_not_wait_for_a_group_that_is_down: leases::expiry,

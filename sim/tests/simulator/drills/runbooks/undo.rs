@@ -95,3 +95,31 @@ pub(super) async fn with_concurrent_writes(sandbox: &Sandbox) -> Checked {
     }
     Ok(())
 }
+
+/// One key expires between the save and the restore, and another is deleted.
+pub(super) async fn after_expiry(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 0);
+    let connection = group.start_all().await?;
+    let store = Store::from(connection.client(None));
+    let put = |number, seconds| Op::put_with_ttl(key(number), "old", Duration::from_secs(seconds));
+    store.transact(Transaction::new().then(put(100, 5)).then(put(101, 60))).await.succeeds("the writes")?;
+    let path = save(&connection, &sandbox.path("backups")).await.succeeds("a save")?.path;
+    sleep_ms(10_000).await;
+
+    let (mut restoring, mutant) = (connection.clone(), Mutants::with(MutantId::BackupRestoreRevivesExpired));
+    for (mutants, is_right) in [(Mutants::default(), true), (mutant, false)] {
+        store.delete_prefix(PREFIX).run().await.succeeds("the deletion")?;
+        restoring.mutants = mutants;
+        let restored = restore(&restoring, &path, missing_keys()).await?;
+        same("whether the restore counts an expired key", restored.expired_keys == 1, is_right)?;
+        same(
+            "whether that key stays away",
+            store.get(key(100)).await.succeeds("a read")?.is_none(),
+            is_right,
+        )?;
+        let left =
+            store.get_item(key(101)).await.succeeds("a read")?.and_then(|item| item.ttl).unwrap_or_default();
+        same("whether the other key keeps its deadline", (45..=51).contains(&left.as_secs()), is_right)?;
+    }
+    Ok(())
+}

@@ -1,4 +1,4 @@
-//! Restores keys one by one, after checking whether each exists. A restore of missing keys and a dry run need that check.
+//! Writes keys one by one, after checking whether each exists. `--missing-only` and the dry run of a restore need that check.
 //!
 //! The check only keeps the values of existing keys out of the log. The write has its own condition, which the group evaluates
 //! atomically, so it never overwrites a key that was created after the check.
@@ -9,9 +9,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use super::selection::Record;
+use super::{Entry, WriteCounts};
 use crate::connection::BeforeAction;
-use crate::loader::WriteCounts;
 use crate::text::shown;
 use crate::{Connection, Error, ErrorKind};
 use eraft_base::limits::Limit;
@@ -23,11 +22,11 @@ use eraft_client::{ErrorCode, Store};
 const KEYS_MAX: usize = 256;
 const BYTES_MAX: u64 = 8 << 20;
 
-/// The size of a record, and whether its key was missing.
+/// The size of an entry, and whether its key was missing.
 type Checked = (u64, Result<bool, Error>);
 
 /// Requests make progress only while one of the methods is awaited, so the caller must end with [`Self::finish`].
-pub(super) struct KeyByKey {
+pub(crate) struct KeyByKey {
     store: Store,
     /// Lets a test write a key between its check and its restore.
     before_write: BeforeAction,
@@ -47,7 +46,7 @@ pub(super) struct KeyByKey {
 }
 
 impl KeyByKey {
-    pub(super) fn new(connection: &Connection, is_dry_run: bool) -> Self {
+    pub(crate) fn new(connection: &Connection, is_dry_run: bool) -> Self {
         Self {
             store: connection.client(None).into(),
             before_write: connection.before_action.clone(),
@@ -63,8 +62,8 @@ impl KeyByKey {
         }
     }
 
-    /// Starts to restore `record` as soon as the limits allow. If an earlier key has failed, returns its error instead.
-    pub(super) async fn add(&mut self, record: Record) -> Result<(), Error> {
+    /// Starts to restore `entry` as soon as the limits allow. If an earlier key has failed, returns its error instead.
+    pub(crate) async fn add(&mut self, entry: Entry) -> Result<(), Error> {
         while self.in_flight.len() >= Limit::ConcurrentCalls.of(KEYS_MAX) || self.bytes_in_flight >= BYTES_MAX
         {
             self.complete_one().await;
@@ -72,27 +71,27 @@ impl KeyByKey {
         if self.failure.is_some() {
             return self.finish().await;
         }
-        let bytes = record.bytes();
+        let bytes = entry.bytes();
         self.bytes_in_flight += bytes;
         let store = self.store.clone();
         let before_write = self.before_write.clone();
         let Self { mutants, is_dry_run, .. } = *self;
         let restoring = async move {
-            if store.exists(record.key.clone()).await.map_err(|error| failed("check", &record, &error))? {
+            if store.exists(entry.key.clone()).await.map_err(|error| failed("check", &entry, &error))? {
                 return Ok(false);
             }
             if is_dry_run {
                 return Ok(true);
             }
             before_write.reached().await;
-            create(&store, &record, mutants).await.map_err(|error| failed("put", &record, &error))
+            create(&store, &entry, mutants).await.map_err(|error| failed("put", &entry, &error))
         };
         self.in_flight.push(restoring.map(move |was_missing| (bytes, was_missing)).boxed());
         Ok(())
     }
 
     /// Waits for every key in flight, even after one has failed, so that the counts are final. Returns the first error.
-    pub(super) async fn finish(&mut self) -> Result<(), Error> {
+    pub(crate) async fn finish(&mut self) -> Result<(), Error> {
         while !self.in_flight.is_empty() {
             self.complete_one().await;
         }
@@ -100,7 +99,7 @@ impl KeyByKey {
     }
 
     /// Returns the outcomes of the writes so far. Their order is irrelevant, because such a restore resumes from the beginning.
-    pub(super) fn counts(&self) -> WriteCounts {
+    pub(crate) fn counts(&self) -> WriteCounts {
         if self.is_dry_run {
             return WriteCounts { written: 0, written_in_order: 0, unknown: 0 };
         }
@@ -112,7 +111,7 @@ impl KeyByKey {
         }
     }
 
-    pub(super) async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         self.store.close().await;
     }
 
@@ -133,9 +132,10 @@ impl KeyByKey {
     }
 }
 
-/// Writes `record` unless its key exists. Returns whether it was written.
-async fn create(store: &Store, record: &Record, mutants: Mutants) -> Result<bool, eraft_client::Error> {
-    let Record { key, value, ttl_ms } = record.clone();
+/// Writes `entry` unless its key exists. Returns whether it was written.
+async fn create(store: &Store, entry: &Entry, mutants: Mutants) -> Result<bool, eraft_client::Error> {
+    let Entry { key, value, lifetime } = entry.clone();
+    let ttl_ms = lifetime.ttl_ms(store.clock().wall_ms());
     mutate!(mutants, (), BackupRestoreOverwritesNewKey => return store.put(key, value).await.map(|()| true));
     // A transaction would make the shard keep versions, which only a time to live needs.
     if ttl_ms == 0 {
@@ -145,11 +145,11 @@ async fn create(store: &Store, record: &Record, mutants: Mutants) -> Result<bool
     Ok(store.transact(Transaction::new().when(Compare::missing(key)).then(put)).await?.succeeded)
 }
 
-fn failed(operation: &str, record: &Record, error: &eraft_client::Error) -> Error {
+fn failed(operation: &str, entry: &Entry, error: &eraft_client::Error) -> Error {
     let kind = match error.code() {
         ErrorCode::OutcomeUnknown => ErrorKind::OutcomeUnknown,
         _ if error.is_retryable() => ErrorKind::Unavailable,
         _ => ErrorKind::Refused,
     };
-    Error::new(kind, format!("{operation} {}: {error}", shown(&record.key)))
+    Error::new(kind, format!("{operation} {}: {error}", shown(&entry.key)))
 }
