@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::snapshot::{Reader, SnapshotError, Writer};
+use crate::snapshot::{Currency, Reader, SnapshotError, Writer};
 use eraft_node::service::node::IDENTITY_FILE;
 
 const MEMBER_FILE: &str = "member.json";
@@ -34,6 +34,11 @@ pub enum DirectoryError {
     OfOtherNode,
     #[error("it already holds a member or a restored snapshot; move it aside, or choose another directory")]
     InUse,
+    #[error(
+        "the snapshot may be stale: its member had no contact with a leader, so it may lack writes that were acknowledged before it \
+         was saved; use a snapshot of another member, or pass --allow-stale to accept that loss"
+    )]
+    StaleSnapshot,
     #[error("its file {MEMBER_FILE} is corrupt ({0}); replace this member")]
     Corrupt(#[from] serde_json::Error),
     #[error("cannot use the snapshot: {0}")]
@@ -64,9 +69,10 @@ impl Identity {
 }
 
 /// How far a restore raises the revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bump {
     /// Beyond all lost writes, when the cluster loads the snapshot.
+    #[default]
     Auto,
     Exactly(u32),
 }
@@ -80,6 +86,13 @@ impl std::str::FromStr for Bump {
             _ => text.parse().map(Self::Exactly).map_err(|_| "expected auto, or a number up to 4294967295"),
         }
     }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreOptions {
+    pub bump: Bump,
+    /// Whether a snapshot that may lack acknowledged writes is accepted.
+    pub allows_stale: bool,
 }
 
 pub struct Directory(PathBuf);
@@ -163,13 +176,15 @@ impl Directory {
         })
     }
 
-    /// Stores `snapshot` for the first start of a new cluster, and returns its number of keys. Without `bump`, an import keeps its
-    /// revision, and any other snapshot gets [`Bump::Auto`].
-    pub fn restore(&self, snapshot: &Path, bump: Option<Bump>) -> Result<usize, DirectoryError> {
+    /// Stores `snapshot` for the first start of a new cluster, and returns its number of keys.
+    pub fn restore(&self, snapshot: &Path, options: RestoreOptions) -> Result<usize, DirectoryError> {
         if self.0.join(MEMBER_FILE).exists() || self.seed().exists() {
             return Err(DirectoryError::InUse);
         }
         let (mut reader, mut offset, mut keys) = (Reader::open(snapshot)?, 0, 0);
+        if !options.allows_stale && reader.summary()?.may_be_stale {
+            return Err(DirectoryError::StaleSnapshot);
+        }
         self.create()?;
         write_whole::<DirectoryError>(&self.seed(), |file| {
             let mut writer = Writer::new(file)?;
@@ -179,15 +194,14 @@ impl Directory {
                 chunk.leases.iter().try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
                 chunk.kvs.into_iter().try_for_each(|kv| writer.add_key(kv))?;
                 // Below a raised revision, no watch reads these, and no compaction deletes them.
-                let mut deletions =
-                    chunk.deletions.into_iter().filter(|_| matches!(bump, None | Some(Bump::Exactly(0))));
+                let mut deletions = chunk.deletions.into_iter().filter(|_| options.bump == Bump::Exactly(0));
                 deletions.try_for_each(|kv| writer.add_deletion(kv))?;
                 if chunk.revision != 0 {
-                    match bump {
-                        None => writer.finish(chunk.revision, chunk.is_final)?,
-                        Some(Bump::Auto) => writer.finish(chunk.revision, false)?,
-                        Some(Bump::Exactly(count)) => {
-                            writer.finish(chunk.revision + i64::from(count), true)?
+                    // Even a final snapshot may have been restored before, and that cluster has used the next revisions.
+                    match options.bump {
+                        Bump::Auto => writer.finish(chunk.revision, Currency::Current)?,
+                        Bump::Exactly(count) => {
+                            writer.finish(chunk.revision + i64::from(count), Currency::Final)?
                         }
                     };
                     return Ok(());

@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 
 use crate::api::{self, Api};
 use crate::config::{Config, ConfigError, Extras, Initial, Url};
-use crate::directory::{Bump, Directory, DirectoryError, Identity};
+pub use crate::directory::{Bump, RestoreOptions};
+use crate::directory::{Directory, DirectoryError, Identity};
 use crate::member::{Local, Machine, Member, PEER_PREFIX};
 use crate::ports;
 use crate::snapshot::Reader;
@@ -23,7 +24,7 @@ use eraft_node::process::room::Reserve;
 use eraft_node::process::tls::{self, Files, NodeCredentials, Refused};
 use eraft_node::process::{self, NodeBuilder, NodeParts, RunError, RunningNode};
 use eraft_node::replica::Service;
-use eraft_node::service::{ClientPorts, CustomService, authority_filter};
+use eraft_node::service::{ClientPorts, CustomService, HostCheck, authority_filter};
 use eraft_proto::admin::Status;
 use eraft_proto::fencing::ETCD_CLUSTER_PREFIX as CLUSTER_PREFIX;
 
@@ -67,20 +68,11 @@ pub enum StopError {
 pub fn restore(
     snapshot: &Path,
     data_dir: &Path,
-    bump: Option<u32>,
-    member: Option<(&str, &Initial)>,
-) -> Result<usize, StartError> {
-    restore_with(snapshot, data_dir, bump.map(Bump::Exactly), member)
-}
-
-pub(crate) fn restore_with(
-    snapshot: &Path,
-    data_dir: &Path,
-    bump: Option<Bump>,
+    options: RestoreOptions,
     member: Option<(&str, &Initial)>,
 ) -> Result<usize, StartError> {
     let restored = Directory::open(data_dir).and_then(|directory| {
-        let keys = directory.restore(snapshot, bump)?;
+        let keys = directory.restore(snapshot, options)?;
         member
             .into_iter()
             .try_for_each(|(name, initial)| directory.save(&new_identity(name, initial, &directory)?))?;
@@ -147,6 +139,16 @@ fn credentials(
         .map_err(process::StartError::Tls)?
         .without_roles(config.accepts_tls12)
         .with_tls12_suites(extras.tls12_suites.clone()))
+}
+
+/// As in etcd, a whitelist applies to all HTTP requests. Without one, only browsers are limited to the member's own names.
+fn host_check(config: &Config) -> HostCheck {
+    let urls = config.client_urls.iter().chain(&config.metrics_urls);
+    let advertised = config.advertised_client_urls.iter().filter_map(|url| url.parse::<Url>().ok());
+    let own: Vec<String> = urls.cloned().chain(advertised).map(|url| url.address).collect();
+    let names = own.iter().chain(&config.host_whitelist).map(String::as_str);
+    let check = HostCheck::of_browsers(names, "--host-whitelist");
+    if config.host_whitelist.is_empty() { check } else { check.of_all_http() }
 }
 
 /// The identity of a member of a new cluster.
@@ -295,15 +297,14 @@ impl Server {
         let (for_handler, env) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
         let (machine, handler, env_slot) =
             (Machine(local.clone()), api::peer_handler(for_handler.clone()), env.clone());
+        let hosts = host_check(&config);
+        let for_peer_calls = CustomService::for_peers(PEER_PREFIX, handler, hosts.clone());
         let serve = move |mut parts: NodeParts<Machine>| {
             parts.asked.joins = identity.joins;
 
             parts.observer = Arc::new(Both(parts.observer, machine.0.clone()));
             let _ = env_slot.set(parts.surroundings.clone());
-            parts.serve_with_custom(
-                machine,
-                Some(CustomService::for_peers(PEER_PREFIX, handler).also_on(peer_addresses)),
-            )
+            parts.serve_with_custom(machine, Some(for_peer_calls.also_on(peer_addresses)))
         };
         let starting =
             NodeBuilder::for_service(identity.cluster.clone(), Service::Kv, config.data_dir.clone(), serve)
@@ -322,7 +323,7 @@ impl Server {
         let node = starting.start(axum::Router::new(), async {}).await?;
         let env = env.get().cloned().expect("the node has started");
         let seed = identity.cluster.contains(RESTORED).then(|| directory.seed());
-        let shared_limit = ClientPorts::new(config.name.clone(), authority_filter)
+        let shared_limit = ClientPorts::new(config.name.clone(), hosts, authority_filter)
             .with_unread_limit(unread_bytes_max)
             .with_probes(api::is_probe);
         let (member, mut background) =

@@ -36,6 +36,17 @@ pub enum SnapshotError {
     Corrupt,
 }
 
+/// Which writes a snapshot is known to have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Currency {
+    /// All: no client has seen a later revision.
+    Final,
+    /// Those that were acknowledged before it was requested.
+    Current,
+    /// Only those that its member had applied.
+    MayBeStale,
+}
+
 pub struct Writer<W> {
     pub output: W,
     hasher: Sha256,
@@ -70,9 +81,11 @@ impl<W: Write> Writer<W> {
         self.end_chunk_if_full()
     }
 
-    /// Completes the file. `is_final` says that no client has seen a revision after `revision`.
-    pub fn finish(mut self, revision: i64, is_final: bool) -> io::Result<W> {
-        (self.chunk.revision, self.chunk.is_final) = (revision, is_final);
+    /// Completes the file.
+    pub fn finish(mut self, revision: i64, currency: Currency) -> io::Result<W> {
+        self.chunk.revision = revision;
+        self.chunk.is_final = currency == Currency::Final;
+        self.chunk.may_be_stale = currency == Currency::MayBeStale;
         self.end_chunk()?;
         self.write(&vec![0; (self.written.next_multiple_of(ALIGNMENT) - self.written) as usize])?;
         self.output.write_all(&self.hasher.finalize())?;
@@ -148,6 +161,20 @@ impl Reader {
         self.file.read_exact(&mut chunk)?;
         Ok((Chunk::decode(Bytes::from(chunk)).map_err(|_| SnapshotError::Corrupt)?, next))
     }
+
+    /// Decodes every chunk.
+    pub fn summary(&mut self) -> Result<Summary, SnapshotError> {
+        let (mut offset, mut total_key) = (0, 0);
+        loop {
+            let (Chunk { kvs, revision, may_be_stale, .. }, next) = self.chunk(offset)?;
+            (offset, total_key) = (next, total_key + kvs.len());
+            if revision != 0 {
+                let hash = bytes::Buf::get_u32(&mut &self.checksum[..]);
+                let total_size = self.length + CHECKSUM_BYTES;
+                return Ok(Summary { hash, revision, total_key, total_size, may_be_stale });
+            }
+        }
+    }
 }
 
 /// A summary of a snapshot file, with the JSON names of etcdutl.
@@ -159,23 +186,14 @@ pub struct Summary {
     pub revision: i64,
     pub total_key: usize,
     pub total_size: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_stale: bool,
 }
 
 impl Summary {
     /// Verifies the checksum, and decodes every chunk.
     pub fn of(path: &Path) -> Result<Self, SnapshotError> {
-        let mut reader = Reader::open(path)?;
-        let hash = bytes::Buf::get_u32(&mut &reader.checksum[..]);
-        let mut summary =
-            Self { hash, revision: 0, total_key: 0, total_size: reader.length + CHECKSUM_BYTES };
-        let mut offset = 0;
-        while summary.revision == 0 {
-            let (chunk, next) = reader.chunk(offset)?;
-            offset = next;
-            summary.total_key += chunk.kvs.len();
-            summary.revision = chunk.revision;
-        }
-        Ok(summary)
+        Reader::open(path)?.summary()
     }
 }
 
@@ -188,7 +206,8 @@ mod tests {
         let mut writer = Writer::new(Vec::new()).unwrap();
         writer.add_lease(5, 2).unwrap();
         writer.add_key(KeyValue { key: "k".into(), ..KeyValue::default() }).unwrap();
-        let (bytes, file) = (writer.finish(9, false).unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let (bytes, file) =
+            (writer.finish(9, Currency::Current).unwrap(), tempfile::NamedTempFile::new().unwrap());
         assert!(bytes.starts_with(
             b"eraft-etcd snapshot 1\n\0\0\0\x0d\x0a\x04\x08\x05\x10\x02\x12\x03\x0a\x01k\x18\x09\0"
         ));

@@ -17,7 +17,7 @@ use crate::mvcc::layout::{self, Span};
 use crate::mvcc::read::{self, Versions};
 use crate::proto::pb;
 use crate::proto::pb::alarm_request::AlarmAction;
-use crate::snapshot::Writer;
+use crate::snapshot::{Currency, Writer};
 use eraft_base::types::NodeId;
 use eraft_node::replica::StateCopy;
 use eraft_proto::status::MemberRole;
@@ -107,6 +107,7 @@ pub async fn move_leader(
 /// A snapshot that is written in parts, so that a slow client holds no thread.
 struct Saving {
     state: StateCopy,
+    currency: Currency,
     writer: Writer<Vec<u8>>,
     /// The first key that has not been written. It is empty before the first part.
     next: Bytes,
@@ -154,21 +155,39 @@ impl Saving {
             }
             self.writer.add_key(stamp.load(&self.state)?).map_err(unwritable)?;
         }
-        Ok((self.writer.finish(meta.revision, false).map_err(unwritable)?, None))
+        Ok((self.writer.finish(meta.revision, self.currency).map_err(unwritable)?, None))
     }
+}
+
+/// Waits until the member has every acknowledged write, which outlasts an ordinary election. A member that cannot confirm that must
+/// still be able to save what it has, because it may be the only one left.
+async fn catch_up(member: &Member) -> Currency {
+    let is_confirmed = tokio::select! {
+        biased;
+        passed = tokio::time::timeout(member.request_timeout(), member.barrier()) => matches!(passed, Ok(Ok(()))),
+        () = member.leader_lost() => false,
+    };
+    if is_confirmed {
+        return Currency::Current;
+    }
+    tracing::warn!(
+        target: "eraft::etcd",
+        "saving a snapshot that may be stale, because no leader has confirmed this member's state; restoring it needs --allow-stale"
+    );
+    Currency::MayBeStale
 }
 
 pub fn snapshot(member: Arc<Member>, requests: Requests) -> impl Stream<Item = Result<pb::SnapshotResponse>> {
     async_stream::try_stream! {
         let pb::SnapshotRequest {} = requests.only().await?;
-        // A member without a leader must be able to save what it has, because it may be the only one left.
-        let _ = tokio::time::timeout(member.config.election_timeout, member.barrier()).await;
+        let currency = catch_up(&member).await;
         let state = member.copy_state().await?;
         if member.seed.is_some() && !layout::meta(&state)?.is_loaded {
             Err(Error::Refused("this member has not loaded its restored snapshot yet".to_owned()))?;
         }
         let mut estimate = state.recorded.bytes;
-        let saving = Saving { state, writer: Writer::new(Vec::new()).map_err(unwritable)?, next: Bytes::new() };
+        let writer = Writer::new(Vec::new()).map_err(unwritable)?;
+        let saving = Saving { state, currency, writer, next: Bytes::new() };
         let (sender, mut parts) = mpsc::channel(1);
         // This stream is not polled while its client does not read, so it could not release the store at a shutdown.
         let writing = tokio::spawn(async move {

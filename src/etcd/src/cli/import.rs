@@ -15,7 +15,7 @@ use crate::directory::write_whole;
 use crate::proto::pb::{auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient};
 use crate::proto::pb::{watch_client::WatchClient, watch_request::RequestUnion};
 use crate::proto::{KeyValue, pb};
-use crate::snapshot::Writer;
+use crate::snapshot::{Currency, Writer};
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable};
 use eraft_node::process::tls::{self, Files, Own};
@@ -52,7 +52,7 @@ pub struct Import {
     /// Import although etcd uses authentication. eraft-etcd has no users, so every client can then read and write every key
     #[arg(long)]
     pub drop_auth: bool,
-    /// Keep the result although etcd took writes during the import. The restore then raises the revision
+    /// Keep the result although etcd took writes during the import. Do not restore it with --bump-revision 0
     #[arg(long)]
     pub allow_writes: bool,
 }
@@ -239,7 +239,7 @@ impl Import {
                 break;
             }
         }
-        // The new cluster keeps the revision, and a watch may start there. Revision 1 is the empty store.
+        // The new cluster may keep the revision, and a watch may start there. Revision 1 is the empty store.
         if !self.allow_writes && revision > 1 {
             source.deletions(revision).await?.into_iter().try_for_each(|kv| writer.add_deletion(kv))?;
         }
@@ -254,7 +254,7 @@ impl Import {
         if last != revision && !self.allow_writes {
             return Err(ImportError::Written(revision, last));
         }
-        writer.finish(revision, !self.allow_writes)?;
+        writer.finish(revision, if self.allow_writes { Currency::Current } else { Currency::Final })?;
         Ok(format!(
             "saved {keys} keys and {} leases at revision {revision} in {}",
             leases.len(),

@@ -14,8 +14,7 @@ use clap::{Args, Parser, Subcommand};
 pub use self::import::{Import, ImportError};
 pub(crate) use self::salvage::Salvage;
 use crate::config::{self, Config, ConfigError, Initial};
-use crate::directory::Bump;
-use crate::server::{self, Server, StartError, StopError};
+use crate::server::{self, Bump, RestoreOptions, Server, StartError, StopError};
 use crate::snapshot::Summary;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
 use eraft_node::process::{self, allocator, logging, panics, supervisor};
@@ -57,7 +56,8 @@ struct Invocation {
 enum Command {
     /// Save the keys and leases of a running etcd in a snapshot file, with their revisions
     ///
-    /// Stop all writers first. Then restore the file on each new member with `eraft-etcd snapshot restore`.
+    /// Stop all writers first. Then restore the file on each new member with `eraft-etcd snapshot restore`. At the first restore,
+    /// `--bump-revision 0` keeps the revision.
     Import(Import),
     /// Work with snapshot files. `etcdctl snapshot save` saves one
     #[command(subcommand)]
@@ -92,7 +92,7 @@ enum Output {
 
 impl Output {
     fn of(self, summary: &Summary) -> String {
-        let Summary { hash, revision, total_key: keys, total_size: size } = summary;
+        let Summary { hash, revision, total_key: keys, total_size: size, .. } = summary;
         match self {
             Self::Simple => format!("{hash:x}, {revision}, {keys}, {size} B"),
             Self::Table => format!(
@@ -125,9 +125,12 @@ struct Restore {
     /// The member's peer URL, as in --initial-cluster
     #[arg(long, value_name = "URL")]
     initial_advertise_peer_urls: Option<String>,
-    /// Raise the revision by exactly this much, or with `auto` beyond all lost writes [default: auto, or 0 for an import]
-    #[arg(long, value_name = "N")]
-    bump_revision: Option<Bump>,
+    /// Raise the revision by exactly this much, or with `auto` beyond all lost writes. A number is safe only for the file's first restore
+    #[arg(long, value_name = "N", default_value = "auto")]
+    bump_revision: Bump,
+    /// Restore a snapshot that a member saved without contact with a leader. It may lack writes that were acknowledged before it was saved
+    #[arg(long)]
+    allow_stale: bool,
     // etcdutl takes this flag. Here the history is always compacted.
     #[arg(long, hide = true)]
     mark_compacted: bool,
@@ -165,6 +168,10 @@ fn say(text: impl std::fmt::Display) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
+fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "eraft-etcd: warning: {text}");
+}
+
 /// As with etcdutl, the output format may precede the subcommand.
 fn has_subcommand(arguments: &[OsString]) -> bool {
     let first = arguments.get(1).and_then(|first| first.to_str()?.split('=').next());
@@ -196,6 +203,11 @@ async fn run_command(Invocation { write_out, command }: Invocation) -> Result<()
             let summary = Summary::of(&file)
                 .map_err(|error| format!("cannot use the snapshot {}: {error}", file.display()))?;
             say(write_out.of(&summary));
+            if summary.may_be_stale {
+                warn(
+                    "the snapshot may be stale, because its member had no contact with a leader; restoring it needs --allow-stale",
+                );
+            }
         }
         Command::Snapshot(Snapshot::Restore(restore)) => {
             let directory = restore.data_dir.unwrap_or_else(|| format!("{}.etcd", restore.name).into());
@@ -209,12 +221,12 @@ async fn run_command(Invocation { write_out, command }: Invocation) -> Result<()
                 &flags.map(|(name, value)| format!("--{name}={}", value.unwrap_or_default())),
             )?;
             let member = initial.is_explicit.then_some((restore.name.as_str(), &initial));
-            let keys = server::restore_with(&restore.file, &directory, restore.bump_revision, member)?;
-            if let Some(Bump::Exactly(_)) = restore.bump_revision {
-                let _ = writeln!(
-                    std::io::stderr(),
-                    "eraft-etcd: warning: --bump-revision N gives the same revision at every restore of this file. If the cluster has been \
-                     restored since the file was saved, watches may miss events; use --bump-revision auto instead"
+            let options = RestoreOptions { bump: restore.bump_revision, allows_stale: restore.allow_stale };
+            let keys = server::restore(&restore.file, &directory, options, member)?;
+            if options.bump != Bump::Auto {
+                warn(
+                    "--bump-revision N gives the same revision at every restore of this file. If a cluster has been restored since \
+                     the file was saved, outdated comparisons may succeed and watches may miss events; in that case, omit the flag",
                 );
             }
             say(format!("restored {keys} keys into {}", directory.display()));

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::{ConfigError, file};
+use super::{ConfigError, file, security};
 
 /// The flags that take effect, with their defaults and descriptions. A default of `true` or `false` marks a switch.
 const USED: &[(&str, &str, &str)] = &[
-    ("config-file", "", "YAML file with the settings. As in etcd, it replaces all other flags and variables"),
+    (
+        "config-file",
+        "",
+        "YAML file with the settings. As in etcd, it replaces other flags and variables; it must repeat their security settings",
+    ),
     ("name", "default", "Name of this member"),
     ("data-dir", "", "Data directory [default: NAME.etcd]"),
     (
@@ -47,6 +51,16 @@ const USED: &[(&str, &str, &str)] = &[
         "CA of the members. Each of its certificates has full access to the cluster",
     ),
     ("peer-client-cert-auth", "false", "Require certificates from members, as peer TLS always does"),
+    (
+        "insecure-peers",
+        "false",
+        "Allow a peer URL without TLS on the network although clients need certificates; etcd has no such flag. Applies with --config-file too",
+    ),
+    (
+        "host-whitelist",
+        "",
+        "Host names that plaintext HTTP requests may use besides the member's own, or * for any [default: only browsers are checked]",
+    ),
     ("tls-min-version", "TLS1.2", "TLS1.2 or TLS1.3"),
     ("cipher-suites", "", "Cipher suites that TLS 1.2 may use, separated by commas"),
     ("metrics", "basic", "basic, or extensive for histograms of the calls' latency"),
@@ -113,7 +127,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
         "",
         NOT_ENFORCED,
     ),
-    ("cors host-whitelist", "*", NOT_ENFORCED),
+    ("cors", "*", NOT_ENFORCED),
     ("experimental-memory-mlock", "false", NOT_ENFORCED),
     ("tls-max-version", "TLS1.3", "eraft-etcd always offers TLS 1.3; remove the setting"),
     (
@@ -173,6 +187,21 @@ fn is_misplaced_flag(prefixed: &str) -> bool {
     })
 }
 
+/// The security flag that an unknown variable or key was probably meant to set.
+fn meant_flag(unknown: &str, value: &str) -> Option<&'static str> {
+    let unenforced = REFUSED.iter().filter(|(.., reason)| *reason == NOT_ENFORCED);
+    let flags =
+        security::FLAGS.into_iter().chain(unenforced.flat_map(|(names, ..)| names.split_whitespace()));
+    security::resembled(unknown, flags).filter(|_| switch(value) != Some(false))
+}
+
+fn misspelt(place: impl Into<String>, meant: &str) -> ConfigError {
+    ConfigError::new(
+        place,
+        format!("unknown name that resembles the security setting {meant}; correct or remove it"),
+    )
+}
+
 fn marks_switch(default: &str) -> bool {
     matches!(default, "true" | "false")
 }
@@ -230,6 +259,7 @@ impl Flags {
             let value = value.ok_or_else(|| ConfigError::new(&place, "the flag needs a value"))?;
             flags.given.insert(name, (value.to_owned(), place));
         }
+        let mut resembling = Vec::new();
         for (variable, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
             let Some(name) = variable.strip_prefix("ETCD_") else { continue };
             match find(&name.to_ascii_lowercase().replace('_', "-")) {
@@ -241,6 +271,7 @@ impl Flags {
                 }
                 Some((name, ..)) => drop(flags.given.insert(name, (value.clone(), variable.clone()))),
                 None => {
+                    resembling.extend(meant_flag(name, value).map(|meant| (variable, meant)));
                     flags.warnings.push(format!("ignoring the unknown variable {}", variable.escape_debug()))
                 }
             }
@@ -248,24 +279,47 @@ impl Flags {
         // A security setting that cannot be enforced refuses the start even if a file replaces it.
         flags.check()?;
         let path = flags.text("config-file").to_owned();
-        if path.is_empty() {
-            return Ok(flags);
+        let flags = if path.is_empty() { flags } else { flags.replaced_by_file(&path)? };
+        match resembling.into_iter().find(|(_, meant)| !flags.given.contains_key(meant)) {
+            Some((variable, meant)) => Err(misspelt(variable.escape_debug().to_string(), meant)),
+            None => Ok(flags),
         }
-        let settings = file::read(&path)?;
-        flags.given.remove("config-file");
-        // An upgrade that has finished because the hold was ignored could not be undone.
-        let given = flags.given.remove_entry("hold-upgrade").into_iter().collect();
-        let replaced = flags
+    }
+
+    fn replaced_by_file(mut self, path: &str) -> Result<Self, ConfigError> {
+        let settings = file::read(path)?;
+        self.given.remove("config-file");
+        // etcd lacks these. An upgrade that has finished because the hold was ignored could not be undone.
+        let own = ["hold-upgrade", "insecure-peers"];
+        let given = own.into_iter().filter_map(|name| self.given.remove_entry(name)).collect();
+        let warnings = self
             .given
-            .into_values()
+            .values()
             .map(|(_, place)| format!("ignoring {place}, because {path} has the settings"));
-        Self { given, warnings: replaced.collect() }.with_file(settings)
+        let of_file = Self { given, warnings: warnings.collect() }.with_file(settings)?;
+        let dropped: Vec<&str> =
+            security::dropped(&self, &of_file).map(|name| &*self.given[name].1).collect();
+        if dropped.is_empty() {
+            return Ok(of_file);
+        }
+        Err(ConfigError::new(
+            dropped.join(", "),
+            format!(
+                "{path} replaces all flags and variables, and lacks this security setting or has another value; move the setting \
+                 into the file, or remove it"
+            ),
+        ))
     }
 
     fn with_file(mut self, settings: Vec<file::Setting>) -> Result<Self, ConfigError> {
         let is_set = |flag: &str| settings.iter().any(|setting| setting.flag == flag);
         let has_client_ca = is_set("trusted-ca-file");
         let has_peer_ca = is_set("peer-trusted-ca-file");
+        let resembles = |it: &file::Setting| meant_flag(&it.flag, &it.value).filter(|meant| !is_set(meant));
+        let mut unknown = settings.iter().filter(|it| !it.is_security && find(&it.flag).is_none());
+        if let Some(error) = unknown.find_map(|it| Some(misspelt(&it.place, resembles(it)?))) {
+            return Err(error);
+        }
         for file::Setting { flag, value, place, is_security } in settings {
             let Some((name, default, _)) = find(&flag) else {
                 // etcd ignores every unknown key. Here, one in a TLS section is refused if it may be meant to keep somebody out.

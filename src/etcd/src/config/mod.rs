@@ -2,6 +2,7 @@
 
 mod file;
 mod flags;
+mod security;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use eraft_base::addresses::Addresses;
 use eraft_node::process::logging::LogFormat;
 use eraft_node::process::room::Reserve;
 use eraft_node::process::tls::Files;
+use eraft_node::service::gateway::http::allowed_host;
 
 /// The highest value of `--max-request-bytes`.
 pub(crate) const REQUEST_BYTES_CEILING: usize = 32 << 20;
@@ -129,6 +131,8 @@ pub struct Config {
     pub client_tls: Option<Files>,
     pub peer_tls: Option<Files>,
     pub accepts_tls12: bool,
+    /// The host names of plaintext HTTP requests, besides the member's own. If there are none, only browsers are checked.
+    pub host_whitelist: Vec<String>,
     pub has_gateway: bool,
     pub heartbeat: Duration,
     pub election_timeout: Duration,
@@ -230,6 +234,12 @@ impl Config {
             )?,
             holds_upgrade: flags.text("hold-upgrade") == "true",
         };
+        let client_tls = flags.client_tls(&clients, &metrics.urls)?;
+        let peer_tls = flags.peer_tls(&peer_url)?;
+        flags.check_peer_access(
+            client_tls.as_ref(),
+            std::iter::once(&peer_url).chain(&extras.further_peer_urls),
+        )?;
         let config = Self {
             data_dir: if flags.text("data-dir").is_empty() {
                 format!("{name}.etcd")
@@ -244,13 +254,14 @@ impl Config {
                 .chain(advertised_sockets)
                 .collect(),
             initial: flags.initial(Some(peer_url.has_tls)),
-            client_tls: flags.client_tls(&clients, &metrics.urls)?,
-            peer_tls: flags.peer_tls(&peer_url)?,
+            client_tls,
+            peer_tls,
             accepts_tls12: flags.get(
                 "tls-min-version",
                 "TLS1.2 or TLS1.3",
                 one_of(&[("TLS1.2", true), ("TLS1.3", false)]),
             )?,
+            host_whitelist: flags.host_whitelist()?,
             has_gateway: flags.text("enable-grpc-gateway") == "true",
             heartbeat: Duration::from_millis(heartbeat),
             election_timeout: Duration::from_millis(election_timeout),
@@ -352,6 +363,13 @@ impl Flags {
             }
         }
         Ok(found)
+    }
+
+    fn host_whitelist(&self) -> Result<Vec<String>, ConfigError> {
+        const FLAG: &str = "host-whitelist";
+        let host =
+            |item| allowed_host(item).map_err(|problem| self.error(FLAG, format!("{item:?}: {problem}")));
+        self.items(FLAG).map(host).collect()
     }
 
     /// Returns the first listener and the others.

@@ -70,7 +70,8 @@ fn config_refuses_security_settings_that_it_cannot_enforce() {
         ("--peer-cert-allowed-cn a", "--peer-cert-allowed-cn"),
         ("ETCD_AUTO_TLS=1", "ETCD_AUTO_TLS"),
         ("--cipher-suites a", "--cipher-suites"),
-        ("--host-whitelist a", "--host-whitelist"),
+        ("--cors a", "--cors"),
+        ("--host-whitelist http://a", "--host-whitelist"),
         ("--auth-token jwt", "--auth-token"),
         ("--client-cert-auth", "--client-cert-auth"),
         ("--peer-trusted-ca-file ca", "--peer-trusted-ca-file"),
@@ -133,6 +134,70 @@ fn parse_file(text: &str) -> std::result::Result<Config, ConfigError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     parse(&format!("--name replaced ETCD_CONFIG_FILE={}", file.path().display()))
+}
+
+#[test]
+fn config_file_refuses_to_drop_a_security_setting() {
+    const SERVER: &str =
+        "listen-client-urls: https://a:1\nclient-transport-security:\n  cert-file: c\n  key-file: k\n";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let refused = |flags: &str, more: &str| {
+        std::fs::write(&file, format!("{SERVER}{more}")).unwrap();
+        parse(&format!("{flags} --config-file {}", file.path().display())).err().map(|error| error.place)
+    };
+    for (flag, weaker, kept) in [
+        ("ETCD_CLIENT_CERT_AUTH=1", "", "  trusted-ca-file: ca"),
+        ("--trusted-ca-file=ca", "", "  trusted-ca-file: ca"),
+        ("--trusted-ca-file=ca", "  trusted-ca-file: other", "  trusted-ca-file: ca"),
+        ("--tls-min-version=TLS1.3", "tls-min-version: TLS1.2", "tls-min-version: TLS1.3"),
+        ("--host-whitelist=a,b", "host-whitelist: '*'", "host-whitelist: [b]"),
+        ("--cipher-suites=TLS_AES_128_GCM_SHA256", "", "cipher-suites: TLS_AES_128_GCM_SHA256"),
+        ("--enable-grpc-gateway=false", "", "enable-grpc-gateway: no"),
+        ("ETCD_CA_FILE=ca", "", "  trusted-ca-file: ca"),
+    ] {
+        assert_eq!(refused(flag, weaker).as_deref(), flag.split('=').next());
+        assert_eq!(refused(flag, kept), None, "{flag}");
+    }
+    let of_peers = refused("--peer-cert-file c ETCD_PEER_CLIENT_CERT_AUTH=true", "");
+    assert_eq!(of_peers.unwrap(), "--peer-cert-file, ETCD_PEER_CLIENT_CERT_AUTH");
+    assert_eq!(
+        refused("--cert-file other --client-cert-auth=0 --host-whitelist * --tls-min-version TLS1.2", ""),
+        None
+    );
+}
+
+#[test]
+fn config_refuses_misspelt_security_settings_and_ignores_other_unknown_ones() {
+    for variable in ["ETCD_CLIENT_CERT_AUHT", "ETCD_PEER_CA_FILE", "ETCD_CLIENT_CRL_FILES"] {
+        assert_eq!(parse(&format!("{variable}=true")).unwrap_err().place, variable);
+    }
+    parse("ETCD_PORT=1 ETCD_CLIENT_PORT=1 ETCD_LOG_FILE=f ETCD_ENV_FILE=f ETCD_CLIENT_CERT_AUHT=false")
+        .unwrap();
+    for text in
+        ["client-transport-securty: {client-cert-auth: true}", "trusted_ca_file: ca", "peers: {ca-file: ca}"]
+    {
+        assert!(parse_file(text).unwrap_err().problem.contains("resembles the security setting"), "{text}");
+    }
+}
+
+#[test]
+fn plaintext_peer_port_on_the_network_needs_consent_if_clients_need_certificates() {
+    let with = |flags: &str| parse(&format!("{CLIENT_TLS} --trusted-ca-file ca {flags}"));
+    for urls in ["http://0.0.0.0:2380", "http://[::]:2380", "http://127.0.0.1:2380,http://db1:2380"] {
+        let peers = format!("--listen-peer-urls {urls}");
+        assert!(with(&peers).unwrap_err().problem.contains("ETCD_INSECURE_PEERS=true"), "{urls}");
+        with(&format!("{peers} --insecure-peers")).unwrap();
+        parse(&format!("{CLIENT_TLS} {peers}")).expect("clients need no certificate either");
+    }
+    with("").expect("the default is on loopback");
+    with(&format!("{PEER_TLS} --peer-trusted-ca-file ca")).unwrap();
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "listen-client-urls: https://a:1\nlisten-peer-urls: http://a:2\n\
+                client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: ca}";
+    std::fs::write(&file, text).unwrap();
+    let with_file = format!("--config-file {}", file.path().display());
+    assert!(parse(&with_file).is_err() && parse(&format!("{with_file} ETCD_INSECURE_PEERS=true")).is_ok());
 }
 
 #[test]

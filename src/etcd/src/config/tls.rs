@@ -93,6 +93,27 @@ impl Flags {
         Ok(files)
     }
 
+    /// A peer port gives an operator's access, so one without TLS would bypass the certificates of the clients.
+    pub(super) fn check_peer_access<'a>(
+        &self,
+        client_tls: Option<&Files>,
+        mut peer_urls: impl Iterator<Item = &'a Url>,
+    ) -> Result<(), ConfigError> {
+        let needs_consent =
+            client_tls.is_some_and(|files| files.ca.is_some()) && self.text("insecure-peers") != "true";
+        match peer_urls.find(|url| needs_consent && !url.has_tls && !url.is_loopback()) {
+            None => Ok(()),
+            Some(url) => Err(self.error(
+                "listen-peer-urls",
+                format!(
+                    "clients need certificates, but anyone who reaches {url} could read and change all data without one; use https \
+                     with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or if only the members can reach that port, \
+                     set ETCD_INSECURE_PEERS=true or pass --insecure-peers"
+                ),
+            )),
+        }
+    }
+
     pub(super) fn peer_tls(&self, url: &Url) -> Result<Option<Files>, ConfigError> {
         match self.tls("peer-", "listen-peer-urls", url.has_tls)? {
             Some(Files { ca: None, .. }) => {

@@ -98,6 +98,9 @@ pub struct Chunk {
     /// The deletions of the last revision, for a watch that starts there. Only an import has them.
     #[prost(message, repeated, tag = "5")]
     pub deletions: ::prost::alloc::vec::Vec<super::super::super::mvccpb::KeyValue>,
+    /// Whether the member could not confirm that it had all acknowledged writes. A restore removes this mark, so no log has it.
+    #[prost(bool, tag = "6")]
+    pub may_be_stale: bool,
 }
 /// The counters of the store.
 #[allow(clippy::all)]

@@ -187,7 +187,7 @@ impl Member {
         }
     }
 
-    fn request_timeout(&self) -> Duration {
+    pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.config.election_timeout
     }
 

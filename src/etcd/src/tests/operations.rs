@@ -9,11 +9,12 @@ use super::cluster::{Cluster, free_port, soon};
 use super::requests::{QUICK, next};
 use crate::cli::{Import, ImportError};
 use crate::config::Initial;
-use crate::directory::{Bump, DirectoryError};
+use crate::directory::{Bump, DirectoryError, RestoreOptions};
 use crate::proto::pb::{
     self, cluster_client::ClusterClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
-use crate::server::{StartError, StopError, restore, restore_with};
+use crate::server::{StartError, StopError, restore};
+use crate::snapshot::Summary;
 use eraft_node::service::recovery::force_new_group;
 use eraft_storage::leveldb::LevelDbVolume;
 
@@ -33,7 +34,7 @@ async fn source() -> (Cluster, i64) {
 }
 
 #[tokio::test]
-async fn import_keeps_revisions_and_leases() {
+async fn import_keeps_leases_and_keeps_its_revision_only_on_request() {
     let ((source, lease), mut cluster) = (source().await, Cluster::new(2, QUICK));
     let file = source.directory.path().join("imported");
     let import =
@@ -41,7 +42,7 @@ async fn import_keeps_revisions_and_leases() {
     import().await.unwrap();
     assert!(matches!(import().await, Err(ImportError::Exists(_))));
     let mut again = Cluster::new(1, "");
-    restore_with(&file, &again.data_dir(0), Some(Bump::Auto), None).unwrap();
+    restore(&file, &again.data_dir(0), RestoreOptions::default(), None).unwrap();
     again.start_all().await;
     assert!(again.contents(0).await.1 > 1_000_000_000);
     // As with etcdutl, the members may be given only to the restore.
@@ -50,7 +51,8 @@ async fn import_keeps_revisions_and_leases() {
             (format!("m{member}"), format!("m0={},m1={}", cluster.peer_url(0), cluster.peer_url(1)));
         let initial =
             Initial::of_restore(&[format!("--name={name}"), format!("--initial-cluster={all}")]).unwrap();
-        restore(&file, &cluster.data_dir(member), None, Some((&name, &initial))).unwrap();
+        let options = RestoreOptions { bump: Bump::Exactly(0), ..RestoreOptions::default() };
+        restore(&file, &cluster.data_dir(member), options, Some((&name, &initial))).unwrap();
     }
     cluster.flags += " --initial-cluster=";
     cluster.start_all().await;
@@ -71,7 +73,7 @@ async fn each_restore_of_a_snapshot_has_its_keys_at_a_later_revision() {
     let (keys, mut seen) = source.contents(0).await;
     for _ in 0..2 {
         let _ = std::fs::remove_dir_all(cluster.data_dir(0));
-        restore(&file, &cluster.data_dir(0), None, None).unwrap();
+        restore(&file, &cluster.data_dir(0), RestoreOptions::default(), None).unwrap();
         cluster.start_all().await;
         let (restored, revision) = cluster.contents(0).await;
         assert!(restored == keys && revision > seen + 100, "{revision} after {seen}");
@@ -83,7 +85,7 @@ async fn each_restore_of_a_snapshot_has_its_keys_at_a_later_revision() {
         assert_eq!(next(&mut responses).await.events.len(), 1);
         cluster.stop(0).await;
     }
-    let again = restore(&file, &cluster.data_dir(0), None, None);
+    let again = restore(&file, &cluster.data_dir(0), RestoreOptions::default(), None);
     assert!(matches!(again, Err(StartError::Directory { error: DirectoryError::InUse, .. })));
 }
 
@@ -150,10 +152,11 @@ async fn added_members_get_the_data_and_replace_the_first() {
 }
 
 #[tokio::test]
-async fn removal_that_loses_the_quorum_is_refused_and_a_survivor_saves_its_state() {
+async fn removal_that_loses_the_quorum_is_refused_and_a_survivors_snapshot_needs_consent() {
     let mut cluster = Cluster::started(3, QUICK).await;
     cluster.put(0, "key", 1, 0).await.unwrap();
     cluster.stop(2).await;
+    assert!(!Summary::of(&save(&cluster).await).unwrap().may_be_stale, "a majority is left");
     let refusal =
         ClusterClient::new(cluster.channel(0)).member_remove(pb::MemberRemoveRequest { id: 2 }).await;
     assert_eq!(refusal.unwrap_err().message(), "etcdserver: unhealthy cluster");
@@ -161,7 +164,15 @@ async fn removal_that_loses_the_quorum_is_refused_and_a_survivor_saves_its_state
         cluster.stop(member).await;
     }
     cluster.start(0, cluster.config(0, "")).await.unwrap();
-    assert_eq!(restore(&save(&cluster).await, &cluster.data_dir(3), None, None).unwrap(), 1);
+    let (file, mut restored) = (save(&cluster).await, Cluster::new(1, QUICK));
+    let refusal = restore(&file, &restored.data_dir(0), RestoreOptions::default(), None);
+    assert!(matches!(refusal, Err(StartError::Directory { error: DirectoryError::StaleSnapshot, .. })));
+    assert!(!restored.data_dir(0).exists());
+    let consent = RestoreOptions { allows_stale: true, ..RestoreOptions::default() };
+    assert_eq!(restore(&file, &restored.data_dir(0), consent, None).unwrap(), 1);
+    restored.start_all().await;
+    assert_eq!(restored.contents(0).await.0.len(), 1);
+    assert!(!Summary::of(&save(&restored).await).unwrap().may_be_stale);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use crate::cli::Salvage;
 use crate::mvcc::layout;
 use crate::proto::KeyValue;
 use crate::proto::pb::{self, lease_client::LeaseClient};
-use crate::server::restore;
+use crate::server::{RestoreOptions, restore};
 use eraft_machine::view::Batch;
 use eraft_storage::Volume as _;
 use eraft_storage::leveldb::LevelDbVolume;
@@ -55,7 +55,13 @@ async fn data_directory_of_each_release_keeps_keys_history_and_leases() {
 #[tokio::test]
 async fn snapshot_of_each_release_restores_keys_and_leases() {
     for (mut cluster, served) in RELEASES.map(unpacked) {
-        restore(&cluster.directory.path().join("etcd.snap"), &cluster.data_dir(0), None, None).unwrap();
+        restore(
+            &cluster.directory.path().join("etcd.snap"),
+            &cluster.data_dir(0),
+            RestoreOptions::default(),
+            None,
+        )
+        .unwrap();
         cluster.start_all().await;
         let (restored, revision) = cluster.contents(0).await;
         assert_eq!(restored, served);

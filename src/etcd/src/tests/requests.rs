@@ -69,13 +69,8 @@ impl Cluster {
         self.exchange(member, &format!("GET {path} HTTP/1.0\r\n\r\n")).await
     }
 
-    /// Sends the text of an HTTP/1.0 request, and returns that of the response.
     pub async fn exchange(&self, member: usize, request: &str) -> String {
-        let (mut stream, mut page) =
-            (TcpStream::connect(("127.0.0.1", self.ports[member].0)).await.unwrap(), String::new());
-        stream.write_all(request.as_bytes()).await.unwrap();
-        soon(stream.read_to_string(&mut page)).await.unwrap();
-        page
+        exchange(self.ports[member].0, request).await
     }
 
     pub async fn until_page_has(&self, member: usize, path: &str, text: &str) {
@@ -86,6 +81,14 @@ impl Cluster {
         })
         .await;
     }
+}
+
+/// Sends the text of an HTTP/1.0 request, and returns that of the response.
+pub async fn exchange(port: u16, request: &str) -> String {
+    let (mut stream, mut page) = (TcpStream::connect(("127.0.0.1", port)).await.unwrap(), String::new());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    soon(stream.read_to_string(&mut page)).await.unwrap();
+    page
 }
 
 pub async fn next(responses: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse {

@@ -1,4 +1,4 @@
-//! TLS, in which only the issuer of a certificate matters.
+//! TLS, in which only the issuer of a certificate matters, and the requests of browsers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 use tonic::Code;
 
 use super::cluster::Cluster;
-use super::requests::QUICK;
+use super::requests::{QUICK, exchange};
+use crate::member::PEER_PREFIX;
 use crate::proto::internal::{Question, leader_client::LeaderClient};
 use crate::proto::pb::{self, kv_client::KvClient};
 use eraft_env::caller::Role;
@@ -132,4 +133,53 @@ async fn tls_min_version_and_cipher_suites_decide_about_tls12() {
             .await;
         assert_eq!(connected.is_ok(), is_accepted, "{version}");
     }
+}
+
+/// Whether the port rejects a request for its host name.
+async fn rejects_host(port: u16, line: &str, host: &str, header: &str) -> bool {
+    let request = format!("{line} HTTP/1.0\r\nHost: {host}\r\n{header}\r\nContent-Length: 0\r\n\r\n");
+    let response = exchange(port, &request).await;
+    assert!(response.starts_with("HTTP/1.0 "), "{response}");
+    response.contains("--host-whitelist")
+}
+
+#[tokio::test]
+async fn browsers_need_a_known_host_name_and_other_clients_do_not() {
+    let cluster = Cluster::started(1, "--advertise-client-urls http://own.test:1").await;
+    let (port, peer_port) = cluster.ports[0];
+    for (host, is_foreign) in
+        [("page.test:1", true), ("own.test:1", false), ("localhost:1", false), ("10.0.0.1:1", false)]
+    {
+        let origin = format!("Origin: http://{host}");
+        assert_eq!(rejects_host(port, "POST /v3/kv/range", host, &origin).await, is_foreign, "{host}");
+        let as_grpc = format!("{origin}\r\nContent-Type: application/grpc");
+        assert_eq!(
+            rejects_host(port, "POST /etcdserverpb.KV/Range", host, &as_grpc).await,
+            is_foreign,
+            "{host}"
+        );
+        let ask = format!("POST {PEER_PREFIX}Ask");
+        assert_eq!(rejects_host(peer_port, &ask, host, &origin).await, is_foreign, "{host}");
+    }
+    assert!(
+        rejects_host(port, "GET /metrics", "page.test", "User-Agent: Mozilla/5.0\r\nAccept-Language: en")
+            .await
+    );
+    // Those of curl, PowerShell and Node.js.
+    for header in
+        ["User-Agent: curl/8", "User-Agent: Mozilla/5.0", "Sec-Fetch-Mode: cors\r\nAccept-Language: *"]
+    {
+        assert!(!rejects_host(port, "POST /v3/kv/range", "etcd.example.com", header).await, "{header}");
+    }
+}
+
+#[tokio::test]
+async fn host_whitelist_applies_to_all_http_requests_but_not_to_grpc() {
+    let cluster = Cluster::started(1, "--host-whitelist lb.test").await;
+    let port = cluster.ports[0].0;
+    assert!(!rejects_host(port, "POST /v3/kv/range", "lb.test", "Origin: http://lb.test").await);
+    assert!(rejects_host(port, "POST /v3/kv/range", "other.test", "User-Agent: curl/8").await);
+    let endpoint = tonic::transport::Channel::from_shared(cluster.client_url(0)).unwrap();
+    let channel = endpoint.origin("http://other.test".parse().unwrap()).connect_lazy();
+    KvClient::new(channel).put(pb::PutRequest { key: "key".into(), ..Default::default() }).await.unwrap();
 }

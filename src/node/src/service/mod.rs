@@ -40,8 +40,8 @@ pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
 #[doc(hidden)] // shared with eraft-etcd
 pub use listen::{
-    ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, ResponseLimit, authority_filter, grpc_frame,
-    grpc_timeout,
+    ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, HostCheck, ResponseLimit, authority_filter,
+    grpc_frame, grpc_timeout,
 };
 pub use pipeline::answered::REQUESTS_PER_STREAM_MAX;
 pub(crate) use pipeline::measured::command_of;

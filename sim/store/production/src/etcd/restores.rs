@@ -10,7 +10,7 @@ use std::time::Duration;
 use eraft::env::link::Link;
 use eraft::mutants::Mutants;
 use eraft_etcd::proto::pb::{self, kv_client::KvClient, maintenance_client::MaintenanceClient};
-use eraft_etcd::server::{self, Server};
+use eraft_etcd::server::{self, RestoreOptions, Server};
 use eraft_testbed::{
     Call, Client, Error, Node, NodeId, RequestId, Rng, Sim, Test, Workload, always, oracles, sometimes,
 };
@@ -89,7 +89,9 @@ async fn serve(node: Node) -> Result<(), Error> {
             let snapshot = lock(&INCIDENT).restored[own - 1].clone();
             let file = node.data_dir().join("snapshot");
             std::fs::write(&file, snapshot)?;
-            let keys = server::restore(&file, &directory, None, None)?;
+            // A fault may have separated the member from its leader while it saved the snapshot.
+            let options = RestoreOptions { allows_stale: true, ..RestoreOptions::default() };
+            let keys = server::restore(&file, &directory, options, None)?;
             lock(&INCIDENT).restored_keys = keys;
         }
         let server =

@@ -18,7 +18,7 @@ use super::routes::is_grpc;
 use super::tcp::{Listener, files_max, serve_router};
 use crate::service::admission::unsent::Unsent;
 use crate::service::gateway::Problem;
-use crate::service::gateway::http::{BodyRead, check_origin};
+use crate::service::gateway::http::{BodyRead, Hosts, check_origin, is_from_browser};
 use eraft_env::BoxFuture;
 use eraft_env::caller::Role;
 use eraft_env::timers::Clock;
@@ -52,6 +52,34 @@ type Filter = fn(BoxWire) -> BoxWire;
 /// Selects requests.
 type Selector = fn(&Request<Incoming>) -> bool;
 
+/// The host names under which a port accepts plaintext requests. The check prevents DNS rebinding.
+#[derive(Clone)]
+pub struct HostCheck {
+    hosts: Arc<Hosts>,
+    flag: &'static str,
+    is_for_browsers_only: bool,
+}
+
+impl HostCheck {
+    /// Accepts IP addresses, `localhost`, the machine's name and `names`. Only browsers are checked, so other clients may use any name.
+    /// `flag` is the server's flag that allows further names.
+    pub fn of_browsers<'a>(names: impl Iterator<Item = &'a str>, flag: &'static str) -> Self {
+        Self { hosts: Arc::new(Hosts::new(names)), flag, is_for_browsers_only: true }
+    }
+
+    /// Checks every HTTP/1 request, and every HTTP/2 request but gRPC calls.
+    pub fn of_all_http(self) -> Self {
+        Self { is_for_browsers_only: false, ..self }
+    }
+
+    fn check(&self, request: &Request<Incoming>, has_tls: bool) -> Result<(), Problem> {
+        let is_http = request.version() != Version::HTTP_2 || !is_grpc(request);
+        let applies = is_from_browser(request) || (is_http && !self.is_for_browsers_only);
+        // With TLS, a browser has verified that the certificate is valid for the host.
+        if applies && !has_tls { self.hosts.check(request, self.flag) } else { Ok(()) }
+    }
+}
+
 /// A handler, with the paths that it answers and the callers that it admits.
 #[derive(Clone)]
 pub struct CustomService {
@@ -59,6 +87,7 @@ pub struct CustomService {
     role: Role,
     admission: Admission,
     handler: Handler,
+    hosts: HostCheck,
     pub(super) http2_filter: Option<Filter>,
     is_probe: Selector,
     pub(crate) further_addresses: Vec<SocketAddr>,
@@ -66,12 +95,13 @@ pub struct CustomService {
 
 impl CustomService {
     /// A service on the node's own port, for the paths that start with `prefix`. Only peers may call it.
-    pub fn for_peers(prefix: &'static str, handler: Handler) -> Self {
+    pub fn for_peers(prefix: &'static str, handler: Handler, hosts: HostCheck) -> Self {
         Self {
             prefix,
             role: Role::Peer,
             admission: admit_peer,
             handler,
+            hosts,
             http2_filter: None,
             is_probe: |_| false,
             further_addresses: Vec::new(),
@@ -96,6 +126,7 @@ impl CustomService {
         let caller = connection.caller();
         let admission = if (self.is_probe)(&request) { admit_operator } else { self.admission };
         let admitted = check_origin(&request, caller.has_tls())
+            .and_then(|()| self.hosts.check(&request, caller.has_tls()))
             .and_then(|()| {
                 // The usual advice names flags of the `eraft` command, which these callers do not use.
                 let reason =
@@ -130,16 +161,17 @@ pub struct ClientPorts {
     name: String,
     limit: Arc<ConnectionLimit>,
     unsent: Arc<Unsent>,
+    hosts: HostCheck,
     http2_filter: Filter,
     is_probe: Selector,
 }
 
 impl ClientPorts {
     /// `name` names the server in messages.
-    pub fn new(name: String, http2_filter: Filter) -> Self {
+    pub fn new(name: String, hosts: HostCheck, http2_filter: Filter) -> Self {
         // The rest is for the pending connections of the node's own port.
         let limit = ConnectionLimit::new(&name, files_max() - files_max() / 16);
-        Self { name, limit, unsent: Unsent::new(Clock::default()), http2_filter, is_probe: |_| false }
+        Self { name, limit, unsent: Unsent::new(Clock::default()), hosts, http2_filter, is_probe: |_| false }
     }
 
     /// Serves the short requests that `is_probe` selects even at the connection limit, so that nobody restarts a working server.
@@ -189,6 +221,7 @@ impl ClientPorts {
             role: Role::Client,
             admission: admit_client,
             handler,
+            hosts: self.hosts.clone(),
             http2_filter: Some(self.http2_filter),
             is_probe: self.is_probe,
             further_addresses: Vec::new(),

@@ -52,7 +52,7 @@ pub(crate) use authenticator::Authenticator;
 #[cfg(not(madsim))]
 pub use authority::filter as authority_filter;
 #[cfg(not(madsim))]
-pub use custom::{ClientPorts, CustomService, Handler, ResponseLimit};
+pub use custom::{ClientPorts, CustomService, Handler, HostCheck, ResponseLimit};
 #[cfg(not(madsim))]
 pub use grpc::timeout_in as grpc_timeout;
 #[cfg(not(madsim))]

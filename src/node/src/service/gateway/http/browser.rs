@@ -6,14 +6,14 @@
 use std::net::IpAddr;
 
 use axum::http::Request;
-use axum::http::header::{HOST, ORIGIN};
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, REFERER, USER_AGENT};
 
 use crate::service::gateway::{Class, Problem};
 use eraft_base::errors::ErrorCode;
 
 /// The host names under which a server accepts plaintext requests, besides IP addresses and `localhost`.
-#[derive(Default)]
-pub(super) struct Hosts(Vec<String>);
+#[derive(Clone, Default)]
+pub(crate) struct Hosts(Vec<String>);
 
 impl Hosts {
     /// Accepts `names`, which may have wildcards, and the machine's own host name.
@@ -42,14 +42,14 @@ impl Hosts {
             || self.0.iter().any(matches)
     }
 
-    pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+    /// `flag` is the server's flag that allows further names.
+    pub fn check<B>(&self, request: &Request<B>, flag: &str) -> Result<(), Problem> {
         let Some(authority) = authorities(request).find(|authority| !self.allows(authority)) else {
             return Ok(());
         };
         let host = host_of(&authority);
         let detail = format!(
-            "the host name {host:?} is not allowed without TLS; use an IP address, or add the name to the server's \
-             --allowed-hosts"
+            "the host name {host:?} is not allowed without TLS; use an IP address, or add the name to the server's {flag}"
         );
         Err(Problem::new(Class::Forbidden, ErrorCode::ForbiddenHost, detail))
     }
@@ -65,6 +65,16 @@ pub fn allowed_host(text: &str) -> Result<String, String> {
     } else {
         Err("expected a host name such as kv.example.com, a wildcard such as *.example.com, or *".to_owned())
     }
+}
+
+/// Whether a browser has sent `request`. It adds `Origin` to every POST, and a page cannot remove that header. A plaintext GET has no
+/// such header, and some scripts and monitors also call themselves Mozilla, so there the name alone does not count.
+pub(crate) fn is_from_browser<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    let is_mozilla = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+    headers.contains_key(ORIGIN)
+        || headers.contains_key("sec-fetch-site")
+        || (is_mozilla && (headers.contains_key(ACCEPT_LANGUAGE) || headers.contains_key(REFERER)))
 }
 
 /// Rejects a request that a web page of another origin has made.

@@ -37,9 +37,8 @@ use tonic::codegen::Service as _;
 
 use super::{Admitted, Class, Gateway, Problem};
 pub(crate) use body::{BodyRead, LINGER_MAX};
-use browser::Hosts;
 pub use browser::allowed_host;
-pub(crate) use browser::check_origin;
+pub(crate) use browser::{Hosts, check_origin, is_from_browser};
 use eraft_base::errors::ErrorCode;
 use eraft_client::store::CallOptions;
 use eraft_env::BoxFuture;
@@ -125,7 +124,7 @@ impl HttpApi {
         check_origin(request, caller.has_tls())?;
         // With TLS, a browser has verified that the certificate is valid for the host.
         if !caller.has_tls() {
-            self.hosts.check(request)?;
+            self.hosts.check(request, "--allowed-hosts")?;
         }
         let is_probe = matches!(request.uri().path(), HEALTH_PATH | READY_PATH);
         let roles: &[Role] = if is_probe {
