@@ -14,13 +14,19 @@ jobs:
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    outputs: { first: "${{ steps.day.outputs.first }}" }
     steps:
+      # Each day since the Unix epoch has its own range of a million seeds. A shard that is rerun on a later day keeps its range.
+      - id: day
+        run: |
+          day=$(( $(date -u +%s) / 86400 ))
+          echo "first=$((day * 1000000))" >>"$GITHUB_OUTPUT"
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
         with: { components: llvm-tools }
       - run: sim=$(scripts/build-sim-pgo) && cp "$sim" .
       - uses: actions/upload-artifact@v6
-        with: { name: simulator, path: eraft-sim }
+        with: { name: simulator, path: eraft-sim, overwrite: true }
   shard:
     needs: build
     runs-on: ubuntu-latest
@@ -35,17 +41,15 @@ jobs:
       - run: chmod +x bin/eraft-sim && echo "$PWD/bin" >>"$GITHUB_PATH"
       - name: fuzz
         env:
+          FIRST: ${{ needs.build.outputs.first }}
           SEEDS: ${{ inputs.seeds || '200000' }}
         run: |
-          # Each day since the Unix epoch has its own range of a million seeds.
-          day=$(( $(date -u +%s) / 86400 ))
-          first=$((day * 1000000))
-          eraft-sim fuzz --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
+          eraft-sim fuzz --seeds "$FIRST..$((FIRST + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \
             --summary out/summary-${{ matrix.part }}.json --github
       - uses: actions/upload-artifact@v6
         if: always()
-        with: { name: "shard-${{ matrix.part }}", path: out }
+        with: { name: "shard-${{ matrix.part }}", path: out, overwrite: true }
   whole:
     needs: shard
     if: always()
@@ -62,6 +66,7 @@ jobs:
         if: always()
         with:
           name: whole
+          overwrite: true
           path: |
             fuzz.xml
             summary.json

@@ -36,7 +36,14 @@ runs:
           sha256sum --check --ignore-missing SHA256SUMS
           tar -xzf eraft-testbed-*.tar.gz -C bin eraft-testbed
         else
-          cargo install --locked --path "$GITHUB_ACTION_PATH/../../../sim/testbed" --features programs --root "$root"
+          # In the caller's checkout, its rust-toolchain.toml would choose the compiler. The runner's default may be too old as well.
+          cd "$GITHUB_ACTION_PATH/../../.."
+          needed=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+          if ! printf '%s\n' "$needed" "$(cargo --version | cut -d ' ' -f 2)" | sort -CV; then
+            rustup toolchain install "$needed" --profile minimal --no-self-update
+            export RUSTUP_TOOLCHAIN=$needed
+          fi
+          cargo install --locked --path sim/testbed --features programs --root "$root"
         fi
         echo "$root/bin" >>"$GITHUB_PATH"
     - uses: actions/cache/restore@v5

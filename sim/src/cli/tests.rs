@@ -120,10 +120,10 @@ fn the_workflow_of_github_calls_what_there_is() {
     // The other steps build and install the simulator.
     found.retain(|script| script.lines().any(|line| line.trim_start().starts_with("eraft-sim ")));
     let calls: Vec<Vec<String>> =
-        found.iter().flat_map(|script| called(script, &[("SEEDS", "20000")])).collect();
+        found.iter().flat_map(|script| called(script, &[("FIRST", "7000000"), ("SEEDS", "20000")])).collect();
     assert_eq!(calls.len(), 2, "{calls:?}");
     let (seeds, part, scenarios) = campaign(&calls[0]).range();
-    assert_eq!((seeds.1 - seeds.0, part, scenarios.is_empty()), (20_000, (3, 8), true));
+    assert_eq!((seeds, part, scenarios.is_empty()), ((7_000_000, 7_020_000), (3, 8), true));
     assert!(matches!(parse(&calls[1]).command, Command::Merge(_)));
 }
 
