@@ -7,6 +7,7 @@ use std::path::Path;
 use eraft_testbed_core::ci::{self, FailedRun, Suite};
 
 use super::Failure;
+use super::summary::Statistics;
 use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
 
@@ -16,8 +17,7 @@ pub(super) fn junit(
     path: &Path,
     runs: &[Run],
     summary: &Summary,
-    unreached_layers: &[String],
-    options: Option<String>,
+    statistics: &Statistics,
 ) -> Result<(), Failure> {
     let mut scenarios: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
     for run in runs {
@@ -25,12 +25,17 @@ pub(super) fn junit(
     }
     let mut suites: Vec<Suite> =
         scenarios.iter().map(|(scenario, lines)| suite(scenario, lines, summary)).collect();
-    for layer in unreached_layers {
-        let mut suite = Suite::new(layer);
+    for layer in statistics.unreached_layers() {
+        let mut suite = Suite::new(&layer);
         suite.add_check("not run", Some("the campaign ended before this layer's first seed"));
         suites.push(suite);
     }
-    if let Some(options) = options {
+    for message in statistics.unfinished_layers() {
+        let mut suite = Suite::new("schedulers");
+        suite.add_error("a schedule finishes", "undecided", &message);
+        suites.push(suite);
+    }
+    if let Some(options) = statistics.options() {
         let mut suite = Suite::new("options");
         suite.add_check("default oracles and settings", Some(&format!("the campaign ran with {options}")));
         suites.push(suite);
@@ -107,7 +112,8 @@ mod tests {
         let path = directory.path().join("missing/junit.xml");
         let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
         let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
-        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &[], None).unwrap();
+        junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary, &Statistics::default())
+            .unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(
             text.contains(
@@ -129,7 +135,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("junit.xml");
         let failed = [1, 2].map(|seed| run(seed, Some(Violation::new("raft.vote_once", "n1 voted twice"))));
-        junit(&path, &failed, &Summary::default(), &[], None).unwrap();
+        junit(&path, &failed, &Summary::default(), &Statistics::default()).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
         assert!(text.contains(r#"tests="2" skipped="0" errors="0" failures="2" time="1.000""#), "{text}");
         assert!(!text.contains("seeds pass"), "{text}");

@@ -143,7 +143,7 @@ pub(super) fn execute(
     }
     // The summary lacks the findings of earlier builds.
     let has_failure = state.findings.iter().any(|finding| finding.line.verdict.exit_code() == 1);
-    Ok(if has_failure { 1 } else { fuzz::code_of(&summary) })
+    Ok(if has_failure { 1 } else { fuzz::code_of(&summary, &statistics) })
 }
 
 impl<W: Write> Desk<'_, W> {

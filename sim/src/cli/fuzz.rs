@@ -127,9 +127,7 @@ impl Ci {
         if let Some(path) = &self.summary {
             ci::summary(path, &statistics.with(summary))?;
         }
-        self.junit.as_ref().map_or(Ok(()), |path| {
-            ci::junit(path, runs, summary, &statistics.unreached_layers(), statistics.options())
-        })
+        self.junit.as_ref().map_or(Ok(()), |path| ci::junit(path, runs, summary, statistics))
     }
 }
 
@@ -349,7 +347,7 @@ pub(super) fn execute(
         }
         Output::Table | Output::Plain => output::facts(out, &facts)?,
     }
-    Ok(code_of(&summary))
+    Ok(code_of(&summary, &statistics))
 }
 
 pub(super) fn progress(planned: Option<u64>) -> ProgressBar {
@@ -382,11 +380,14 @@ fn report(out: &mut impl Write, output: Output, line: &Line) -> Result<(), Failu
     Ok(())
 }
 
-pub(super) fn code_of(summary: &Summary) -> u8 {
+pub(super) fn code_of(summary: &Summary, statistics: &Statistics) -> u8 {
     let count = |verdict: Verdict| summary.verdicts.get(verdict.word()).copied().unwrap_or(0);
     if count(Verdict::Fail) + count(Verdict::Vacuous) > 0 || !summary.vacuous.is_empty() {
         1
-    } else if count(Verdict::Undecided) > 0 || summary.is_interrupted {
+    } else if count(Verdict::Undecided) > 0
+        || summary.is_interrupted
+        || !statistics.unfinished_layers().is_empty()
+    {
         5
     } else {
         0

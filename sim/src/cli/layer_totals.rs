@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use eraft_sim_pure::scheduler::early_endings;
 use serde::Serialize;
 
 use super::output::shortened;
@@ -41,6 +42,18 @@ impl LayerTotals {
     /// The layers whose turn did not come before the campaign ended.
     pub(super) fn unreached(&self) -> Vec<String> {
         layers::names().filter(|name| !self.0.contains_key(*name)).map(str::to_owned).collect()
+    }
+
+    /// The schedulers of which no schedule has finished, each with an explanation. A single batch is too small to tell.
+    pub(super) fn unfinished(&self) -> Vec<String> {
+        let explain = |(name, totals): (&String, &Totals)| {
+            let (early, all) =
+                (totals.events.get(Batches::ENDED_EARLY)?, totals.events.get(Batches::SCHEDULES)?);
+            early_endings(*early, *all)
+                .filter(|_| early == all)
+                .map(|text| format!("{name} has ended {text}"))
+        };
+        self.0.iter().filter_map(explain).collect()
     }
 
     /// Returns a line of the summary for each layer that has run, and one for the others.

@@ -61,6 +61,6 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             output::facts(out, &facts)?;
         }
     }
-    let code = code_of(&summary);
+    let code = code_of(&summary, &statistics);
     if lacking.is_empty() { Ok(code) } else { Err(Failure { code, message: lacking.join("; ") }) }
 }

@@ -110,6 +110,11 @@ impl Statistics {
         self.layers.as_ref().map(LayerTotals::unreached).unwrap_or_default()
     }
 
+    /// See [`LayerTotals::unfinished`].
+    pub(super) fn unfinished_layers(&self) -> Vec<String> {
+        self.layers.as_ref().map(LayerTotals::unfinished).unwrap_or_default()
+    }
+
     /// Returns the pairs of enabled faults that never both had an effect in one run.
     fn uncombined(&self) -> Vec<[&str; 2]> {
         let mut pairs = Vec::new();
@@ -298,6 +303,7 @@ pub(super) fn facts(
         facts
             .push(("interrupted", "incomplete; rerun the same command with --resume to continue".to_owned()));
     }
+    facts.extend(statistics.unfinished_layers().into_iter().map(|layer| ("undecided", layer)));
     facts.extend(summary.vacuous.iter().map(|vacuous| ("vacuous", vacuous.clone())));
     let ids = summary.vacuous.iter().filter_map(|vacuous| vacuous.rsplit(": ").next());
     let silent: BTreeSet<&str> = ids.filter(|id| oracles::ids().any(|oracle| oracle == *id)).collect();

@@ -33,6 +33,10 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
+    /// The names of a batch's counts of all schedules, and of those that a skipped oracle has ended.
+    pub(crate) const SCHEDULES: &str = "schedules";
+    pub(crate) const ENDED_EARLY: &str = "ended early";
+
     pub(super) const RAFT: Self =
         Self { scheduler: Scheduler::Raft, name: "raft_scheduler", directory: "src/raft", size: 20 };
     pub(super) const SHARD: Self =
@@ -99,7 +103,8 @@ impl Batches {
             artifact_error: None,
             leader_after_ms: None,
         };
-        let counts = [("schedules", batch.schedules)].into_iter().chain(batch.counts);
+        let ended_early = (batch.ended_early > 0).then_some((Self::ENDED_EARLY, batch.ended_early));
+        let counts = [(Self::SCHEDULES, batch.schedules)].into_iter().chain(ended_early).chain(batch.counts);
         let judged = counts.map(|(name, count)| (name.to_owned(), count)).collect();
         Ok(Box::new(move |out: &Path| {
             if let Some(found) = batch.violation {

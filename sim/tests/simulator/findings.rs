@@ -175,6 +175,33 @@ fn no_premises_passes_a_deliberate_change_in_every_command() {
 }
 
 #[test]
+fn schedules_that_a_skipped_oracle_ends_are_counted_and_decide_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let some = "core --machine shard --seeds-max 20 --mutant shardkv.skip_config --skip shard.config_order";
+    assert!(row(&sim(directory, some, 0), "ended early").contains(" of 20 schedules"));
+    assert!(!sim(directory, "core --machine shard --seeds-max 3 --skip shard.*", 0).contains("ended early"));
+
+    let failed: Value = serde_json::from_str(&sim(directory, &format!("{SHARD} -o json"), 1)).unwrap();
+    let only =
+        format!("{SHARD} --skip shard.config_order --seeds-max 1 --seed {}", failed["violation"]["seed"]);
+    assert_eq!(row(&sim(directory, &only, 5), "verdict"), "undecided");
+
+    // No mutant fails in every schedule of a batch, so the recorded counts are edited.
+    sim(directory, "fuzz --seeds 1..2 --out out", 0);
+    let file = directory.join("out/results.jsonl");
+    let results = std::fs::read_to_string(&file).unwrap();
+    let merge = |ended_early: u64, code| {
+        let counts = format!("\"schedules\":5,\"ended early\":{ended_early}");
+        std::fs::write(&file, results.replace("\"schedules\":5", &counts)).unwrap();
+        sim(directory, "merge out --junit junit.xml", code)
+    };
+    assert!(merge(4, 0).contains("ended early 4"));
+    assert!(row(&merge(5, 5), "undecided").contains("5 of 5 schedules"));
+    assert!(std::fs::read_to_string(directory.join("junit.xml")).unwrap().contains("none has finished"));
+}
+
+#[test]
 fn default_campaign_tolerates_another_placement_policy_but_no_lost_write() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

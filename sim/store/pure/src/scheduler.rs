@@ -1,8 +1,11 @@
 //! One interface to the three random schedulers, for the commands and the counterexamples that work with any of them.
 
+use std::collections::BTreeMap;
+
 use eraft_base::mutants::Mutants;
 use serde::{Deserialize, Serialize};
 
+use crate::core::seeds::Searched;
 use crate::core::{self, CoreViolation, Options, Verdict};
 use crate::diagnosis::Breach;
 use crate::scope::Scope;
@@ -27,12 +30,25 @@ pub enum Scheduler {
 pub struct Search {
     /// The number of seeds that ran.
     pub schedules: u64,
+    /// Those that ended where an oracle out of scope failed. If all did, the verdict is undecided.
+    pub ended_early: u64,
     /// The scheduler's most telling events, by name.
     pub counts: [(&'static str, u64); 2],
     /// The verdict.
     pub verdict: Verdict,
     /// The first violation.
     pub violation: Option<CoreViolation>,
+}
+
+/// Describes the schedules that have ended early, if there are any.
+pub fn early_endings(ended_early: u64, schedules: u64) -> Option<String> {
+    let advice = if ended_early == schedules {
+        "; none has finished, so run more seeds or change the oracle"
+    } else {
+        ""
+    };
+    (ended_early > 0)
+        .then(|| format!("{ended_early} of {schedules} schedules, where a skipped oracle failed{advice}"))
 }
 
 impl Scheduler {
@@ -56,6 +72,7 @@ impl Scheduler {
                 let counts = [("elections", report.elections), ("commits", report.commits)];
                 Search {
                     schedules: report.seeds,
+                    ended_early: report.ended_early,
                     counts,
                     verdict: report.verdict,
                     violation: report.violation,
@@ -67,16 +84,18 @@ impl Scheduler {
                     [("migrations", report.counts["arrived"]), ("configs", report.counts["configs"])];
                 Search {
                     schedules: report.seeds,
+                    ended_early: report.ended_early,
                     counts,
                     verdict: report.verdict,
                     violation: report.violation,
                 }
             }
             Self::Transactions => {
-                let (total, violation) = transactions::run(options, scope);
+                let searched = transactions::run(options, scope);
+                let verdict = searched.verdict(&BTreeMap::new());
+                let Searched { seeds, ended_early, total, violation, .. } = searched;
                 let counts = [("entries", total.entries), ("prepares", total.prepares)];
-                let verdict = if violation.is_some() { Verdict::Fail } else { Verdict::Pass };
-                Search { schedules: total.schedules, counts, verdict, violation }
+                Search { schedules: seeds, ended_early, counts, verdict, violation }
             }
         }
     }

@@ -4,7 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::Breach;
 use crate::oracle_classes::{self, Class};
 use crate::oracles::RAFT_PREMISES;
 use crate::spelling::suggestion;
@@ -71,12 +70,6 @@ impl Scope {
         }
         let is_omitted_premise = self.omits_premises && Class::of(oracle) == Some(Class::Premise);
         !is_omitted_premise && !self.skipped().contains(&oracle)
-    }
-
-    /// Drops a violation of an oracle that is out of scope. A scheduler removes such oracles beforehand where it can; otherwise the
-    /// schedule has ended at that point, and passes.
-    pub(crate) fn retain(self, breach: Option<Breach>) -> Option<Breach> {
-        breach.filter(|breach| self.includes(&breach.violation.oracle))
     }
 
     /// Whether the premises are checked.

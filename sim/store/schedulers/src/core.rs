@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use eraft_base::mutants::{Layer, Mutant, Mutants};
-use eraft_sim_pure::core::{self, CoreViolation, Options, Verdict};
+use eraft_sim_pure::core::{self, CoreViolation, Options};
 use eraft_sim_pure::counterexample::Counterexample;
-use eraft_sim_pure::scheduler::Scheduler;
+use eraft_sim_pure::scheduler::{Scheduler, early_endings};
 use eraft_sim_pure::shards;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::{output, parallel};
@@ -99,6 +99,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     let scope = arguments.premises.scope();
     let is_json = Output::or_default(arguments.output) == Output::Json;
     let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
+    let ended_early = |count, seeds| early_endings(count, seeds).map(|text| ("ended early", text));
     let save = |found: Option<&CoreViolation>| {
         found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
             Saved::new(
@@ -117,7 +118,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
             if is_json {
                 output::json(out, &WithArtifact { report: &report, saved: &saved })?;
             }
-            let facts = vec![
+            let mut facts = vec![
                 ("seeds", report.seeds.to_string()),
                 ("steps", rate(report.steps, report.steps_per_second)),
                 ("elections", report.elections.to_string()),
@@ -128,6 +129,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
                 ("changes", report.changes.to_string()),
                 ("changes rejected", report.changes_refused.to_string()),
             ];
+            facts.extend(ended_early(report.ended_early, report.seeds));
             (facts, report.violation, report.verdict, saved)
         }
         Machine::Shard => {
@@ -141,6 +143,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
                 ("steps", rate(report.steps, report.steps_per_second)),
             ];
             facts.extend(report.counts.iter().map(|(name, count)| (*name, count.to_string())));
+            facts.extend(ended_early(report.ended_early, report.seeds));
             (facts, report.violation, report.verdict, saved)
         }
     };
@@ -150,7 +153,7 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
         facts.extend(saved.facts());
         output::facts(out, &facts)?;
     }
-    Ok(u8::from(verdict != Verdict::Pass))
+    Ok(verdict.exit_code())
 }
 
 /// Returns the output rows that describe a violation.

@@ -12,7 +12,7 @@ use eraft_sim_pure::core::{CoreViolation, Options, Verdict};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::diagnosis::report;
 use eraft_sim_pure::invocation::replay_command;
-use eraft_sim_pure::scheduler::{Scheduler, Search};
+use eraft_sim_pure::scheduler::{Scheduler, Search, early_endings};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::{files, output, parallel};
@@ -32,7 +32,7 @@ const SHRINK_TIME_MAX: Duration = Duration::from_secs(10);
     after_help = "The schedulers have no clock, network or disk. Test whole clusters with `cargo sim fuzz`.\n\n\
                   Examples:\n  cargo schedulers\n  cargo schedulers raft --no-premises --seconds 30\n  \
                   cargo schedulers --mutant election.vote_twice\n\n\
-                  Exit codes: 0 pass · 1 violation · 2 usage error"
+                  Exit codes: 0 pass · 1 violation · 2 usage error · 5 a skipped oracle has ended every schedule early"
 )]
 pub struct Arguments {
     /// The code to test: the Raft core, the sharding state machines, or one shard's transactions, leases and watches [default: all].
@@ -95,22 +95,29 @@ pub fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failur
     };
     let scope = arguments.premises.scope();
     output::line(out, format!("{:<14}{scope}", "checking"))?;
+    let mut code = 0;
     for scheduler in schedulers {
-        let Search { schedules, verdict, violation, .. } = scheduler.search(&options, scope);
+        let Search { schedules, ended_early, verdict, violation, .. } = scheduler.search(&options, scope);
         output::line(
             out,
             format!("{:<14}{} after {}", scheduler.name(), verdict.word(), count(schedules, "schedule")),
         )?;
+        if let Some(text) = early_endings(ended_early, schedules) {
+            output::line(out, format!("{:<14}{text}", "ended early"))?;
+        }
         out.flush()?;
         if let Some(found) = violation {
             let recorded = Counterexample::of_seed(*scheduler, found.seed, options.mutants, scope);
             explain(&recorded, &found, arguments, options.mutants, out)?;
         }
-        if verdict != Verdict::Pass {
-            return Ok(1);
+        match verdict {
+            Verdict::Pass => {}
+            // Another scheduler may still find a violation.
+            Verdict::Undecided => code = verdict.exit_code(),
+            Verdict::Fail | Verdict::Vacuous => return Ok(verdict.exit_code()),
         }
     }
-    Ok(0)
+    Ok(code)
 }
 
 /// Shrinks `recorded`, writes its artifact and timeline, and prints its steps.

@@ -87,6 +87,9 @@ pub struct CoreViolation {
 pub struct CoreReport {
     /// The number of runs.
     pub seeds: u64,
+    /// The runs that ended where an oracle out of scope failed.
+    #[serde(default)]
+    pub ended_early: u64,
     /// The number of Raft steps, each followed by a check of all invariants.
     pub steps: u64,
     /// Steps per wall-clock second, over all threads.
@@ -182,19 +185,12 @@ pub fn run_within(options: &Options, scope: Scope) -> CoreReport {
     report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }
 
-/// The outcome of a search in which each of `judged` compared something so often.
-pub(crate) fn verdict(found: bool, seeds: u64, judged: &BTreeMap<&'static str, u64>) -> Verdict {
-    match found {
-        true => Verdict::Fail,
-        false if seeds >= VACUITY_SEEDS_MIN && judged.values().any(|judged| *judged == 0) => Verdict::Vacuous,
-        false => Verdict::Pass,
-    }
-}
-
 fn report(searched: Searched<Stats>) -> CoreReport {
-    let Searched { seeds, total, violation, elapsed, core_seconds } = searched;
+    let verdict = searched.verdict(&searched.total.judged);
+    let Searched { seeds, ended_early, total, violation, elapsed, core_seconds } = searched;
     CoreReport {
         seeds,
+        ended_early,
         steps: total.steps,
         steps_per_second: (total.steps as f64 / elapsed.as_secs_f64().max(1e-9)) as u64,
         core_seconds,
@@ -202,7 +198,7 @@ fn report(searched: Searched<Stats>) -> CoreReport {
         elections: total.elections,
         snapshots: total.snapshots,
         reads: total.reads,
-        verdict: verdict(violation.is_some(), seeds, &total.judged),
+        verdict,
         transfers: total.transfers,
         changes: total.changes,
         changes_refused: total.changes_refused,

@@ -2,11 +2,12 @@
 //! whose runs are determined by their seed.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::quiet;
-use super::{CoreViolation, Options};
+use super::{CoreViolation, Options, VACUITY_SEEDS_MIN, Verdict};
 use crate::cpu::thread_core_seconds;
 use crate::diagnosis::Breach;
 use crate::scope::Scope;
@@ -24,6 +25,8 @@ pub(crate) trait Tally: Default + Send {
 pub(crate) struct Searched<T> {
     /// The number of runs.
     pub seeds: u64,
+    /// The runs that an oracle out of scope has ended, so that the other oracles have seen only a part.
+    pub ended_early: u64,
     /// The summed statistics. If a seed failed, only the seeds up to it are counted, so the sum does not
     /// depend on timing.
     pub total: T,
@@ -33,6 +36,36 @@ pub(crate) struct Searched<T> {
     pub elapsed: Duration,
     /// The CPU time of all threads, in seconds.
     pub core_seconds: f64,
+}
+
+impl<T> Searched<T> {
+    /// The verdict, if each of `judged` compared something so often.
+    pub fn verdict(&self, judged: &BTreeMap<&'static str, u64>) -> Verdict {
+        if self.violation.is_some() {
+            Verdict::Fail
+        } else if self.ended_early > 0 && self.ended_early == self.seeds {
+            Verdict::Undecided
+        } else if self.seeds >= VACUITY_SEEDS_MIN && judged.values().any(|judged| *judged == 0) {
+            Verdict::Vacuous
+        } else {
+            Verdict::Pass
+        }
+    }
+}
+
+#[derive(Default)]
+struct Sum<T> {
+    seeds: u64,
+    ended_early: u64,
+    stats: T,
+}
+
+impl<T: Tally> Sum<T> {
+    fn add(&mut self, other: &Self) {
+        self.seeds += other.seeds;
+        self.ended_early += other.ended_early;
+        self.stats.add(&other.stats);
+    }
 }
 
 thread_local! {
@@ -89,17 +122,17 @@ pub(crate) fn search<T: Tally>(
     let failed = AtomicU64::new(u64::MAX);
     let core_nanos = AtomicU64::new(0);
     let search = || {
-        let (mut total, mut unsure, mut violation) = (T::default(), Vec::new(), None::<CoreViolation>);
-        let mut seeds = 0;
+        let (mut total, mut unsure, mut violation) = (Sum::<T>::default(), Vec::new(), None::<CoreViolation>);
         loop {
             let late = options.time_max.is_some_and(|time_max| started.elapsed() >= time_max);
             let offset = next.fetch_add(1, Ordering::Relaxed);
             if late || offset >= options.seeds_max || offset > failed.load(Ordering::Relaxed) {
-                return (seeds, total, unsure, violation);
+                return (total, unsure, violation);
             }
             let seed = options.seed.wrapping_add(offset);
             let (stats, found) = run_seed(seed);
-            if let Some(breach) = scope.retain(found) {
+            let is_out_of_scope = found.as_ref().is_some_and(|it| !scope.includes(&it.violation.oracle));
+            if let Some(breach) = found.filter(|_| !is_out_of_scope) {
                 failed.fetch_min(offset, Ordering::Relaxed);
                 violation.get_or_insert(CoreViolation {
                     seed,
@@ -109,12 +142,9 @@ pub(crate) fn search<T: Tally>(
             }
             // A result counts only if no smaller seed fails. The last few are kept apart, because another thread may
             // still be running a smaller seed that fails.
-            unsure.push((offset, stats));
+            unsure.push((offset, Sum { seeds: 1, ended_early: is_out_of_scope.into(), stats }));
             if unsure.len() > UNSURE_MAX {
-                for (_, stats) in unsure.drain(..UNSURE_MAX / 2) {
-                    seeds += 1;
-                    total.add(&stats);
-                }
+                unsure.drain(..UNSURE_MAX / 2).for_each(|(_, run)| total.add(&run));
             }
         }
     };
@@ -138,15 +168,11 @@ pub(crate) fn search<T: Tally>(
         handles.into_iter().map(|thread| thread.join().expect("a run's panic is caught inside")).collect()
     });
     let last = failed.load(Ordering::Relaxed);
-    let (mut seeds, mut total) = (0, T::default());
+    let mut total = Sum::<T>::default();
     let mut violation = None::<CoreViolation>;
-    for (sure, stats, unsure, found) in results {
-        seeds += sure;
-        total.add(&stats);
-        for (_, stats) in unsure.iter().filter(|(offset, _)| *offset <= last) {
-            seeds += 1;
-            total.add(stats);
-        }
+    for (sure, unsure, found) in results {
+        total.add(&sure);
+        unsure.iter().filter(|(offset, _)| *offset <= last).for_each(|(_, run)| total.add(run));
         if let Some(found) = found
             && found.seed.wrapping_sub(options.seed) == last
         {
@@ -154,5 +180,6 @@ pub(crate) fn search<T: Tally>(
         }
     }
     let core_seconds = core_nanos.into_inner() as f64 / 1e9;
-    Searched { seeds, total, violation, elapsed: started.elapsed(), core_seconds }
+    let Sum { seeds, ended_early, stats } = total;
+    Searched { seeds, ended_early, total: stats, violation, elapsed: started.elapsed(), core_seconds }
 }

@@ -40,7 +40,7 @@ pub use premises::mirror::Mirror;
 pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
-use crate::core::{CoreViolation, Options, Verdict, verdict};
+use crate::core::{CoreViolation, Options, Verdict};
 use crate::diagnosis::{Breach, Statement};
 use crate::scope::Scope;
 use world::World;
@@ -53,6 +53,8 @@ pub(crate) type Broken = (&'static str, Statement);
 pub struct ShardsReport {
     /// The number of runs.
     pub seeds: u64,
+    /// The runs that ended where an oracle out of scope failed.
+    pub ended_early: u64,
     /// The number of entries and reads, each followed by a check of all invariants.
     pub steps: u64,
     /// Steps per wall-clock second, over all threads.
@@ -99,12 +101,13 @@ pub(crate) fn violation((oracle, statement): Broken) -> Breach {
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {
-    let Searched { seeds, total, violation, elapsed, core_seconds } = searched;
-    let mut counts = total.named();
-    let verdict = verdict(violation.is_some(), seeds, &counts);
+    let mut counts = searched.total.named();
+    let verdict = searched.verdict(&counts);
+    let Searched { seeds, ended_early, total, violation, elapsed, core_seconds } = searched;
     counts.remove("steps");
     ShardsReport {
         seeds,
+        ended_early,
         steps: total.steps,
         steps_per_second: (total.steps as f64 / elapsed.as_secs_f64().max(1e-9)) as u64,
         core_seconds,

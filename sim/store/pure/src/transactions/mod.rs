@@ -17,7 +17,7 @@ use eraft_base::mutants::Mutants;
 
 use crate::core::dice::Dice;
 use crate::core::replay::{self, Replayed, violation_of};
-use crate::core::{CoreViolation, Options, quiet, seeds};
+use crate::core::{Options, quiet, seeds};
 use crate::diagnosis::Breach;
 use crate::scope::Scope;
 use crate::shards::Broken;
@@ -33,10 +33,7 @@ pub(crate) const STEPS: usize = 60;
 
 /// What some runs have done.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct Counts {
-    /// The number of runs.
-    pub schedules: u64,
+pub(crate) struct Counts {
     /// The applied log entries.
     pub entries: u64,
     /// The transactions that were prepared.
@@ -45,26 +42,24 @@ pub struct Counts {
 
 impl seeds::Tally for Counts {
     fn add(&mut self, other: &Self) {
-        self.schedules += other.schedules;
         self.entries += other.entries;
         self.prepares += other.prepares;
     }
 
     fn of_steps(entries: u64) -> Self {
-        Self { schedules: 1, entries, prepares: 0 }
+        Self { entries, prepares: 0 }
     }
 }
 
 /// Runs seeds until one fails or a bound is reached.
-pub fn run(options: &Options, scope: Scope) -> (Counts, Option<CoreViolation>) {
-    let searched = seeds::search(options, scope, |seed| run_seed(seed, options.mutants));
-    (searched.total, searched.violation)
+pub(crate) fn run(options: &Options, scope: Scope) -> seeds::Searched<Counts> {
+    seeds::search(options, scope, |seed| run_seed(seed, options.mutants))
 }
 
 pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Breach>) {
     seeds::caught(|| match check_seed(seed, mutants) {
         Ok(counts) => (counts, Ok(())),
-        Err(broken) => (Counts { schedules: 1, ..Counts::default() }, Err(violation(broken))),
+        Err(broken) => (Counts::default(), Err(violation(broken))),
     })
 }
 

@@ -78,7 +78,7 @@ impl Shard {
         mutants: Mutants,
     ) -> Result<Self, Broken> {
         let mut shard = Self {
-            counts: Counts { schedules: 1, ..Counts::default() },
+            counts: Counts::default(),
             story: None,
             machine: KvMachine::new(KvLimits::default(), mutants).expect("the default limits are valid"),
             mutants,
