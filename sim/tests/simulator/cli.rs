@@ -400,6 +400,25 @@ fn replay_from_a_moment_changes_only_later_events_and_repeats() {
 }
 
 #[test]
+fn peers_notice_a_kill_immediately_and_a_power_loss_only_by_its_silence() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("down.toml");
+    let noticed_after_s = |action: &str| {
+        let fault = format!("at_ms = 1500\naction = \"{action}\"\ntarget = \"n3\"\nduration_ms = 3000");
+        std::fs::write(&file, format!("[phases]\nsafety_ms = 5000\n[[faults]]\n{fault}\n")).unwrap();
+        let output = eraft_sim(&["run", file.to_str().unwrap(), "--log-level", "debug"]);
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stdout));
+        let log = text(&output.stderr);
+        let ends = log.lines().filter(|line| line.contains("peer stream ended") && line.contains("to=n3"));
+        let mut times =
+            ends.map(|line| line.split_whitespace().next().unwrap().parse::<f64>().unwrap() - 1.5);
+        times.find(|after| *after >= 0.0).expect("a stream ends")
+    };
+    assert!(noticed_after_s("node.kill") < 0.1);
+    assert!((0.5..3.0).contains(&noticed_after_s("node.crash")));
+}
+
+#[test]
 fn logs_have_elections_with_run_time_and_node_names_and_change_no_digest() {
     let scenario = "scenarios/dense/migration.toml";
     let digest = run(&[scenario])["digest"].clone();

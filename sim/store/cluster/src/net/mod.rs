@@ -20,7 +20,8 @@
 //! - `holds.rs` keeps selected control messages back, so that they arrive late and out of order.
 //! - A paused party neither sends nor receives, and messages to it are queued.
 //!
-//! Report a crash to the network *before* calling madsim's `kill`. At the end of a run, kill every node and
+//! Report a crash to the network *before* calling madsim's `kill`. That ends the responses of calls immediately, so a
+//! node that loses power is only frozen at first (`World::stop`). At the end of a run, kill every node and
 //! let some simulated time pass; as in madsim itself, anything still waiting when a run stops is never
 //! dropped.
 //!

@@ -295,7 +295,7 @@ impl World {
         self.watcher.close();
         let machines = std::mem::take(&mut *lock(&self.machines));
         for id in machines.into_iter().chain([self.crew.id()]) {
-            self.handle.kill(id);
+            nodes::kill_frozen(&self.handle, id);
         }
         // Tasks are dropped when they would run next, and their end wakes other tasks.
         for _ in 0..END_ROUNDS {

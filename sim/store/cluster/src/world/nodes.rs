@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,12 +28,13 @@ use eraft_proto::admin::Status;
 use eraft_raft as raft;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
-use tokio::sync::{mpsc, oneshot};
+use futures_util::future::{Either, select};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::mistakes::Mistake;
 use super::outsiders::Outsider;
 use super::recovery::RECOVERED_NAME;
-use super::{World, lock};
+use super::{World, latencies, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::observer::logs::with_node_log;
 use crate::observer::wording;
@@ -55,8 +57,10 @@ pub(crate) struct NodeState {
     madsim_id: madsim::task::NodeId,
     /// The number of starts.
     incarnation: Arc<AtomicU64>,
-    /// The task that closes the sockets of its last process, if `network.reset_ms` delays that.
+    /// The task that closes the sockets of its last process, if a power loss or `network.reset_ms` delays that.
     killing: Option<madsim::task::JoinHandle<()>>,
+    /// Notified when it loses power.
+    power_loss: Arc<Notify>,
     is_up: bool,
     /// The fault that has ended the node and will start it again.
     pub owner: Option<String>,
@@ -96,6 +100,12 @@ pub struct Exit {
     node: NodeId,
     incarnation: u64,
     why: String,
+}
+
+/// Kills a machine that may be paused. madsim would drop its paused tasks in the caller's context, and under a lock of the runtime.
+pub(super) fn kill_frozen(handle: &madsim::runtime::Handle, machine: madsim::task::NodeId) {
+    handle.resume(machine);
+    handle.kill(machine);
 }
 
 /// How a node is stopped.
@@ -176,6 +186,7 @@ impl World {
         lock(&self.machines).push(node.id());
         let state = NodeState {
             killing: None,
+            power_loss: Arc::default(),
             madsim_id: node.id(),
             incarnation,
             is_up: true,
@@ -317,13 +328,25 @@ impl World {
         }
     }
 
+    /// Awaits a direct call of a node's replica, or returns `None` once the node loses power. Its tasks are then frozen, so the call
+    /// would not even fail.
+    pub async fn while_powered<T>(&self, id: NodeId, call: impl Future<Output = T>) -> Option<T> {
+        let power_loss = lock(&self.nodes).get(&id)?.power_loss.clone();
+        let (call, lost) = (pin!(call), pin!(power_loss.notified()));
+        match select(call, lost).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
     /// Lets an operator ask the node `leader` for a transfer to `to`. Returns the outcome, or `None` if `leader` does not run.
     pub async fn transfer(&self, leader: NodeId, to: NodeId) -> Option<Result<NodeId, TransferError>> {
-        Some(match self.reached(leader)? {
-            Reached::Kv(handle) => handle.transfer(to).await,
-            Reached::Ctrler(handle) => handle.transfer(to).await,
-            Reached::Shard(handle) => handle.transfer(to).await,
-        })
+        let result = match self.reached(leader)? {
+            Reached::Kv(handle) => self.while_powered(leader, handle.transfer(to)).await,
+            Reached::Ctrler(handle) => self.while_powered(leader, handle.transfer(to)).await,
+            Reached::Shard(handle) => self.while_powered(leader, handle.transfer(to)).await,
+        };
+        Some(result.unwrap_or(Err(TransferError::Stopped)))
     }
 
     /// Lets an operator ask the node `leader` for other members.
@@ -334,10 +357,11 @@ impl World {
     ) -> Option<Result<Option<NodeId>, ChangeError>> {
         let wish = wording::membership_change(&change);
         let result = match self.reached(leader)? {
-            Reached::Kv(handle) => handle.change_members(change).await,
-            Reached::Ctrler(handle) => handle.change_members(change).await,
-            Reached::Shard(handle) => handle.change_members(change).await,
+            Reached::Kv(handle) => self.while_powered(leader, handle.change_members(change)).await,
+            Reached::Ctrler(handle) => self.while_powered(leader, handle.change_members(change)).await,
+            Reached::Shard(handle) => self.while_powered(leader, handle.change_members(change)).await,
         };
+        let result = result.unwrap_or(Err(ChangeError::Stopped));
         let answer = match &result {
             Ok(Some(added)) => {
                 format!("accepts an operator's request to {wish}, as {}", places::name(*added))
@@ -352,9 +376,9 @@ impl World {
     /// The status of a node's replica, if it runs; see `expect_replica`.
     pub async fn status(&self, id: NodeId) -> Option<Status> {
         match self.reached(id)? {
-            Reached::Kv(handle) => handle.status().await,
-            Reached::Ctrler(handle) => handle.status().await,
-            Reached::Shard(handle) => handle.status().await,
+            Reached::Kv(handle) => self.while_powered(id, handle.status()).await?,
+            Reached::Ctrler(handle) => self.while_powered(id, handle.status()).await?,
+            Reached::Shard(handle) => self.while_powered(id, handle.status()).await?,
         }
     }
 
@@ -372,14 +396,14 @@ impl World {
 
     /// Ends a node, which `owner` will start again. Returns false if it does not run.
     pub fn stop(&self, id: NodeId, end: End, owner: Option<&str>) -> bool {
-        let madsim_id = {
+        let (madsim_id, power_loss) = {
             let mut nodes = lock(&self.nodes);
             let Some(node) = nodes.get_mut(&id).filter(|node| node.is_up) else { return false };
             node.is_up = false;
             node.low_since = None;
             node.reach = Reach::Not;
             node.owner = owner.map(str::to_owned);
-            node.madsim_id
+            (node.madsim_id, node.power_loss.clone())
         };
         self.watcher.note(
             &places::name(id),
@@ -401,23 +425,28 @@ impl World {
                 self.disk.torn_write(id);
             }
         }
-        match self.model.reset.filter(|_| end == End::Process) {
-            Some(reset) => self.kill_after(id, madsim_id, reset),
-            None => self.handle.kill(madsim_id),
+        match (end, self.model.reset) {
+            (End::Process, None) => self.handle.kill(madsim_id),
+            (End::Process, Some(reset)) => self.kill_after(id, madsim_id, reset),
+            // Its connections stay silent until it restarts, or until the kernels of all its peers have given up.
+            (End::Power | End::Torn, _) => {
+                self.kill_after(id, madsim_id, latencies::notice(&self.model).silence.max);
+                power_loss.notify_waiters();
+            }
         }
         self.supervisor().inspect(|supervisor| supervisor.process_ended(id));
         self.watcher.down(id);
         true
     }
 
-    /// Stops the tasks of a node now, and closes its sockets after `reset`. madsim ends the response of a peer's stream as soon as it
+    /// Stops the tasks of a node now, and closes its sockets after `reset` or at its next start. madsim ends the response of a peer's stream as soon as it
     /// kills a node, whatever the simulated network says.
     fn kill_after(&self, id: NodeId, madsim_id: madsim::task::NodeId, reset: Duration) {
         self.handle.pause(madsim_id);
         let handle = self.handle.clone();
         let killing = self.spawn(async move {
             madsim::time::sleep(reset).await;
-            handle.kill(madsim_id);
+            kill_frozen(&handle, madsim_id);
         });
         lock(&self.nodes).entry(id).and_modify(|node| node.killing = Some(killing));
     }
@@ -436,7 +465,7 @@ impl World {
         };
         if let Some(killing) = killing {
             killing.abort();
-            self.handle.kill(madsim_id);
+            kill_frozen(&self.handle, madsim_id);
         }
         self.watcher.note(&places::name(id), "node.start", "");
         self.net.revive(Party::Node(id));

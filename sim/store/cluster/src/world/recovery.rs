@@ -19,7 +19,7 @@ use madsim::time::sleep;
 use prost::Message;
 
 use super::outsiders::Outsider;
-use super::{End, Reached, World, lock};
+use super::{End, World, lock};
 use crate::outcome::Hit;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_SUPERSEDED};
@@ -272,8 +272,8 @@ impl World {
             return;
         }
         sleep(REPORTS_WITHIN).await;
-        let Some(Reached::Shard(handle)) = self.reached(survivor) else { return };
-        let has_notice = handle.status().await.is_some_and(|status| status.migration_notice().is_some());
+        let has_notice =
+            self.status(survivor).await.is_some_and(|status| status.migration_notice().is_some());
         if has_notice && is_empty_and_behind() {
             self.watcher.note(&places::name(survivor), OPERATOR_ACTION, "gets the flag --data-lost");
             self.watcher.configs_are_replayed(group);

@@ -45,7 +45,8 @@ impl World {
 
     /// Asks `leader`, of a group that stands alone, to compare the replicas' states. Returns the index of the mark.
     pub async fn compare(&self, leader: NodeId) -> Option<Index> {
-        match self.replica(leader)?.compare(Moment(Duration::MAX)).await {
+        let replica = self.replica(leader)?;
+        match self.while_powered(leader, replica.compare(Moment(Duration::MAX))).await? {
             Decision::Done((), index) => Some(index),
             _ => None,
         }

@@ -139,7 +139,8 @@ impl Admin {
         let tuning = change(current).ok_or("unknown setting or malformed value")?;
         self.world.watcher.allow_log_limit(process.id, tuning.log_bytes_max);
         let replica = self.any_replica(process.id).filter(|_| self.is_running(process));
-        let result = replica.ok_or("the node is not running")?.set_tuning(tuning).await;
+        let setting = replica.ok_or("the node is not running")?.set_tuning(tuning);
+        let result = self.world.while_powered(process.id, setting).await.ok_or("the node has lost power")?;
         if result.is_ok() {
             *lock(&process.tuning) = tuning;
         }

@@ -61,7 +61,9 @@ impl Admin {
         }
         process.watch.drains();
         let begun = self.world.time.elapsed();
-        replica.prepare_to_stop(within).await;
+        if self.world.while_powered(id, replica.prepare_to_stop(within)).await.is_none() {
+            return false;
+        }
         let took = self.world.time.elapsed() - begun;
         let is_in_time = ensure(took <= within + REDIRECTS_FOR_MAX, || {
             statement!(
