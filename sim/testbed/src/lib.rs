@@ -57,6 +57,7 @@ compile_error!("eraft-testbed forks a process for each run, which needs a Unix s
 // The layers, from the bottom. Each uses only those before it; docs/internals/ARCHITECTURE.md has the map.
 mod lock;
 mod rng;
+mod secrets;
 
 mod plan;
 

@@ -22,9 +22,11 @@ use crate::execution::request::{Attachment, Request};
 use crate::execution::test::{AsSubject, Test};
 use crate::plan::Plan;
 use crate::recording::artifact::Artifact;
+use crate::recording::environment::Environment;
 use crate::recording::observer::describe;
-use crate::recording::outcome::{Events, Outcome, is_cut_short};
+use crate::recording::outcome::{Events, Outcome, hide_secrets_in, is_cut_short};
 use crate::recording::story;
+use crate::secrets;
 
 const SHRINK_RUNS_MAX: u64 = 10_000;
 
@@ -81,8 +83,19 @@ pub(super) struct Keep {
 
 /// Reads an artifact, and finds its test.
 pub(super) fn read<'a>(path: &Path, tests: &'a [Test]) -> Result<(Artifact, &'a Test), Failure> {
-    let artifact = Artifact::read(path)?;
+    let mut artifact = Artifact::read(path)?;
     let named = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let missing: Vec<&str> =
+        artifact.variables.iter().map(String::as_str).filter(|name| secrets::is_missing(name)).collect();
+    if !missing.is_empty() {
+        return Err(named(format!(
+            "the recorded run used variables that are not set now: {}; an artifact has no values, so set them as in that run",
+            missing.join(", ")
+        )));
+    }
+    // Release 0.1.8 recorded the values.
+    artifact.violation.iter_mut().for_each(hide_secrets_in);
+    artifact.environment = artifact.environment.take().map(Environment::revealed);
     let test = super::find(tests, &artifact.test).map_err(|failure| named(failure.message))?;
     test.validate(&artifact.case.plan).map_err(named)?;
     Ok((artifact, test))

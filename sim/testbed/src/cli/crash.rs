@@ -1,6 +1,6 @@
 //! The options of the `crash` command. It writes a test file, so its artifacts are ordinary ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -75,9 +75,9 @@ pub(super) struct Arguments {
     /// A real file or directory that the commands see read-only, under its own path. A program is also added to their PATH.
     #[arg(long, value_name = "PATH")]
     mount: Vec<PathBuf>,
-    /// A variable for the commands. Without a value, it has that of your shell. The test file in --out records the value.
+    /// A variable for the commands. Without a value, it has that of your shell, which stays out of --out and is read again at a replay.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
-    env: Vec<(String, String)>,
+    env: Vec<(String, Option<String>)>,
     /// The simulated date in UTC, such as 2027-03-01. The default is 2030-01-01.
     #[arg(long)]
     date: Option<Date>,
@@ -129,13 +129,13 @@ fn timeout(text: &str) -> Result<Duration, &'static str> {
         .ok_or("expected a duration from 1 ms to one day, such as 30s or 10min")
 }
 
-/// Reads `NAME=VALUE`, or takes the value of `NAME` from the environment.
-fn variable(text: &str) -> Result<(String, String), String> {
+/// Reads `NAME=VALUE`, or the `NAME` of a variable in the environment.
+fn variable(text: &str) -> Result<(String, Option<String>), String> {
     match text.split_once('=') {
         Some(("", _)) => Err("expected NAME or NAME=VALUE".to_owned()),
-        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+        Some((name, value)) => Ok((name.to_owned(), Some(value.to_owned()))),
         None => match std::env::var(text) {
-            Ok(value) => Ok((text.to_owned(), value)),
+            Ok(_) => Ok((text.to_owned(), None)),
             Err(_) => Err(format!("{text} is not set, or is not UTF-8; export it, or write {text}=VALUE")),
         },
     }
@@ -191,13 +191,19 @@ impl Arguments {
         let here = std::env::current_dir()
             .map_err(|error| Failure::usage(format!("the working directory: {error}")))?;
         let nothing = self.image.as_ref().map(|_| Words(Vec::new()));
+        let variables: BTreeMap<_, _> = self.env.iter().cloned().collect();
         let app = Hosts {
             name: Some("app".to_owned()),
             copy: copies.into_iter().map(PathBuf::from).collect(),
             setup: self.setup.clone().map(|line| Lines(vec![line])),
             workload: Some(Lines(vec![self.line()])),
             check: Some(Lines(vec![self.check.clone()])),
-            env: self.env.iter().cloned().collect(),
+            env: variables.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect(),
+            pass_env: variables
+                .into_iter()
+                .filter(|(_, value)| value.is_none())
+                .map(|(name, _)| name)
+                .collect(),
             image: self.image.clone(),
             entrypoint: nothing.clone(),
             healthcheck: nothing,

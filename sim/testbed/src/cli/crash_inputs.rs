@@ -154,6 +154,7 @@ impl Inputs {
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let dropped = names.filter(|name| {
             !test.hosts[0].env.contains_key(name)
+                && !test.hosts[0].pass_env.contains(name)
                 && !OWN_VARIABLES.contains(&name.as_str())
                 && !is_assigned(name)
         });

@@ -10,6 +10,7 @@ use crate::execution::workers::SNAPSHOTS_VARIABLE;
 use crate::plan::Plan;
 use crate::recording::observer::describe;
 use crate::recording::outcome::{Outcome, violation};
+use crate::secrets;
 
 /// A snapshot is blamed for a difference only after this many further runs with it, and as many without it.
 const CONFIRMATIONS: usize = 3;
@@ -67,7 +68,8 @@ pub(super) fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> R
             }
             difference => difference.unwrap_or_default(),
         };
-        first.violation = Some(violation(&found.oracle, "", format!("{}{difference}", found.message)));
+        first.violation =
+            Some(violation(&found.oracle, "", format!("{}{}", found.message, secrets::hidden(&difference))));
         first.is_undecided = false;
     }
     Ok(first)

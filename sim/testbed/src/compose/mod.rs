@@ -15,6 +15,7 @@ mod variables;
 mod words;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -37,6 +38,8 @@ pub(crate) struct Composed {
     pub test: ProgramTest,
     /// What was ignored or assumed, for the user.
     pub warnings: Vec<Warning>,
+    /// The names and values of the variables that the files use. The value of one that is not set is empty.
+    pub variables: BTreeSet<(String, String)>,
     tree: Node,
 }
 
@@ -158,7 +161,7 @@ impl Composed {
                 files.replace(SEPARATOR, " -f ")
             )));
         }
-        Ok(Self { test, warnings, tree })
+        Ok(Self { test, warnings, variables: loader.context.used, tree })
     }
 
     /// Finds the line from which the value of a later error comes.

@@ -1,6 +1,6 @@
 //! Interpolation, and the files of variables: `.env` and those under `env_file`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::node::{Error, File, Node, Position, Value};
@@ -18,6 +18,8 @@ pub(super) struct Context {
     pub environment: Values,
     /// The variables that Compose itself defines.
     pub defaults: Values,
+    /// The variables that the files have asked for. The value of one that is not set is empty.
+    pub used: BTreeSet<(String, String)>,
     pub budget: Budget,
     pub notes: Notes,
 }
@@ -41,8 +43,9 @@ impl Context {
     /// The value of a variable: that of the environment, or else of the first scope that has it.
     pub fn lookup(&mut self, name: &str, scopes: &[&Values], at: &Position) -> Result<Option<String>, Error> {
         let value = self.environment.get(name).inspect(|_| self.notes.add(Topic::Environment, name, at));
-        let value =
-            value.or_else(|| scopes.iter().find_map(|scope| scope.get(name))).or(self.defaults.get(name));
+        let value = value.or_else(|| scopes.iter().find_map(|scope| scope.get(name)));
+        self.used.insert((name.to_owned(), value.cloned().unwrap_or_default()));
+        let value = value.or(self.defaults.get(name));
         self.budget.spend(0, value.map_or(0, String::len), at)?;
         Ok(value.cloned())
     }

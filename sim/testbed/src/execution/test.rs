@@ -26,7 +26,7 @@ use crate::lock::lock;
 use crate::plan::{Invocation, Overlap, Plan};
 use crate::recording::drawing::Drawing;
 use crate::recording::observer::Observer;
-use crate::recording::outcome::{Outcome, STUCK, violation};
+use crate::recording::outcome::{Outcome, STUCK, hide_secrets_in, violation};
 use crate::recording::{backtrace, output, story};
 use crate::rng::Rng;
 use crate::warnings::{Excuse, Id};
@@ -253,6 +253,8 @@ impl Test {
             );
             outcome.warnings.insert(Id::AddressSpace.with(text));
         }
+        // A run that exceeds a limit does not get as far as hiding them itself.
+        outcome.violation.iter_mut().for_each(hide_secrets_in);
         outcome.core_seconds = ended.cpu.as_secs_f64();
         outcome.outage_ms = self.outage_ms(&case.plan, &outcome);
         Ok(outcome)
@@ -324,6 +326,7 @@ impl Test {
         let mut observer = (self.engine)(Job { config: &self.config, request: &request, first }, observer)?;
         let lines = output::finish();
         let mut outcome = observer.finish();
+        outcome.hide_secrets();
         outcome.attachment.append(&mut lock(&trace.0));
         if let (Attachment::Timeline { again, advice }, Some(mut drawing)) = (attachment, observer.drawing) {
             outcome.outage_ms = self.outage_ms(&case.plan, &outcome);

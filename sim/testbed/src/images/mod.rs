@@ -32,6 +32,7 @@ use error::Reason;
 use lookup::Lookup;
 
 use crate::lock::lock;
+use crate::secrets;
 use crate::warnings::{Id, Warning};
 
 const CACHE_VARIABLE: &str = "ERAFT_TESTBED_CACHE";
@@ -146,7 +147,8 @@ pub(crate) fn open(reference: &str, directory: &Path, build: Option<&str>) -> Re
             })
         }
     };
-    let image = match (passed(), recorded.get(reference)) {
+    let pinned = recorded.get(reference).or_else(|| recorded.get(&secrets::hidden_name(reference)));
+    let image = match (passed(), pinned) {
         (Some(digests), _) => {
             let image =
                 digests.get(reference).and_then(|it| lookup.cache.load_unchecked(&Digest::parse(it)?));

@@ -17,6 +17,7 @@ use super::statements;
 use crate::description::programs::{Hosts, Invalid, PLACEHOLDERS, Place};
 use crate::execution::prepared;
 use crate::hosts::Shared;
+use crate::secrets;
 
 /// The limit for the files that are copied to one host.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
@@ -109,12 +110,21 @@ impl Contents {
         let working = container.as_ref().map_or_else(|| "/data".into(), |it| it.directory.clone());
         // The parent of a bare file name is empty.
         let real_directory = directory.join(".").canonicalize().unwrap_or_else(|_| directory.to_owned());
+        let mut environment = hosts.env.clone();
+        for (number, name) in hosts.pass_env.iter().enumerate() {
+            let value = std::env::var(name).map_err(|_| {
+                let message = format!("the variable {name} is not set, or is not UTF-8; the test reads its value at each run, so export it");
+                place.then("pass_env").then(number).invalid(message)
+            })?;
+            secrets::add(name, &value);
+            environment.insert(name.clone(), value);
+        }
         let mut contents = Self {
             real_directory,
             container,
             directory: working.clone(),
             is_service: hosts.service.is_some(),
-            environment: hosts.env.clone().into_iter().collect(),
+            environment: environment.into_iter().collect(),
             files: hosts.files.iter().map(|(path, text)| (working.join(path), text.clone())).collect(),
             ..Self::default()
         };

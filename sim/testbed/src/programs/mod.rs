@@ -57,6 +57,7 @@ use crate::description::workload::Workload;
 use crate::description::workloads::{ListAppend, Lists, NoOperations, Registers, RwRegister, Transactions};
 use crate::execution::test::Test;
 use crate::hosts::{Client, Main, erased};
+use crate::secrets;
 use crate::warnings::Warning;
 
 /// Reads the test with a name: the path of a test file, or [those](compose::name) of Compose files. The warnings about these
@@ -75,6 +76,7 @@ pub(crate) fn load(name: &str, warnings: &mut Vec<Warning>) -> Result<Test, Fail
     };
     let composed = composed.map_err(|error| Failure::usage(error.to_string()))?;
     warnings.extend_from_slice(&composed.warnings);
+    composed.variables.iter().for_each(|(name, value)| secrets::add(name, value));
     let mut test = build(files.first().unwrap_or(&name), &composed.test)
         .map_err(|invalid| Failure::usage(composed.locate(invalid).to_string()))?;
     // Unlike the files' text, the description includes the values of variables.
@@ -107,7 +109,9 @@ pub(crate) fn build(path: &str, test: &ProgramTest) -> Result<Test, Invalid> {
         ModelName::Counter => with_model::<Linearizable<objects::Counter>>,
         ModelName::Bank => with_model::<Linearizable<objects::Bank>>,
     };
-    let digest = installation.digest();
+    let passed = test.tables().flat_map(|(_, hosts)| &hosts.pass_env).filter_map(std::env::var_os);
+    let digest =
+        passed.fold(installation.digest(), |digest, it| xxh3_64_with_seed(it.as_encoded_bytes(), digest));
     let mut test = finish(test.config(path, commands)?, installation);
     test.source_digest = Some(digest);
     Ok(test)

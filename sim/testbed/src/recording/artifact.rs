@@ -1,6 +1,7 @@
 //! The file of a failed run. It contains the plan as well as the seed, so it still describes the same faults and operations
 //! after the test's settings have changed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use eraft_testbed_core::Case;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::recording::environment::Environment;
 use crate::recording::outcome::{Events, Outcome};
+use crate::secrets;
 
 const FORMAT: &str = "eraft-testbed 1";
 
@@ -26,6 +28,9 @@ pub(crate) struct Artifact {
     pub events: Events,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<Environment>,
+    /// The names of the variables that the run has used. A replay reads their values again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub variables: BTreeSet<String>,
 }
 
 impl Artifact {
@@ -39,6 +44,7 @@ impl Artifact {
             case: case.clone(),
             events,
             environment: Environment::of(&outcome.files),
+            variables: secrets::names(),
         }
     }
 

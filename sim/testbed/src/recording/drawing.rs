@@ -12,6 +12,7 @@ use crate::recording::outcome::Outcome;
 use crate::recording::output::{Line, is_sdk_banner};
 use crate::recording::routine;
 use crate::recording::threads::{self, Threads};
+use crate::secrets;
 
 /// The colors of message kinds, which are used in turn.
 const MESSAGE_COLOURS: [Colour; 6] =
@@ -91,6 +92,7 @@ impl Drawing {
 
     /// Adds a message that has arrived or was lost. Its kind is the first word of `text`.
     pub fn message(&mut self, (sent, ended): (u64, u64), from: &str, to: &str, fate: &str, text: &str) {
+        let text = &secrets::hidden(text);
         let kind = message_kind(text);
         if !self.message_kinds.contains(kind) {
             self.message_kinds.insert(kind.to_owned());
@@ -218,6 +220,10 @@ impl Drawing {
             .cause
             .map(|at| at / 1_000)
             .map(|at| (at.saturating_sub(self.latency_us), at + 5 * self.latency_us));
+        self.values.iter_mut().chain([&mut self.scene.texts]).for_each(|words| words.edit(secrets::hide));
+        for operation in &mut self.operations {
+            operation.state.iter_mut().chain([&mut operation.text]).for_each(secrets::hide);
+        }
         for (field, values) in self.fields.iter().zip(&self.values) {
             let mut column = Column::new(field);
             column.texts = (0..).zip(values.iter().map(str::to_owned)).collect();

@@ -8,6 +8,8 @@ use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::plural::count;
 use serde::{Deserialize, Serialize};
 
+use crate::secrets;
+
 /// Only this many files with the same kind of difference are named.
 const LISTED_MAX: usize = 8;
 
@@ -64,12 +66,21 @@ impl Environment {
         let files: BTreeMap<_, _> =
             files.iter().filter_map(|path| Some((portable(path), hash(path)?))).collect();
         let images = images();
-        (!files.is_empty() || !images.is_empty()).then(|| Self {
-            files,
-            images,
-            mounts: mounts(),
-            cpu_features: cpu_features(),
+        (!files.is_empty() || !images.is_empty()).then(|| {
+            Self { files, images, mounts: mounts(), cpu_features: cpu_features() }
+                .renamed(secrets::hidden_name)
         })
+    }
+
+    /// Puts the current values of variables back into the names of files and images.
+    pub fn revealed(self) -> Self {
+        self.renamed(secrets::revealed_name)
+    }
+
+    fn renamed(self, rename: fn(&str) -> String) -> Self {
+        let [files, images, mounts] = [self.files, self.images, self.mounts]
+            .map(|hashes| hashes.into_iter().map(|(name, hash)| (rename(&name), hash)).collect());
+        Self { files, images, mounts, cpu_features: self.cpu_features }
     }
 
     /// Whether the test has images, and this process uses those of the recorded run.

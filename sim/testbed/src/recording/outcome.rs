@@ -14,6 +14,7 @@ use super::crash::CrashReport;
 use crate::plan::{Fault, FaultKind, NodeId, Plan, Switch};
 use crate::recording::coverage::Reached;
 use crate::recording::property::Property;
+use crate::secrets;
 use crate::warnings::{Excuse, Levels, Warning};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -169,6 +170,32 @@ impl Outcome {
         Some(ended.saturating_sub(hit.began) / 1_000)
     }
 
+    /// Replaces the values of variables in every text that a report or an artifact may quote. The paths of real files stay,
+    /// because the command reads them.
+    pub fn hide_secrets(&mut self) {
+        self.violation.iter_mut().for_each(hide_secrets_in);
+        let entries = self.notes.iter_mut().chain(&mut self.commands).map(|entry| &mut entry.text);
+        entries
+            .chain(self.hits.values_mut().map(|hit| &mut hit.text))
+            .chain(self.calls.iter_mut().map(|(_, call)| call))
+            .chain(self.switches.iter_mut().flat_map(|taken| [&mut taken.thread, &mut taken.call]))
+            .chain(self.properties.values_mut().map(|property| &mut property.location))
+            .chain(&mut self.uncopyable)
+            .chain([&mut self.crash.moment])
+            .chain(&mut self.crash.unsynced)
+            .chain(&mut self.crash.rewritten)
+            .chain(&mut self.crash.check_output)
+            .chain(self.crash.read_output.iter_mut().flatten())
+            .for_each(secrets::hide);
+        self.crash.synced = self.crash.synced.iter().map(|file| secrets::hidden(file)).collect();
+        let properties = std::mem::take(&mut self.properties).into_iter();
+        self.properties = properties.map(|(name, property)| (secrets::hidden(&name), property)).collect();
+        let warnings = std::mem::take(&mut self.warnings).into_iter();
+        self.warnings = warnings.map(|warning| warning.id.with(warning.text)).collect();
+        // A plan that aims a fault at an event has the event's name.
+        self.reached.events.retain(|it| secrets::hidden(&it.event.name) == it.event.name);
+    }
+
     /// Makes `case`, which was executed for this outcome, the case that has run.
     pub fn settle(&self, case: &mut Case<Plan>) {
         if let Some(plan) = &self.redrawn {
@@ -220,6 +247,13 @@ impl RunResult for Outcome {
 
     fn digest(&self) -> u64 {
         self.events.digest
+    }
+}
+
+pub(crate) fn hide_secrets_in(violation: &mut Violation) {
+    secrets::hide(&mut violation.message);
+    if let Some((oracle, class)) = violation.fingerprint.split_once(':') {
+        violation.fingerprint = format!("{oracle}:{}", secrets::hidden(class));
     }
 }
 

@@ -72,7 +72,7 @@ impl Levels {
 
 impl Id {
     pub fn with(self, text: impl Into<String>) -> Warning {
-        Warning { id: self, text: text.into() }
+        Warning { id: self, text: crate::secrets::hidden(&text.into()) }
     }
 
     /// Ends a line with the ID.

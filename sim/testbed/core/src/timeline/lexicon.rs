@@ -22,6 +22,12 @@ impl Words {
         self.words.len() - 1
     }
 
+    /// Edits each word, which keeps its number.
+    pub fn edit(&mut self, edit: impl FnMut(&mut String)) {
+        self.words.iter_mut().for_each(edit);
+        self.places = self.words.iter().cloned().zip(0..).collect();
+    }
+
     /// All of them, by number.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.words.iter().map(String::as_str)

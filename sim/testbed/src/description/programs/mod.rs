@@ -93,6 +93,8 @@ pub(crate) struct Hosts {
     pub template: Option<PathBuf>,
     pub serial: bool,
     pub env: BTreeMap<String, String>,
+    /// The variables whose values come from the testbed's own environment.
+    pub pass_env: Vec<String>,
     pub files: BTreeMap<PathBuf, String>,
     pub copy: Vec<PathBuf>,
     /// The real paths that only these hosts see.
