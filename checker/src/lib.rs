@@ -153,6 +153,8 @@ pub mod models;
 pub mod online;
 mod partition;
 mod picture;
+#[doc(hidden)] // shared with the command
+pub mod private;
 mod read;
 pub mod recorder;
 pub mod report;

@@ -462,7 +462,7 @@ fn write_file(
     target: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> Result<(), String> {
-    let written = File::create(target).map(BufWriter::new).and_then(|mut out| {
+    let written = eraft_checker::private::create(target).map(BufWriter::new).and_then(|mut out| {
         write(&mut out)?;
         out.flush()
     });

@@ -24,6 +24,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -226,7 +227,7 @@ fn leave(name: &str, page: &str) -> std::io::Result<PathBuf> {
     let folder = target.map_or_else(std::env::temp_dir, Path::to_owned).join("linearizability");
     fs::create_dir_all(&folder)?;
     let file = folder.join(format!("{name}.html"));
-    fs::write(&file, page)?;
+    crate::private::create(&file)?.write_all(page.as_bytes())?;
     Ok(file)
 }
 

@@ -95,7 +95,7 @@ func (h *History) complete(process int64, fields ...Fields) {
 func (h *History) locked(use func(*os.File) error) error {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
-	file, err := os.OpenFile(h.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o666)
+	file, err := os.OpenFile(h.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err == nil {
 		defer file.Close()
 		if err = lockFile(file); err == nil {

@@ -68,7 +68,7 @@ class History:
     def _locked(self) -> Iterator[IO[bytes]]:
         if self._pid != os.getpid():
             self._pid, self._mutex, self._idle = os.getpid(), threading.Lock(), []
-        with self._mutex, open(self._path, "a+b", buffering=0) as file:
+        with self._mutex, open(self._path, "a+b", buffering=0, opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             if sys.platform == "win32":
                 yield file
                 return

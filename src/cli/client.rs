@@ -1,7 +1,6 @@
 //! Flags shared by all client commands, and client construction.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +17,7 @@ use crate::history::Recorder;
 use crate::ops::{Connection, client_options};
 use crate::process;
 use crate::process::shutdown::Signals;
+use crate::storage::leveldb::private;
 use crate::types::NodeId;
 
 /// The flags for reaching the cluster.
@@ -184,7 +184,7 @@ pub(super) fn signals() -> Result<Signals, Failure> {
 impl HistoryArgs {
     pub(super) fn recorder(&self) -> Result<Option<Arc<Recorder>>, Failure> {
         let Some(path) = &self.history else { return Ok(None) };
-        let file = File::create(path)
+        let file = private::create(path)
             .map_err(|error| Failure::from_io(format_args!("--history {}", path.display()), &error))?;
         Ok(Some(Arc::new(Recorder::to(file))))
     }

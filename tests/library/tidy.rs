@@ -150,7 +150,7 @@ const TORTURE_LAYERS: Layers = &[
 /// The layers of `checker/src/`: histories and reports, models, the search, a whole check, what builds on checks, files,
 /// and the command.
 const CHECKER_LAYERS: Layers = &[
-    &["sorted", "text", "value", "history", "report"],
+    &["private", "sorted", "text", "value", "history", "report"],
     &["model", "models"],
     &["engine", "partition", "evidence"],
     &["check"],

@@ -1,7 +1,7 @@
 //! Starts, monitors and stops the child processes of `up`.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use super::super::serve::node_directory;
 use super::layout::{AdminPorts, Name, RaftGroup};
 use super::resize::Order;
 use crate::replica::Service;
+use crate::storage::leveldb::private;
 use crate::types::GroupId;
 
 /// A node that has not stopped within this time is killed.
@@ -226,11 +227,11 @@ impl Node {
         let failed =
             |what: String, error: std::io::Error| Failure::new(Code::Unhealthy, format!("{what}: {error}"));
         if let Some(directory) = log.parent() {
-            fs::create_dir_all(directory)
+            private::create_directories(directory)
                 .map_err(|error| failed(format!("cannot create directory {}", directory.display()), error))?;
         }
         let open = || -> std::io::Result<(File, File)> {
-            let file = OpenOptions::new().create(true).append(true).open(&log)?;
+            let file = private::options().create(true).append(true).open(&log)?;
             Ok((file.try_clone()?, file))
         };
         let (stdout, stderr) =

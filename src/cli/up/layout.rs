@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -14,6 +15,7 @@ use super::super::serve::node_directory;
 use super::super::values::Cluster;
 use crate::ops::backup::try_lock;
 use crate::replica::Service;
+use crate::storage::leveldb::private;
 use crate::types::{GroupId, NodeId};
 
 /// The id of the first group of a sharded cluster. The others follow it.
@@ -81,8 +83,8 @@ pub(super) fn remember(data: &Path, groups: &[RaftGroup]) -> Result<(), Failure>
     let text =
         serde_json::to_string(&known).map_err(|error| Failure::new(Code::Internal, error.to_string()))?;
     let (file, unfinished) = (data.join(MEMBERS_FILE), data.join(MEMBERS_FILE).with_extension("new"));
-    let written = fs::create_dir_all(data)
-        .and_then(|()| fs::write(&unfinished, text + "\n"))
+    let written = private::create_directories(data)
+        .and_then(|()| private::create(&unfinished)?.write_all((text + "\n").as_bytes()))
         .and_then(|()| fs::rename(&unfinished, &file));
     written
         .map_err(|error| Failure::new(Code::Unhealthy, format!("cannot write {}: {error}", file.display())))
@@ -155,7 +157,7 @@ pub(super) fn lock(directory: &Path) -> Result<File, Failure> {
     let failed = |error: io::Error| {
         Failure::new(Code::Unhealthy, format!("cannot create directory {}: {error}", directory.display()))
     };
-    let file = fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(failed)?;
+    let file = private::create_directories(directory).and_then(|()| File::open(directory)).map_err(failed)?;
     if try_lock(&file).map_err(failed)? {
         return Ok(file);
     }

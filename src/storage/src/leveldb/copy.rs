@@ -6,19 +6,19 @@
 //! leftover and overwrite the original through the link.
 
 use std::env;
-use std::fs::{self, File};
-use std::io::ErrorKind;
-use std::os::unix::fs::symlink;
+use std::fs::{File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use tempfile::TempDir;
 
 use super::error::from_io;
 use super::files::{FileLock, lock_opened, names_in};
-use super::manifest;
 use super::split_keys::SAVED_MANIFEST;
 use super::values::SUFFIX;
 use super::volume::LOCK_FILE;
+use super::{manifest, private};
 use crate::StorageError;
 use crate::names::{STORES_DIRECTORY, check_store_name};
 
@@ -57,7 +57,10 @@ fn copy_into_or_beside(from: &Path, temporary: &Path) -> Result<TempDir, Storage
 
 /// Copies `from` to a new directory in `parent`.
 fn copy_into(from: &Path, parent: &Path) -> Result<TempDir, StorageError> {
-    let directory = TempDir::with_prefix_in(".eraft-copy-", parent)
+    let directory = tempfile::Builder::new()
+        .prefix(".eraft-copy-")
+        .permissions(Permissions::from_mode(private::DIRECTORY_MODE))
+        .tempdir_in(parent)
         .map_err(|error| from_io("creating a temporary directory in", parent, &error))?;
     let (to, stores) = (directory.path(), from.join(STORES_DIRECTORY));
     copy_files(from, to, |name| name != LOCK_FILE && !name.starts_with('.'))?;
@@ -69,7 +72,7 @@ fn copy_into(from: &Path, parent: &Path) -> Result<TempDir, StorageError> {
 }
 
 fn copy_store(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::create_dir_all(to).map_err(|error| from_io("creating the directory", to, &error))?;
+    private::create_directories(to).map_err(|error| from_io("creating the directory", to, &error))?;
     copy_files(from, to, |name| {
         ["CURRENT", SAVED_MANIFEST].contains(&name) || name.starts_with("MANIFEST-") || name.ends_with(".log")
     })?;
@@ -90,7 +93,9 @@ fn copy_files(from: &Path, to: &Path, is_wanted: impl Fn(&str) -> bool) -> Resul
     for name in names_in(from)?.iter().filter(|name| is_wanted(name)) {
         let path = from.join(name);
         if path.is_file() {
-            fs::copy(&path, to.join(name)).map_err(|error| from_io("copying", &path, &error))?;
+            let copied = File::open(&path)
+                .and_then(|mut file| io::copy(&mut file, &mut private::create(&to.join(name))?));
+            copied.map_err(|error| from_io("copying", &path, &error))?;
         }
     }
     Ok(())
@@ -108,6 +113,8 @@ fn lock(path: &Path) -> Result<Option<FileLock>, StorageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -120,6 +127,8 @@ mod tests {
         for (offered, used) in [(temporary.path(), temporary.path()), (&*missing, volume.path())] {
             let copy = copy_into_or_beside(&data, offered).unwrap();
             assert_eq!(copy.path().parent(), Some(used));
+            let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+            assert_eq!((mode(copy.path()), mode(&copy.path().join("identity"))), (0o700, 0o600));
             assert_eq!(fs::read(copy.path().join("identity")).unwrap(), b"n1");
         }
         assert_eq!(names_in(volume.path()).unwrap(), ["n1"], "the copy is removed");

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::StorageError;
 use super::error::from_io;
+use super::private;
 
 /// A data directory that a command must not change, because another user owns it.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +41,7 @@ pub(super) fn create_directories(path: &Path) -> Result<(), StorageError> {
     }
     let parent = parent_of(path);
     create_directories(&parent)?;
-    match fs::create_dir(path) {
+    match private::create_directory(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(from_io("creating the directory", path, &error))
         }
@@ -78,8 +79,9 @@ pub(super) fn replace_file(directory: &Path, name: &str, content: &[u8]) -> Resu
     // Names of small files do not begin with a dot, so this name is free. A file that a crash has left is deleted and not
     // overwritten, because a copy of the directory may have a hard link to it.
     let beside = directory.join(format!(".{name}.new"));
-    let created = File::create_new(&beside).or_else(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => fs::remove_file(&beside).and_then(|()| File::create_new(&beside)),
+    let create = || private::options().write(true).create_new(true).open(&beside);
+    let created = create().or_else(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => fs::remove_file(&beside).and_then(|()| create()),
         _ => Err(error),
     });
     let written = created.and_then(|mut file| {
@@ -215,7 +217,7 @@ impl Drop for FileLock {
 
 /// Locks the file at `path`, and creates it if it is missing.
 pub(super) fn lock(path: &Path) -> Result<FileLock, StorageError> {
-    let opened = OpenOptions::new().create(true).truncate(false).write(true).open(path);
+    let opened = private::options().create(true).truncate(false).write(true).open(path);
     let file = opened.map_err(|error| from_io("opening", path, &error))?;
     lock_opened(file, path)
 }

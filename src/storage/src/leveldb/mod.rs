@@ -6,6 +6,7 @@
 //! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
 //! - `split_keys`: the upgrade of stores in which a deleted key could return.
 //! - [`volume`]: the data directory.
+//! - `private`: the modes of new files and directories.
 //! - `copy`: inspection of a stopped node's data directory.
 //!
 //! # Corruption detection
@@ -31,6 +32,8 @@ mod error;
 mod files;
 mod handle;
 mod manifest;
+#[doc(hidden)] // shared with eraft-node and the command line
+pub mod private;
 mod recovery;
 mod split_keys;
 mod values;
@@ -64,7 +67,7 @@ const VERIFIED_FILE: &str = "VERIFIED";
 /// The file need not be durable, because its loss only repeats the verification.
 fn mark_verified(directory: &Path) -> Result<(), StorageError> {
     let path = directory.join(VERIFIED_FILE);
-    std::fs::write(&path, []).map_err(|error| error::from_io("creating", &path, &error))
+    private::create(&path).map(drop).map_err(|error| error::from_io("creating", &path, &error))
 }
 
 /// An open LevelDB store. Dropping it completes the queued writes and stops the writer thread, which may

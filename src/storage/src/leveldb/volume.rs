@@ -13,7 +13,6 @@
 
 use std::any::Any;
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +28,7 @@ use super::files::{
 use super::handle::{BLOCK_BYTES, Database, Sizes};
 use super::split_keys::SplitKeys;
 use super::values::{Compression, MARKER_FILE};
-use super::{LevelDbStore, mark_verified, recovery};
+use super::{LevelDbStore, mark_verified, private, recovery};
 use crate::names::{LOG_STORE, STORES_DIRECTORY, check_file_name, check_store_name};
 use crate::{BoxFuture, StorageError, Store, Volume};
 use eraft_base::mutants::Mutants;
@@ -281,7 +280,8 @@ impl Directory {
         delete_directory(&hidden)?;
         // LevelDB would also make the directory, but it ignores the reason if it cannot, and then reports a missing
         // file.
-        fs::create_dir(&hidden).map_err(|error| from_io("creating the directory", &hidden, &error))?;
+        private::create_directory(&hidden)
+            .map_err(|error| from_io("creating the directory", &hidden, &error))?;
         drop(open_database(&hidden, true, self.sizes, BLOCK_BYTES, Arc::new(()))?);
         mark_verified(&hidden)?;
         sync_directory(&hidden)?;

@@ -5,9 +5,9 @@
 //! when a rename fails, and either would terminate a node whose standard error is closed.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::super::stderr::Log;
+use eraft_storage::leveldb::private;
 
 /// The maximum number of queued lines. Further lines are dropped.
 const LINES_MAX: usize = 8192;
@@ -25,6 +26,9 @@ const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The retry interval while the queue is full.
 const RETRY_EVERY: Duration = Duration::from_millis(5);
+
+/// The bit of a file's mode that lets its group read it.
+const GROUP_READ: u32 = 0o040;
 
 /// The location and rotation limits of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,7 +168,7 @@ impl Files {
     /// Returns the current file and its size, opening the file if necessary.
     fn current(&mut self) -> io::Result<&mut (File, u64)> {
         if self.current.is_none() {
-            let file = OpenOptions::new().append(true).create(true).open(&self.options.path)?;
+            let file = private::options().append(true).create(true).open(&self.options.path)?;
             let bytes = file.metadata()?.len();
             self.current = Some((file, bytes));
         }
@@ -202,6 +206,12 @@ impl Files {
         }
         if oldest == 0 || fs::rename(path, numbered(path, 1)).is_err() {
             let _ = file.set_len(0);
+        } else if named.mode() & GROUP_READ != 0
+            && let Ok((next, _)) = self.current()
+            && next.metadata().is_ok_and(|next| next.gid() == named.gid())
+        {
+            // An operator has let the file's group read it, for example for a log shipper.
+            let _ = next.set_permissions(Permissions::from_mode(0o600 | GROUP_READ));
         }
     }
 }
@@ -250,6 +260,19 @@ mod tests {
     fn overfill(log: &mut LogFile) {
         ["one\n", "two\n", "six\n"].iter().for_each(|line| log.write_all(line.as_bytes()).unwrap());
         log.finish();
+    }
+
+    #[test]
+    fn log_file_is_private_unless_its_group_was_given_access() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("x.log");
+        let mode = || path.metadata().unwrap().mode() & 0o777;
+        let mut log = LogFile::open(FileOptions { path: path.clone(), bytes_max: 4, files_max: 2 }).unwrap();
+        overfill(&mut log);
+        assert_eq!(mode(), 0o600);
+        fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        overfill(&mut log);
+        assert_eq!(mode(), 0o640);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <cerrno>
+#include <cstring>
 #include <mutex>
 #include <string>
 #include <vector>
@@ -21,9 +23,41 @@ namespace {
 // own descriptors LevelDB has just closed.
 constexpr size_t kHeldFilesMax = 32;
 
-class DeferringEnv final : public leveldb::EnvWrapper {
+// LevelDB would create its files with the mode 644, so they are created before it opens them. An existing file is not opened,
+// because closing it would release this process's lock on it.
+leveldb::Status CreatePrivately(const std::string& path) {
+  const int file = open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+  if (file >= 0) {
+    close(file);
+  } else if (errno != EEXIST) {
+    // The errors of LevelDB's own environment.
+    return errno == ENOENT ? leveldb::Status::NotFound(path, std::strerror(errno))
+                           : leveldb::Status::IOError(path, std::strerror(errno));
+  }
+  return leveldb::Status::OK();
+}
+
+class StoreEnv final : public leveldb::EnvWrapper {
  public:
-  DeferringEnv() : EnvWrapper(leveldb::Env::Default()) {}
+  StoreEnv() : EnvWrapper(leveldb::Env::Default()) {}
+
+  leveldb::Status NewWritableFile(const std::string& path, leveldb::WritableFile** result) override {
+    *result = nullptr;
+    const leveldb::Status created = CreatePrivately(path);
+    return created.ok() ? target()->NewWritableFile(path, result) : created;
+  }
+
+  leveldb::Status NewLogger(const std::string& path, leveldb::Logger** result) override {
+    *result = nullptr;
+    const leveldb::Status created = CreatePrivately(path);
+    return created.ok() ? target()->NewLogger(path, result) : created;
+  }
+
+  leveldb::Status LockFile(const std::string& path, leveldb::FileLock** lock) override {
+    *lock = nullptr;
+    const leveldb::Status created = CreatePrivately(path);
+    return created.ok() ? target()->LockFile(path, lock) : created;
+  }
 
   leveldb::Status DeleteFile(const std::string& path) override {
     // The lock keeps the file open until its name is gone.
@@ -32,7 +66,7 @@ class DeferringEnv final : public leveldb::EnvWrapper {
     const int file = held_.size() < kHeldFilesMax ? open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK) : -1;
     if (file >= 0) {
       // The queue is first in, first out, so the space is free before this store's next compaction.
-      if (held_.empty()) Schedule([](void* env) { static_cast<DeferringEnv*>(env)->FreeDeletedFiles(); }, this);
+      if (held_.empty()) Schedule([](void* env) { static_cast<StoreEnv*>(env)->FreeDeletedFiles(); }, this);
       held_.push_back(file);
     }
     return target()->DeleteFile(path);
@@ -50,8 +84,8 @@ class DeferringEnv final : public leveldb::EnvWrapper {
 };
 
 // It is never destroyed, because LevelDB's background thread runs until the process exits.
-DeferringEnv* Instance() {
-  static DeferringEnv* const env = new DeferringEnv;
+StoreEnv* Instance() {
+  static StoreEnv* const env = new StoreEnv;
   return env;
 }
 

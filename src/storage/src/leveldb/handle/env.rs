@@ -1,4 +1,4 @@
-//! Frees the files that LevelDB deletes without stalling the store.
+//! LevelDB's environment, which makes new files private, and frees deleted files without stalling the store.
 //!
 //! LevelDB 1.22 deletes old write-ahead logs and tables while it holds the mutex that every read and write needs. Nearly all of that time
 //! goes to freeing their cached pages and their blocks, which the kernel delays while a file is open. The environment in `env.cc` therefore

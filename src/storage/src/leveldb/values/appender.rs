@@ -1,6 +1,6 @@
 //! Encodes the values of a write, and appends the large ones to the current value file.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, IoSlice, Write as _};
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use crate::StorageError;
 use crate::leveldb::error::from_io;
 use crate::leveldb::files::{names_in, remove_if_linked, sync_directory, sync_parent};
 use crate::leveldb::handle::WriteBatch;
+use crate::leveldb::private;
 
 /// Only values of at least this size go to a value file.
 const VALUE_BYTES_MIN: usize = 4 << 10;
@@ -117,7 +118,7 @@ impl Appender {
         }
         if needs_marker && !self.has_marker {
             let path = self.values.directory.with_file_name(MARKER_FILE);
-            File::create(&path).map_err(|error| from_io("creating", &path, &error))?;
+            private::create(&path).map_err(|error| from_io("creating", &path, &error))?;
             sync_parent(&path)?;
             self.has_marker = true;
         }
@@ -150,7 +151,7 @@ impl Appender {
         let number = spare.unwrap_or(self.next_number);
         self.next_number = self.next_number.max(number.saturating_add(1));
         let path = self.values.path(number);
-        let file = OpenOptions::new().write(true).create_new(spare.is_none()).open(&path);
+        let file = private::options().write(true).create_new(spare.is_none()).open(&path);
         let file = file.map_err(|error| from_io("opening", &path, &error))?;
         // A spare's name may not be durable either, if an earlier process was killed just after creating it.
         sync_directory(&self.values.directory)?;

@@ -17,6 +17,7 @@ use super::space::Usage;
 use crate::StorageError;
 use crate::leveldb::files::{delete_directory, names_in};
 use crate::leveldb::handle::Snapshot;
+use crate::leveldb::private;
 
 /// LevelDB deletes fewer tables than this within milliseconds, so they are not worth an extra flush. The unit tests have small stores.
 const STALLING_BYTES: u64 = if cfg!(test) { 512 << 10 } else { 32 << 20 };
@@ -50,7 +51,7 @@ pub(super) fn links_directory(store: &Path) -> PathBuf {
 }
 
 fn link_all(store: &Path, names: &[String], links: &Path) -> io::Result<()> {
-    fs::create_dir_all(links)?;
+    private::create_directories(links)?;
     for name in names {
         match fs::hard_link(store.join(name), links.join(name)) {
             // LevelDB may delete a table that no snapshot has pinned at any time.
