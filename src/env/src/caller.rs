@@ -248,7 +248,13 @@ impl Caller {
     pub fn check_access<'a>(&self, accesses: impl IntoIterator<Item = Access<'a>>) -> Result<(), String> {
         let (Some(party), Some(permissions)) = (&self.party, self.permissions()) else { return Ok(()) };
         match accesses.into_iter().find(|access| !permissions.allows(*access)) {
-            Some(denied) => Err(party.refuse(Why::WrongRole, permissions.denial(denied, &party.name))),
+            Some(denied) => {
+                party.refuse(
+                    Why::WrongRole,
+                    format!("the limited certificate does not allow {}", denied.redacted()),
+                );
+                Err(permissions.denial(denied, &party.name))
+            }
             None => Ok(()),
         }
     }
@@ -351,6 +357,27 @@ mod tests {
         let unusable = caller(&[], &[]).with_limits(Some(Err("it has a typo".to_owned())));
         let refused = unusable.check_role_or_limited("put", &[Role::Client]).unwrap_err();
         assert!(refused.ends_with("anna has a limited certificate, but it has a typo"), "{refused}");
+    }
+
+    /// The digits are the start of `printf secret/key | sha256sum`.
+    #[test]
+    fn check_access_logs_a_hash_and_tells_only_the_caller_the_key() {
+        #[derive(Default)]
+        struct Logged(std::sync::Mutex<String>);
+        impl Refusals for Logged {
+            fn refused(&self, _: &str, _: Why, reason: &str) {
+                reason.clone_into(&mut self.0.lock().unwrap());
+            }
+        }
+        let logged = Arc::new(Logged::default());
+        let (name, id, refusals) = (String::new(), String::new(), Some(logged.clone() as _));
+        let party = Party { name, id, roles: Vec::new(), nodes: None, has_tls: true, refusals };
+        let limited = Caller::new(party).with_limits(Some(Ok("write=shop/".parse().unwrap())));
+        for access in [Access::Read, Access::Write, Access::ReadPrefix, Access::WritePrefix] {
+            assert!(limited.check_access([access(b"secret/key")]).unwrap_err().contains("secret/key"));
+            let line = logged.0.lock().unwrap();
+            assert!(line.ends_with(" sha256:f09080922bf9dad8") && !line.contains('/'), "{line}");
+        }
     }
 
     #[test]

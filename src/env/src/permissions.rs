@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use eraft_machine::kv::ETag;
+use eraft_machine::view::redacted;
 
 /// Stands for all keys. An empty value does not, because an unset variable produces one.
 pub const ALL_KEYS: &str = "*";
@@ -56,6 +57,21 @@ pub enum Access<'a> {
     Transaction(u64),
     /// Does something that no limited certificate may do. Holds its description.
     Unlimited(&'static str),
+}
+
+impl Access<'_> {
+    /// Describes the access for a log line, which must not reveal a key.
+    pub(crate) fn redacted(self) -> String {
+        match self {
+            Self::Read(key) => format!("reading the key {}", redacted(key)),
+            Self::Write(key) => format!("writing the key {}", redacted(key)),
+            Self::ReadPrefix(prefix) => format!("reading the prefix {}", redacted(prefix)),
+            Self::WritePrefix(prefix) => format!("writing the prefix {}", redacted(prefix)),
+            Self::NewLease | Self::Lease(_) => "using this lease".to_owned(),
+            Self::Transaction(_) => "taking part in this transaction".to_owned(),
+            Self::Unlimited(what) => what.to_owned(),
+        }
+    }
 }
 
 /// The keys that a limited certificate may read and write. Clones are cheap.
@@ -148,7 +164,7 @@ impl Permissions {
     }
 }
 
-/// Quotes and escapes `key`, which a caller has chosen and a log line shows.
+/// Quotes and escapes `key`, which a caller has chosen, for an error message to that caller.
 fn quoted(key: &[u8]) -> String {
     let shown = &key[..key.len().min(SHOWN_BYTES_MAX)];
     let rest = if shown.len() < key.len() { "..." } else { "" };

@@ -16,6 +16,11 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// The bounds of a key range, in the form that `BTreeMap::range` takes.
 pub type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
+/// Identifies `key` in a log line without revealing it, by the start of its SHA-256 hash.
+pub fn redacted(key: &[u8]) -> String {
+    format!("sha256:{}", &crate::etag::ETag::of(key).to_string()[..16])
+}
+
 /// A half-open key range, from `start` (inclusive) to `end` (exclusive; `None` is unbounded).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {

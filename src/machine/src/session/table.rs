@@ -330,7 +330,8 @@ pub(crate) fn decode_record<M: Message + Default>(
 }
 
 pub(crate) fn damaged(key: &[u8], reason: &str) -> ViewError {
-    let key = key.escape_ascii();
+    // The stored key may contain a user's key.
+    let key = crate::view::redacted(key);
     ViewError(format!(
         "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \
          store"

@@ -157,7 +157,8 @@ pub(super) fn save_tenures(shard: ShardId, before: &Tenures, tenures: &Tenures, 
 }
 
 pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
-    let key = key.escape_ascii();
+    // The stored key may contain a user's key.
+    let key = crate::view::redacted(key);
     ViewError(format!(
         "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \
          store"

@@ -19,7 +19,7 @@ use super::checksum;
 use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
-use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError, redacted};
 use eraft_machine::{Content, DRIVER_PREFIX};
 use eraft_proto::raft as pb;
 use eraft_storage::{StorageError, Store, Volume};
@@ -148,10 +148,7 @@ impl Staging {
         for pair in chunk.pairs {
             let follows = pair.key[..] > self.after[..] || self.content.keys == 0;
             if !follows || pair.key.first() == Some(&DRIVER_PREFIX) {
-                return Err(format!(
-                    "snapshot key out of order or out of range: {}",
-                    pair.key.escape_ascii()
-                ));
+                return Err(format!("snapshot key out of order or out of range: {}", redacted(&pair.key)));
             }
             self.content = self.content.with(&pair.key, &pair.value);
             self.after = pair.key.clone();
