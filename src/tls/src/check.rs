@@ -60,7 +60,7 @@ pub(super) enum Defect {
     InvalidPermissions(InvalidRule),
 }
 
-/// Explains the errors of certificates that OpenSSL's defaults produce, for which rustls has only a name.
+/// Explains the errors of certificates from other tools, for which rustls has only a name.
 pub fn cause_and_fix(error: &CertificateError) -> String {
     let explanation = match error {
         CertificateError::Other(other) => match other.0.downcast_ref() {
@@ -73,11 +73,22 @@ pub fn cause_and_fix(error: &CertificateError) -> String {
             Some(webpki::Error::EndEntityUsedAsCa) => {
                 "its issuer is not a CA; give the issuer basicConstraints=CA:TRUE"
             }
+            Some(webpki::Error::NameConstraintViolation | webpki::Error::MalformedNameConstraint) => {
+                "a name constraint of its CA rejects one of its names; only DNS and IP constraints are supported, and any URI or \
+                 directory name constraint rejects every certificate, so use a CA without those"
+            }
+            Some(webpki::Error::PathLenConstraintViolated) => {
+                "its chain has more intermediate CAs than the path length constraint of one CA allows; issue it from a CA nearer the root"
+            }
+            Some(webpki::Error::UnsupportedCriticalExtension) => {
+                "it or an intermediate CA has a critical extension that is not supported; issue it without that extension"
+            }
             _ => return error.to_string(),
         },
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "its signature algorithm is not supported; use SHA-256 or SHA-384, with RSA, P-256 or P-384"
+            "its signature algorithm or the key of its CA is not supported; use RSA with SHA-256, SHA-384 or SHA-512, ECDSA (P-256 \
+             or P-384) with SHA-256 or SHA-384, or Ed25519"
         }
         CertificateError::InvalidPurposeContext { .. } => {
             return format!("{error}; issue it with that usage");
@@ -197,5 +208,27 @@ mod tests {
             panic!("the certificate was not refused")
         };
         assert!(cause_and_fix(&error).contains("CA:FALSE"), "{error}");
+    }
+
+    #[test]
+    fn name_constraint_violation_gets_its_cause_and_fix() {
+        use rcgen::{
+            BasicConstraints, CertificateParams, GeneralSubtree, IsCa, Issuer, KeyPair, NameConstraints,
+        };
+        let (mut ca, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let excluded_subtrees = vec![GeneralSubtree::DnsName("db1".to_owned())];
+        ca.name_constraints = Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(ca.self_signed(&key).unwrap().into()).unwrap();
+        let leaf = CertificateParams::new(["db1".to_owned()]).unwrap();
+        let leaf = leaf.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(ca, key)).unwrap();
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build().unwrap();
+        let Err(rustls::Error::InvalidCertificate(error)) =
+            verifier.verify_client_cert(leaf.der(), &[], UnixTime::now())
+        else {
+            panic!("the certificate was not refused")
+        };
+        assert!(cause_and_fix(&error).starts_with("a name constraint of its CA"), "{error}");
     }
 }

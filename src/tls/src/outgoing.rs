@@ -213,7 +213,9 @@ fn explain(error: io::Error, host: &str, files: &Files) -> io::Error {
             AlertDescription::NoApplicationProtocol => {
                 "the node does not have TLS enabled for peers".to_owned()
             }
-            other => format!("the node rejected {own} with the TLS alert {other:?}"),
+            other => {
+                format!("the node rejected {own} with the TLS alert {other:?}; the node's log has the reason")
+            }
         },
         other => format!("the TLS handshake failed: {other}"),
     };

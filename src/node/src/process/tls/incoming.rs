@@ -71,9 +71,10 @@ fn explain(error: &io::Error) -> Option<(Why, String)> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     let words = |why, words: &str| (why, words.to_owned());
     Some(match inner {
-        rustls::Error::NoCertificatesPresented => {
-            words(Why::NoCertificate, "the caller presented no certificate")
-        }
+        rustls::Error::NoCertificatesPresented => words(
+            Why::NoCertificate,
+            "the caller presented no certificate, or has one with an unsupported key, such as P-521",
+        ),
         rustls::Error::InvalidCertificate(invalid) => match invalid {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => words(
                 Why::UnknownCa,
