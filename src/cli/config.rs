@@ -19,10 +19,11 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Id
 use super::failure::{Failure, nearest};
 use super::live::{check_relations, is_at_once};
 use super::output::Output;
+use super::secrets::without_secrets;
 use super::settings::{Set, changes, show, show_running};
-use super::tls::TlsArgs;
+use super::tls::{CONSENTS, TlsArgs};
 use super::values::Cluster;
-use super::{Cli, with_environment};
+use super::{Cli, with_environment, with_variable};
 use crate::process::logging::{self, LEVELS, PARTS};
 use crate::proto::admin;
 use crate::types::NodeId;
@@ -357,6 +358,10 @@ fn described(values: &Values) -> Result<Cli, Failure> {
         let missing = [("gid", "1"), ("ctrlers", "127.0.0.1:1")].into_iter().filter(|(name, _)| !has(name));
         arguments.extend(missing.map(|(name, value)| format!("--{name}={value}")));
     }
+    // A consent may be in the environment, where releases that do not know it ignore it.
+    let with_consents =
+        |node: Command| CONSENTS.into_iter().fold(node, |node, id| node.mut_arg(id, with_variable));
+    let command = command.mut_subcommand("serve", |serve| serve.mut_subcommands(with_consents));
     let matches = with_values(command, values).try_get_matches_from(arguments);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| Failure::from_clap(&error))
 }
@@ -387,6 +392,7 @@ impl Setting {
     /// Converts the setting to its admin API form.
     pub(super) fn told(&self) -> admin::Setting {
         let Self { name, value, from } = self.clone();
+        let value = value.as_deref().map(without_secrets);
         admin::Setting { at_once: is_at_once(&name), name, value, from: from.to_owned() }
     }
 }

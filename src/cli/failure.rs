@@ -10,6 +10,7 @@ use rustix::process::geteuid;
 
 use super::Cli;
 use super::output::command_line;
+use super::secrets::without_secrets;
 use crate::client::Outcome;
 pub(super) use crate::ops::rpc::is_refusal;
 use crate::process::stderr::last_words;
@@ -61,7 +62,10 @@ impl Failure {
     /// Prints the message and returns the exit code.
     pub(super) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            last_words(&crate::untrusted::message(&format!("{}{}", self.message, self.variables())));
+            // Only usage errors quote settings.
+            let message =
+                if self.code == Code::Usage { without_secrets(&self.message) } else { self.message.clone() };
+            last_words(&crate::untrusted::message(&format!("{message}{}", self.variables())));
         }
         ExitCode::from(self.code as u8)
     }

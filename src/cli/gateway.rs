@@ -12,7 +12,7 @@ use super::failure::{Code, Failure};
 use super::listening::listen_address;
 use super::output::Output;
 use super::telemetry::TracingArgs;
-use super::tls::NodeTlsArgs;
+use super::tls::{NodeTlsArgs, exposed};
 use super::values::duration;
 use crate::client::{ClientOptions, Discovered, Endpoints, Topology};
 use crate::env::Env;
@@ -76,6 +76,11 @@ fn endpoints(text: &str) -> Result<Endpoints, String> {
 impl GatewayArgs {
     pub(super) async fn run(mut self, output: Output) -> Result<(), Failure> {
         let tls = self.tls.files()?;
+        if let Some(exposure) = tls.policy().exposure_of_gateway(self.listen) {
+            let address =
+                if self.listen.ip().is_unspecified() { "HOST".to_owned() } else { self.listen.to_string() };
+            return Err(exposed(self.listen, exposure, Some((CERTIFICATE_NAME, &address))));
+        }
         let credentials = tls.load()?;
         if let Some(path) = credentials.certificate_without_peer_role() {
             return Err(Failure::usage(format!(
@@ -104,9 +109,6 @@ impl GatewayArgs {
         });
         let server = GatewayServer::bind(self.listen, authenticator).await;
         let server = server.map_err(|error| Failure::new(Code::Unavailable, error.to_string()))?;
-        if let Some(warning) = tls.exposed(self.listen).filter(|_| !tls.has_client_tls()) {
-            tracing::warn!(target: "eraft::gateway", "{warning}");
-        }
         let cluster_id = self.cluster_id.unwrap_or_default();
         let cluster = signals.end_before(find_cluster(&self.endpoints, &cluster_id, &env)).await?;
         let (kind, nodes) = match &cluster.topology {

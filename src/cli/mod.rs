@@ -45,6 +45,7 @@ mod resources;
 mod salvage;
 mod scan;
 mod seat;
+mod secrets;
 mod serve;
 mod settings;
 mod status;
@@ -542,16 +543,19 @@ fn described(command: clap::Command) -> clap::Command {
 /// Lets every long flag of `command` and its subcommands come from `ERAFT_<FLAG>`.
 fn with_environment(command: clap::Command) -> clap::Command {
     let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
-    let command = command.mut_args(|arg| {
-        let Some(long) = arg.get_long().map(str::to_owned) else { return arg };
-        if matches!(arg.get_action(), ArgAction::Help | ArgAction::Version) {
-            return arg;
-        }
-        let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
-        let arg = arg.env(format!("ERAFT_{}", long.replace('-', "_").to_uppercase())).hide_env_values(true);
-        if is_switch { arg.value_parser(BoolishValueParser::new()) } else { arg }
-    });
+    let command = command.mut_args(with_variable);
     names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_environment))
+}
+
+/// Lets a long flag come from `ERAFT_<FLAG>`.
+fn with_variable(arg: clap::Arg) -> clap::Arg {
+    let Some(long) = arg.get_long().map(str::to_owned) else { return arg };
+    if matches!(arg.get_action(), ArgAction::Help | ArgAction::Version) {
+        return arg;
+    }
+    let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
+    let arg = arg.env(format!("ERAFT_{}", long.replace('-', "_").to_uppercase())).hide_env_values(true);
+    if is_switch { arg.value_parser(BoolishValueParser::new()) } else { arg }
 }
 
 #[cfg(test)]

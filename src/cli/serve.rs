@@ -18,7 +18,7 @@ use super::output::Output;
 use super::planted::planted;
 use super::resources::{LogArgs, ResourceArgs};
 use super::seat::Seat;
-use super::tls::NodeTlsArgs;
+use super::tls::{NodeTlsArgs, exposed};
 use super::values::{Cluster, byte_count, duration, group_id, positive_ms, range_ms};
 use crate::env::names::written;
 use crate::machine::ctrler::{CtrlerLimits, CtrlerMachine};
@@ -42,10 +42,12 @@ pub(super) const DEFAULT_DB: &str = "eraft-data";
 pub(super) enum Serve {
     /// Run a node of an unsharded cluster, in which one Raft group stores all keys.
     #[command(after_help = "Examples:
-  eraft serve kv --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
   eraft serve kv --id 1 --cluster 127.0.0.1:5001
-  eraft serve kv --id 1 --cluster db1:5001,db2:5001,db3:5001 --listen 0.0.0.0:5001
+  eraft serve kv --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft \\
+    --tls-ca ca.crt --tls-cert n1.crt --tls-key n1.key
+  eraft serve kv --id 1 --cluster db1:5001,db2:5001,db3:5001 --listen 0.0.0.0:5001 --insecure
 
+A node that listens beyond loopback needs mutual TLS (see `eraft cert`), --allow-anonymous or --insecure.
 When ready, the node prints one line to standard output: n1 listens on 127.0.0.1:5001 …
 SIGTERM or SIGINT shuts it down gracefully (exit code 0). A second signal stops it immediately (exit code 1).
 Exit codes: 2 the flags are invalid or do not match the data directory, 3 the address is in use, 5 the data
@@ -53,7 +55,8 @@ directory is corrupt or not writable, 70 internal error.")]
     Kv(ServeKv),
     /// Run a controller node. The controllers assign shards to groups.
     #[command(after_help = "Examples:
-  eraft serve ctrler --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
+  eraft serve ctrler --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft \\
+    --tls-ca ca.crt --tls-cert ctrler-n1.crt --tls-key ctrler-n1.key
 
 When ready, the node prints one line to standard output: n1 listens on 10.0.0.1:5001 …
 SIGTERM or SIGINT shuts it down gracefully (exit code 0). A second signal stops it immediately (exit code 1).
@@ -62,7 +65,8 @@ Exit codes are the same as for `eraft serve kv`.")]
     /// Run a node of a shard group, which stores the shards assigned to it.
     #[command(after_help = "Examples:
   eraft serve shard --id 1 --gid 100 --cluster 10.0.0.4:6001,10.0.0.5:6001,10.0.0.6:6001 \\
-    --ctrlers 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
+    --ctrlers 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft \\
+    --tls-ca ca.crt --tls-cert g100-n1.crt --tls-key g100-n1.key
 
 A group has no shards until it is added with `eraft join`.
 When ready, the node prints one line to standard output: n1 listens on 10.0.0.4:6001 …
@@ -302,6 +306,9 @@ fn from_start(error: StartError, directory: &Path) -> Failure {
             "{}: contains the data of several nodes started with --join; use a separate --db for each",
             directory.display()
         )),
+        StartError::Exposed { listen, exposure, node, .. } => {
+            exposed(listen, exposure, node.as_ref().map(|(name, address)| (&name[..], &address[..])))
+        }
         StartError::SaveAddress { directory, error, .. } => Failure::from_io(directory.display(), &error),
         StartError::Admin { address, error, .. } => Failure::new(
             Code::Unavailable,
@@ -403,7 +410,6 @@ impl NodeArgs {
             let warnings = [
                 out_of_reach(listen, &nodes),
                 elsewhere,
-                tls.exposed(listen),
                 hidden_nodes(kind).filter(|_| matches!(self.seat, Seat::Told { .. })),
             ];
             for warning in warnings.into_iter().flatten() {

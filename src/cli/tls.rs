@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::failure::Failure;
 use crate::env::link::Link;
-use crate::process::tls::{self, Files, NodeCredentials, Own};
+use crate::process::tls::{self, Exposure, Files, NodeCredentials, Own, Policy};
 
 /// The TLS flags of client commands.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -43,10 +43,18 @@ pub(super) struct NodeTlsArgs {
     /// Enable mutual TLS between nodes and verify peers against the CAs in this PEM file instead of --tls-ca.
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
-    /// Accept connections without TLS from any host and give them full access, regardless of the other TLS flags.
+    /// Accept connections without TLS from any host and give them full access, regardless of the other TLS flags. Required to
+    /// listen beyond loopback unless both clients and nodes use TLS.
     #[arg(long, default_value_t = false)]
     insecure: bool,
+    /// Give full access to TLS clients without a certificate on any host. Required to listen beyond loopback with --tls-cert
+    /// but without --tls-ca, and has no effect otherwise. Connections without TLS are still rejected.
+    #[arg(long, default_value_t = false)]
+    allow_anonymous: bool,
 }
+
+/// The IDs of the flags that consent to callers without a certificate.
+pub(super) const CONSENTS: [&str; 2] = ["insecure", "allow_anonymous"];
 
 /// Pairs a certificate with its key, or fails if only one was given. `flag` is the common prefix of the two flags.
 fn own(flag: &str, certificate: Option<&PathBuf>, key: Option<&PathBuf>) -> Result<Option<Own>, Failure> {
@@ -86,6 +94,7 @@ pub(super) struct NodeTls {
     /// The files for peer connections, or `None` if they do not use TLS.
     peers: Option<Files>,
     is_insecure: bool,
+    allows_anonymous: bool,
 }
 
 impl NodeTlsArgs {
@@ -113,19 +122,15 @@ impl NodeTlsArgs {
             }
             (_, None) => None,
         };
-        Ok(NodeTls { clients, peers, is_insecure: self.insecure })
+        Ok(NodeTls { clients, peers, is_insecure: self.insecure, allows_anonymous: self.allow_anonymous })
     }
 }
 
 impl NodeTls {
     /// Loads the node's certificates and keys.
     pub(super) fn load(&self) -> Result<NodeCredentials, Failure> {
-        NodeCredentials::load(self.clients.clone(), self.peers.clone(), self.is_insecure).map_err(unusable)
-    }
-
-    /// Whether clients connect with TLS.
-    pub(super) fn has_client_tls(&self) -> bool {
-        self.clients.is_some()
+        let loaded = NodeCredentials::load(self.clients.clone(), self.peers.clone(), self.is_insecure);
+        Ok(loaded.map_err(unusable)?.with_anonymous_clients(self.allows_anonymous))
     }
 
     /// Whether certificates determine the callers' roles. If not, every caller is an operator.
@@ -133,21 +138,38 @@ impl NodeTls {
         !self.is_insecure && self.clients.as_ref().is_some_and(|files| files.ca.is_some())
     }
 
-    /// Returns a warning if other hosts can connect to `listen` without TLS, unless `--insecure` was given.
-    pub(super) fn exposed(&self, listen: SocketAddr) -> Option<String> {
-        let (whom, remedy) = match (&self.clients, &self.peers) {
-            (Some(_), Some(_)) => return None,
-            (None, None) => ("", "--tls-cert, --tls-key and --tls-ca"),
-            (None, Some(_)) => (" as a client", "--tls-cert and --tls-key"),
-            (Some(_), None) => (" as a node", "--tls-ca or --peer-tls-ca"),
-        };
-        (!self.is_insecure && !listen.ip().is_loopback()).then(|| {
-            format!(
-                "anyone who can connect to {listen}{whom} can read and modify all data without TLS; pass {remedy}, or \
-                 --insecure if this is intended (a future version will require one of the two)"
-            )
-        })
+    /// The rules for callers that these settings amount to.
+    pub(super) fn policy(&self) -> Policy {
+        Policy::new(self.clients.as_ref(), self.peers.as_ref(), self.is_insecure, self.allows_anonymous)
     }
+}
+
+/// Refuses to open `listen`, and gives the commands for both ways out. `holder` is the name and the `HOST:PORT` that a
+/// certificate would need, if they are known.
+pub(super) fn exposed(listen: SocketAddr, exposure: Exposure, holder: Option<(&str, &str)>) -> Failure {
+    let (name, address) = holder.unwrap_or(("NODE", "HOST"));
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let file = name.replace('/', "-");
+    let require = match exposure {
+        Exposure::PlaintextPeers | Exposure::AnonymousClients => format!(
+            "issue one to each client with `eraft cert client NAME`, and start with `--tls-ca certs/ca.crt`; the \
+             certificate of this process must be like that of `eraft cert node {name} --host {host}`"
+        ),
+        _ => format!(
+            "run `eraft cert ca` once per cluster, `eraft cert node {name} --host {host}` and `eraft cert client NAME`, and \
+             start with `--tls-ca certs/ca.crt --tls-cert certs/{file}.crt --tls-key certs/{file}.key`"
+        ),
+    };
+    let consent = match exposure {
+        Exposure::AnonymousClients => "start with `--allow-anonymous` or set ERAFT_ALLOW_ANONYMOUS=true",
+        _ => {
+            "start with `--insecure` or set ERAFT_INSECURE=true, which a running cluster also needs until all of its nodes \
+             and clients use TLS"
+        }
+    };
+    Failure::usage(format!(
+        "refusing to listen on {listen}: {exposure}. To require certificates, {require}. To accept the risk instead, {consent}"
+    ))
 }
 
 #[cfg(test)]
@@ -157,7 +179,15 @@ mod tests {
     fn args(flags: [Option<&str>; 6]) -> NodeTlsArgs {
         let [tls_cert, tls_key, tls_ca, peer_tls_cert, peer_tls_key, peer_tls_ca] =
             flags.map(|flag| flag.map(PathBuf::from));
-        NodeTlsArgs { tls_cert, tls_key, tls_ca, peer_tls_cert, peer_tls_key, peer_tls_ca, insecure: false }
+        NodeTlsArgs {
+            tls_cert,
+            tls_key,
+            tls_ca,
+            peer_tls_cert,
+            peer_tls_key,
+            peer_tls_ca,
+            ..NodeTlsArgs::default()
+        }
     }
 
     fn files(own: &str, ca: Option<&str>) -> Option<Files> {
@@ -193,17 +223,5 @@ mod tests {
         ] {
             assert!(parts(wrong).is_err(), "{wrong:?}");
         }
-    }
-
-    #[test]
-    fn only_who_listens_beyond_this_machine_without_tls_is_warned() {
-        let (here, everywhere) = (([127, 0, 0, 1], 1).into(), ([0, 0, 0, 0], 1).into());
-        let of = |flags| args(flags).files().unwrap();
-        let plain = of([None; 6]);
-        assert!(plain.exposed(here).is_none() && plain.exposed(everywhere).is_some());
-        assert_eq!(NodeTls { is_insecure: true, ..plain }.exposed(everywhere), None);
-        let (crt, key) = (Some("a.crt"), Some("a.key"));
-        assert!(of([crt, key, None, None, None, None]).exposed(everywhere).unwrap().contains("as a node"));
-        assert_eq!(of([crt, key, Some("ca"), None, None, None]).exposed(everywhere), None);
     }
 }

@@ -144,7 +144,7 @@ fn config_follows_a_group_whose_former_addresses_still_answer() {
         [1, 2].map(|id: u16| {
             let mut command = serve_as("shard", id.into(), &list(host), home.path());
             command.args(["--gid", "1", "--ctrlers", &ctrler, "--log-level", "off"]);
-            Server::start(command.args(["--listen", &format!("0.0.0.0:{}", port + id - 1)])).0
+            Server::start(command.args(["--insecure", "--listen", &format!("0.0.0.0:{}", port + id - 1)])).0
         })
     };
     let before = start("127.0.0.1");

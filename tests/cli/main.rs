@@ -1,6 +1,7 @@
 //! Tests of the built binary as users run it: every command, every exit code, the fields of its JSON.
 #![cfg(not(madsim))]
 
+mod access;
 mod admin;
 mod alerts;
 mod app_page;

@@ -275,9 +275,11 @@ fn watch_resumes_after_an_expired_certificate_is_renewed() {
 #[ignore = "slow"]
 fn a_running_cluster_gets_tls_and_no_client_notices() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());
-    let cluster = addresses(free_ports(3), 3);
+    let port = free_ports(3);
+    let cluster = addresses(port, 3);
     let start = |id: u64, has_tls: bool, is_insecure: bool| {
         let mut node = serve(id, &cluster, db.path());
+        node.args(["--listen", &format!("0.0.0.0:{}", u64::from(port) + id - 1)]);
         node.args(["--election-timeout", ELECTION_TIMEOUT, "--log-level", "off"]);
         node.args(is_insecure.then_some("--insecure"));
         let own = format!("own/n{id}");
@@ -292,7 +294,7 @@ fn a_running_cluster_gets_tls_and_no_client_notices() {
     let identify = |command: &mut Command| {
         certs.show(command, Some("own/anna"), Some("own"));
     };
-    let mut nodes: Vec<Server> = (1..=3).map(|id| start(id, false, false)).collect();
+    let mut nodes: Vec<Server> = (1..=3).map(|id| start(id, false, true)).collect();
     put(None, None).printed("OK\n");
     // First the nodes can speak TLS, then all clients do, and then the nodes speak nothing else.
     let old_clients = Load::start(&cluster, |_| {});

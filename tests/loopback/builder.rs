@@ -266,6 +266,21 @@ async fn builder_node_reports_a_panic_of_its_state_machine() {
 }
 
 #[tokio::test]
+async fn builder_needs_consent_for_plaintext_beyond_loopback() {
+    let directory = tempdir().unwrap();
+    // No machine has this address, so a node that has passed the check fails to bind it.
+    let new = || builder(directory.path()).member(1, ["192.0.2.1:5001"]);
+    for exposed in [new(), new().allow_anonymous(true)] {
+        let error = exposed.start().await.unwrap_err();
+        assert!(matches!(error, StartError::Exposed { .. }), "{error}");
+        assert!(error.to_string().contains("`allow_plaintext(true)`"), "{error}");
+    }
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+    let error = new().allow_plaintext(true).start().await.unwrap_err();
+    assert!(matches!(error, StartError::Node(NodeError::Listen { .. })), "{error}");
+}
+
+#[tokio::test]
 async fn builder_start_returns_typed_errors() {
     let (directory, [address, other, admin]) = (tempdir().unwrap(), addresses());
     let new = || builder(directory.path());

@@ -5,16 +5,25 @@ use std::net::SocketAddr;
 
 use super::super::failure::Failure;
 use super::super::seat::Seat;
+use super::super::tls::exposed;
 use super::{LimitArgs, NodeArgs, Serve};
+use crate::env::names::name_of;
 use crate::types::NodeId;
 
 impl Serve {
-    /// Returns an error for the first flags that contradict each other.
+    /// Returns an error for the first flags that contradict each other, or for an exposed port. Host names are not resolved.
     pub(in crate::cli) fn check(&self) -> Result<(), Failure> {
-        let NodeArgs { seat, tls, .. } = self.node();
-        tls.files()?;
+        let NodeArgs { seat, tls, listen, .. } = self.node();
+        let policy = tls.files()?.policy();
+        let mut own = None;
         if let Seat::Told { id, nodes } = seat {
             listed(*id, &nodes.nodes())?;
+            own = nodes.nodes().remove(id);
+        }
+        if let Some(listen) = listen.or(own.filter(|own| name_of(*own).is_none()))
+            && let Some(exposure) = policy.exposure_of_node(listen)
+        {
+            return Err(exposed(listen, exposure, None));
         }
         match self {
             Self::Kv(serve) => serve.limits.check(),

@@ -70,8 +70,12 @@ pub fn test(name: &str, mutants: Mutants) -> Test {
 async fn host(node: Node) -> Result<(), Error> {
     let (storage, limits) = (command::storage_flags(&node), "--value-bytes-max 4KiB");
     command::serve(match node.id() {
-        1 => format!("serve kv --id 1 --cluster n1:{PORT} --admin 0.0.0.0:{ADMIN_PORT} {storage} {limits}"),
-        id => format!("gateway --listen 0.0.0.0:{PORT} --allowed-hosts n{id} --endpoints n1:{PORT} {limits}"),
+        1 => format!(
+            "serve kv --insecure --id 1 --cluster n1:{PORT} --admin 0.0.0.0:{ADMIN_PORT} {storage} {limits}"
+        ),
+        id => format!(
+            "gateway --insecure --listen 0.0.0.0:{PORT} --allowed-hosts n{id} --endpoints n1:{PORT} {limits}"
+        ),
     })
     .await
 }

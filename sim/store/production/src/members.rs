@@ -96,9 +96,10 @@ async fn start(
     let mutants = Mutants::of_process();
     let mut builder =
         place(NodeBuilder::new(cluster, KvMachine::new(Default::default(), mutants)?, node.data_dir()));
-    if let Some(files) = tls {
-        builder = builder.client_tls(files.clone()).peer_tls(files);
-    }
+    builder = match tls {
+        Some(files) => builder.client_tls(files.clone()).peer_tls(files),
+        None => builder.allow_plaintext(true),
+    };
     let log_bytes_max = node.setting("log_bytes_max", [1 << 20, 1 << 10]);
     let builder = builder
         .store_sizes(Sizes { block_cache_bytes: 1 << 16, write_buffer_bytes: 1 << 16 })

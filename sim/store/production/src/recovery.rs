@@ -78,7 +78,7 @@ async fn host(node: Node) -> Result<(), Error> {
             format!("--cluster {}", endpoints(1..=3, PORT))
         };
         let (stop, stopped) = oneshot::channel::<()>();
-        let line = format!("serve kv --id {id} {place} {}", command::storage_flags(&node));
+        let line = format!("serve kv --insecure --id {id} {place} {}", command::storage_flags(&node));
         let mut server = std::pin::pin!(command::until(&line, stopped));
         let action = tokio::select! {
             biased;

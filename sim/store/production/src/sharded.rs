@@ -75,7 +75,10 @@ pub async fn host(node: Node, groups: usize, storage_flags: fn(&Node) -> String)
         GATEWAY => ["gateway".to_owned(), "g100/n4".to_owned()].into(),
         _ => Vec::from([format!("ctrler/n{id}"), format!("g100/n{id}")]),
     };
-    let tls = security::flags(&node, Role::Peer, &names)?;
+    let tls = match security::flags(&node, Role::Peer, &names)? {
+        "" => "--insecure",
+        flags => flags,
+    };
     let storage = storage_flags(&node);
     let shard =
         |place: String| command::serve(format!("serve shard {place} --ctrlers {ctrlers} {storage} {tls}"));

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::process::tls::Exposure;
 use crate::service::node::NodeError;
 
 /// The reason why a node did not start.
@@ -16,6 +17,20 @@ pub enum StartError {
     /// A certificate, key or CA file cannot be used.
     #[error("cannot load the TLS files: {0}")]
     Tls(String),
+    /// The main port is not on loopback, and would admit callers without a certificate.
+    #[error(
+        "refusing to listen on {listen}: {exposure}; call `mutual_tls`, or consent with `{}(true)`",
+        if *exposure == Exposure::AnonymousClients { "allow_anonymous" } else { "allow_plaintext" }
+    )]
+    #[non_exhaustive]
+    Exposed {
+        /// The address of the main port.
+        listen: SocketAddr,
+        /// How a caller could get in.
+        exposure: Exposure,
+        /// The node's name in certificates and its advertised `HOST:PORT`, unless it has yet to learn them from its group.
+        node: Option<(String, String)>,
+    },
     /// The operating system provides no random bytes.
     #[error("cannot get random bytes from the operating system: {0}")]
     Random(io::Error),

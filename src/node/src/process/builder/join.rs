@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use eraft_env::timers::Clock;
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 use eraft_proto::status::MemberRole;
+use eraft_storage::leveldb::private;
 
 /// The file in a data directory that holds the address under which its node was added, and on the next line all members
 /// at that time. As long as the node has no data it looks for its group there.
@@ -36,19 +38,13 @@ pub(super) struct Joined {
     pub nodes: BTreeMap<NodeId, SocketAddr>,
 }
 
-/// Returns the place of the node whose data is below `db`. If there is none, asks the members at `join` for the place
-/// of a member that was added and has not come yet, and waits until there is one.
+/// Asks the members at `join` for the place of a member that was added and has not come yet, and waits until there is one.
 pub(super) async fn place(
     join: &NodeList,
     cluster_id: &str,
-    service: Service,
-    db: &Path,
     listens_elsewhere: bool,
     around: &Surroundings,
 ) -> Result<Joined, StartError> {
-    if let Some(joined) = earlier(service, db)? {
-        return Ok(joined);
-    }
     for round in 0_u32.. {
         let mut why = "no member responds".to_owned();
         for address in join.nodes().into_values() {
@@ -58,12 +54,7 @@ pub(super) async fn place(
                     return Err(StartError::WrongCluster { members, expected, found: status.cluster_id });
                 }
                 Ok(status) => match awaited(&status, listens_elsewhere).await {
-                    Ok(joined) => {
-                        let directory = db.join(service.node_name(joined.id));
-                        remember(&directory, &joined)
-                            .map_err(|error| StartError::SaveAddress { directory, error })?;
-                        return Ok(joined);
-                    }
+                    Ok(joined) => return Ok(joined),
                     Err(reason) => why = reason,
                 },
                 Err(reason) => why = reason,
@@ -144,15 +135,17 @@ async fn lost(status: &Status) -> Option<String> {
     None
 }
 
-fn remember(directory: &Path, joined: &Joined) -> std::io::Result<()> {
-    fs::create_dir_all(directory)?;
+/// Saves the place of a node that joins in its `directory`.
+pub(super) fn remember(directory: &Path, joined: &Joined) -> std::io::Result<()> {
+    private::create_directories(directory)?;
     let nodes = joined.nodes.iter().map(|(node, address)| (*node, written(*address))).collect();
     let nodes = NodeList::numbered(nodes).map_err(std::io::Error::other)?;
     let own = joined.nodes.get(&joined.id).map(|address| written(*address)).unwrap_or_default();
     // The file is there as a whole or not at all, so write it under another name first.
     let unfinished = directory.join(ADDRESS_FILE).with_extension("new");
-    fs::write(&unfinished, format!("{own}\n{nodes}\n"))?;
-    fs::File::open(&unfinished)?.sync_all()?;
+    let mut file = private::create(&unfinished)?;
+    file.write_all(format!("{own}\n{nodes}\n").as_bytes())?;
+    file.sync_all()?;
     fs::rename(unfinished, directory.join(ADDRESS_FILE))
 }
 
@@ -177,7 +170,7 @@ fn recall(directory: &Path, id: NodeId) -> Option<Joined> {
 }
 
 /// Returns the place of the node that joined earlier and has its directory below `db`.
-fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, StartError> {
+pub(super) fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, StartError> {
     let below: PathBuf = db.join(service.node_name(NodeId(1))).parent().unwrap_or(db).to_owned();
     let Ok(entries) = fs::read_dir(&below) else { return Ok(None) };
     let mut found = Vec::new();

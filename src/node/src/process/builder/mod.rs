@@ -58,7 +58,8 @@ enum Group {
 /// The node runs on the current Tokio runtime, which needs I/O and timers enabled. It installs no signal handler, panic hook
 /// or log subscriber and never exits the process, so one program can run several nodes. It logs through `tracing`.
 ///
-/// Without TLS, anyone who can connect to the node can read and modify all data.
+/// A node that listens beyond loopback needs [`mutual_tls`](Self::mutual_tls). Otherwise it does not start, unless you consent with
+/// [`allow_plaintext`](Self::allow_plaintext) or [`allow_anonymous`](Self::allow_anonymous).
 ///
 /// # Example
 ///
@@ -95,6 +96,7 @@ pub struct NodeBuilder<M: Served> {
     client_tls: Option<Files>,
     peer_tls: Option<Files>,
     allows_plaintext: bool,
+    allows_anonymous: bool,
     holds_upgrade: bool,
     credentials: Option<NodeCredentials>,
     rate_limit: Option<NonZeroU32>,
@@ -136,6 +138,7 @@ impl<M: Served> NodeBuilder<M> {
             client_tls: None,
             peer_tls: None,
             allows_plaintext: false,
+            allows_anonymous: false,
             holds_upgrade: false,
             credentials: None,
             rate_limit: None,
@@ -211,9 +214,17 @@ impl<M: Served> NodeBuilder<M> {
         self
     }
 
-    /// Also accepts connections without TLS and gives them full access. Use this only while enabling TLS in a running cluster.
+    /// Accepts connections without TLS from any host and gives them full access, regardless of the other TLS settings. Use this on
+    /// a trusted network, or while enabling TLS in a running cluster.
     pub fn allow_plaintext(mut self, is_allowed: bool) -> Self {
         self.allows_plaintext = is_allowed;
+        self
+    }
+
+    /// Consents to giving full access to TLS clients on any host, if the files of [`client_tls`](Self::client_tls) have no CA.
+    /// Connections without TLS are still rejected.
+    pub fn allow_anonymous(mut self, is_allowed: bool) -> Self {
+        self.allows_anonymous = is_allowed;
         self
     }
 

@@ -85,7 +85,7 @@ pub struct StartingNode<M: Served> {
 }
 
 impl<M: Served> NodeBuilder<M> {
-    /// Loads the TLS files and determines the node's ID and addresses.
+    /// Loads the TLS files and determines the node's ID and addresses. Refuses an exposed port before anything is written.
     #[doc(hidden)]
     pub async fn locate(mut self) -> Result<StartingNode<M>, StartError> {
         let invalid = StartError::InvalidOptions;
@@ -103,21 +103,33 @@ impl<M: Served> NodeBuilder<M> {
             None => {
                 NodeCredentials::load(self.client_tls.take(), self.peer_tls.take(), self.allows_plaintext)
                     .map_err(StartError::Tls)?
+                    .with_anonymous_clients(self.allows_anonymous)
             }
         };
         let around = Surroundings { link: credentials.link(), ..around };
         let (cluster_id, service) = (self.cluster_name.clone(), self.service);
-        let Joined { id, nodes } = match &self.group {
+        let check_exposure = |listen, node| match credentials.exposure_of_node(listen) {
+            Some(exposure) => Err(StartError::Exposed { listen, exposure, node }),
+            None => Ok(()),
+        };
+        let (joined, is_new) = match &self.group {
             Group::Unset => return Err(invalid("the node has no group; call `member` or `join`".to_owned())),
-            Group::Member { id, members } => Joined { id: *id, nodes: parse(members)?.nodes() },
+            Group::Member { id, members } => (Joined { id: *id, nodes: parse(members)?.nodes() }, false),
             Group::Join { members } => {
-                let (members, listens_elsewhere) = (parse(members)?, self.listen.is_some());
-                join::place(&members, &cluster_id, service, &self.base_directory, listens_elsewhere, &around)
-                    .await?
+                let members = parse(members)?;
+                match join::earlier(service, &self.base_directory)? {
+                    Some(joined) => (joined, false),
+                    None => {
+                        // The group may not add this node for a long time.
+                        self.listen.map_or(Ok(()), |listen| check_exposure(listen, None))?;
+                        (join::place(&members, &cluster_id, self.listen.is_some(), &around).await?, true)
+                    }
+                }
             }
         };
-        let Some(advertised) = nodes.get(&id).copied() else {
-            let ids: Vec<String> = nodes.keys().map(|node| node.0.to_string()).collect();
+        let id = joined.id;
+        let Some(advertised) = joined.nodes.get(&id).copied() else {
+            let ids: Vec<String> = joined.nodes.keys().map(|node| node.0.to_string()).collect();
             return Err(invalid(format!(
                 "node ID {} is not in the member list, whose IDs are {}",
                 id.0,
@@ -128,9 +140,13 @@ impl<M: Served> NodeBuilder<M> {
             Some(listen) => listen,
             None => own_address(id, advertised).await,
         };
-        let mut options = NodeOptions::new(Identity { cluster_id, service, id, nodes });
-        options.replica = self.replica.clone();
+        check_exposure(listen, Some((service.node_name(id), written(advertised))))?;
         let directory = self.base_directory.join(service.node_name(id));
+        if is_new && let Err(error) = join::remember(&directory, &joined) {
+            return Err(StartError::SaveAddress { directory, error });
+        }
+        let mut options = NodeOptions::new(Identity { cluster_id, service, id, nodes: joined.nodes });
+        options.replica = self.replica.clone();
         let slow_after = SlowAfter::default();
         slow_after.set((!self.slow_request.is_zero()).then_some(self.slow_request));
         Ok(StartingNode {

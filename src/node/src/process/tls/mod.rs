@@ -9,8 +9,10 @@
 //! |---|---|
 //! | `node.rs` | Shares a node's credentials between incoming and outgoing connections |
 //! | `incoming.rs` | Authenticates incoming connections |
+//! | `exposure.rs` | Finds ports that admit callers without a certificate, and lack consent |
 //! | `refused.rs` | Logs and counts rejected callers |
 
+mod exposure;
 mod incoming;
 mod node;
 mod refused;
@@ -18,6 +20,9 @@ mod refused;
 #[doc(hidden)]
 pub use eraft_tls::files::is_encrypted;
 pub use eraft_tls::{Files, Own, client, issue, peer};
+pub use exposure::Exposure;
+#[doc(hidden)]
+pub use exposure::Policy;
 pub use incoming::Server;
 #[doc(hidden)]
 pub use node::NodeCredentials;

@@ -1,11 +1,13 @@
 //! Loads a node's certificates once for both its incoming and its outgoing connections.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio_rustls::rustls::CipherSuite;
 
+use super::{Exposure, Policy};
 use eraft_env::link::Link;
 use eraft_tls::check::{Holder, Purpose};
 use eraft_tls::credentials::Credentials;
@@ -23,6 +25,8 @@ pub struct NodeCredentials {
     pub(super) peers: Option<Arc<Credentials>>,
     /// Whether connections without TLS are also allowed.
     pub(super) is_optional: bool,
+    /// Whether the operator has consented to TLS clients without a certificate on other hosts.
+    allows_anonymous: bool,
     /// Whether a caller's rights depend on the URIs in its certificate.
     pub(super) has_roles: bool,
     /// Whether callers may use TLS 1.2, if rustls was built with it.
@@ -51,7 +55,20 @@ impl NodeCredentials {
             }
         };
         let clients = clients.map(load_clients).transpose()?;
-        Ok(Self { clients, peers, is_optional, has_roles: true, accepts_tls12: false, tls12_suites: None })
+        Ok(Self {
+            clients,
+            peers,
+            is_optional,
+            allows_anonymous: false,
+            has_roles: true,
+            accepts_tls12: false,
+            tls12_suites: None,
+        })
+    }
+
+    /// Records the consent to TLS clients without a certificate. A CA for clients still makes certificates mandatory.
+    pub fn with_anonymous_clients(self, allows_anonymous: bool) -> Self {
+        Self { allows_anonymous, ..self }
     }
 
     /// Gives every role to each caller that completes a handshake, unless its certificate is limited, and none to callers
@@ -63,6 +80,13 @@ impl NodeCredentials {
     /// Restricts TLS 1.2 to `suites`. Outgoing connections always use TLS 1.3.
     pub fn with_tls12_suites(self, suites: Option<Vec<CipherSuite>>) -> Self {
         Self { tls12_suites: suites, ..self }
+    }
+
+    /// See [`Policy::exposure_of_node`]. A server without roles has a port for each kind of caller, and checks those itself.
+    pub(crate) fn exposure_of_node(&self, listen: SocketAddr) -> Option<Exposure> {
+        let [clients, peers] = [&self.clients, &self.peers].map(|side| side.as_ref().map(|side| &side.files));
+        let policy = Policy::new(clients, peers, self.is_optional, self.allows_anonymous);
+        policy.exposure_of_node(listen).filter(|_| self.has_roles)
     }
 
     /// Whether the node uses TLS for clients or for peers.
