@@ -21,7 +21,7 @@ x-node: &node
     ERAFT_CTRLERS: "ctrler1:5001,ctrler2:5001,ctrler3:5001"
     ERAFT_LISTEN: "0.0.0.0:5001"
     ERAFT_ADMIN: "0.0.0.0:9001"
-    # TLS is off because only containers on these networks can reach the nodes.
+    # TLS is off, so every container on these networks, and every user of this host, has full access. Publish no port.
     ERAFT_INSECURE: "true"
 x-ctrler: &ctrler
   <<: *node

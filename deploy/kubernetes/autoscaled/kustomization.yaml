@@ -1,6 +1,7 @@
 # The size `large` with an autoscaler, for which groups 101 to 103 are standby groups. See docs/operate/AUTOSCALING.md.
 #   kubectl apply -k deploy/kubernetes/autoscaled
 resources: [../large, scaler.yaml, permissions.yaml]
+components: [../tls]
 # Set newName and newTag to the image in your registry. The image of the nodes is set in ../large.
 images: [{ name: eraft-scaler, newName: eraft-scaler, newTag: latest }]
 patches:

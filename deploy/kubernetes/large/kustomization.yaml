@@ -1,5 +1,6 @@
 # Controllers and four groups, each spread over three zones: kubectl apply -k deploy/kubernetes/large
 resources: [../client, ../ctrler, ../g100, ../g101, ../g102, ../g103]
+components: [../tls]
 # Set newName and newTag to the image in your registry.
 images: [{ name: eraft, newName: eraft, newTag: latest }]
 patches:

@@ -1,5 +1,6 @@
 # Controllers and two groups on at least three hosts: kubectl apply -k deploy/kubernetes/medium
 resources: [../client, ../ctrler, ../g100, ../g101]
+components: [../tls]
 # Set newName and newTag to the image in your registry.
 images: [{ name: eraft, newName: eraft, newTag: latest }]
 patches:
