@@ -10,7 +10,7 @@ use super::members::{Add, List, Promote, Remove, Replace};
 use super::output::Output;
 use super::target::{Fallback, Target};
 use super::values::Cluster;
-use crate::ops::members::{bootstrap_without, transfer_leadership};
+use crate::ops::members::{bootstrap_without, confirm, transfer_leadership};
 use crate::types::NodeId;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -91,6 +91,17 @@ waiting for.
 Exit codes: 0 the other nodes bootstrap, 1 refused (an excluded node is running, or the group is already
 bootstrapped), 3 one of the other nodes does not respond.")]
     Found(Found),
+    /// Let a shard group that has restarted serve without the controllers.
+    #[command(after_help = "Examples:
+  eraft member confirm --cluster db1:6001                 the address of any member of the group
+
+A shard group whose members have all restarted serves no keys until the controllers confirm its shard config. If the
+group was restored from older disks, this command makes it accept writes to shards that it has handed over since, and
+those writes are lost. Prefer to start the controllers.
+The consent is not stored. It lasts through a rolling restart, and ends once all members have stopped.
+Exit codes: 0 the group serves, 1 the group knows that its config is outdated and allows only backups, 3 the group
+has no leader.")]
+    Confirm(Confirm),
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -107,6 +118,12 @@ pub(super) struct Found {
 }
 
 #[derive(Clone, Debug, clap::Args)]
+pub(super) struct Confirm {
+    #[command(flatten)]
+    group: GroupArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct Transfer {
     /// ID of the new leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -120,6 +137,7 @@ impl Member {
         match self {
             Member::Transfer(transfer) => transfer.run(output).await,
             Member::Found(found) => found.run(output).await,
+            Member::Confirm(confirm) => confirm.run(output).await,
             Member::Drain(drain) => drain.run(output).await,
             Member::List(list) => list.run(output).await,
             Member::Add(add) => add.run(output).await,
@@ -140,6 +158,18 @@ impl Found {
         }
         let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         output.line(&format!("OK: bootstrapping with {}", names.join(", ")))
+    }
+}
+
+impl Confirm {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        confirm(&self.group.connect(Fallback::Never).await?).await?;
+        match output.is_json() {
+            true => output.json(&json!({ "confirmed": true })),
+            false => {
+                output.line("OK: the group serves without the controllers until all its members have stopped")
+            }
+        }
     }
 }
 

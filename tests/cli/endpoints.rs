@@ -58,6 +58,7 @@ fn commands_without_an_address_use_the_cluster_of_up_only_where_that_is_safe() {
         "member remove 1",
         "member transfer --to 1",
         "member drain 1",
+        "member confirm",
         "config set slow-request 1s",
         "log level debug",
         "dashboard --allow-changes",

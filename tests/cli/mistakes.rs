@@ -47,6 +47,9 @@ fn a_group_that_is_started_with_the_controllers_of_another_cluster_keeps_its_sha
     let wrong = group_with(&there);
     say(&there, &["move", "0", "100"]).printed("OK: config 2\n");
     wait_for_group(&here, |node| says(node, "--ctrlers names another cluster"));
+    say(&here, &["get", "a", "--timeout", "1s"]).failed(3, &["eraft member confirm"]);
+    run(eraft().args(["member", "confirm", "--cluster", &group]))
+        .printed("OK: the group serves without the controllers until all its members have stopped\n");
     say(&here, &["get", "a"]).printed("kept");
 
     drop(wrong);

@@ -114,12 +114,46 @@ fn restarted_node_rejects_a_replaced_member_without_the_controllers() {
     drop((ctrler, second, recovered));
 
     let _nodes = [cluster.node(1, 1, "data"), cluster.node(2, 2, "data")];
+    [1, 2]
+        .into_iter()
+        .for_each(|group| cluster.run(&format!("member confirm --cluster {}", cluster.at(group))));
     std::thread::scope(|scope| {
         // A write to the replaced member, and one from it.
         scope.spawn(|| assert_eq!(cluster.http(2, "PUT /v1/kv/bob", "lost").status, 503));
         assert_eq!(cluster.http(1, "DELETE /v1/kv/svc/0", "").status, 503);
     });
     cluster.http(2, "GET /v1/kv/svc/0", "").is(200, "held");
+}
+
+#[test]
+#[ignore = "slow"]
+fn restarted_group_refuses_keys_and_backups_without_the_controllers_until_an_operator_consents() {
+    let (cluster, [ctrler, first, _second]) = Cluster::start();
+    cluster.run("put bob old");
+    drop((ctrler, first));
+    let (at, consent) = (cluster.at(1), format!("eraft member confirm --cluster {}", cluster.at(1)));
+    let ask = |command: &str| {
+        run(eraft().current_dir(&cluster.home).env("ERAFT_CTRLERS", &at).args(command.split(' ')))
+    };
+    let mut command = serve_as("shard", 1, &at, &cluster.home.path().join("data"));
+    let (mut node, _) = Server::start(command.args(["--gid", "1", "--ctrlers", &cluster.at(0)]));
+    node.await_stderr(&consent);
+    for command in ["put bob lost --timeout 1s", "get bob --timeout 1s", "backup save all --timeout 1s"] {
+        ask(command).failed(3, &[&consent]);
+    }
+    let stale = cluster.http(1, "GET /v1/kv/bob?stale", "");
+    assert!(stale.status == 503 && stale.body.contains(&consent), "{stale:?}");
+    for command in ["status", "inspect --patience 0s"] {
+        let said = ask(command);
+        assert!((said.text().to_owned() + &said.err).contains("eraft member confirm --cluster"), "{said:?}");
+    }
+
+    cluster.run(&format!("member confirm --cluster {at}"));
+    ask("get bob").printed("old");
+    assert_eq!(ask("backup save all").code, Some(0));
+    drop(node);
+    let _node = cluster.node(1, 1, "data");
+    ask("get bob --timeout 1s").failed(3, &[&consent]);
 }
 
 #[test]

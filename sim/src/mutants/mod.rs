@@ -102,6 +102,7 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("fencing.handover_unrecorded", "../dense/restored_groups"),
     ("fencing.handover_unchecked", "../dense/restored_groups"),
     ("fencing.restart_awaits_controllers", "../dense/restored_groups"),
+    ("fencing.serves_unconfirmed", "../dense/restored_groups"),
     // These need a script, whose steps say what has to happen.
     ("lease.queue_starves_others", "../scripted/released_lock_client_gets_its_turn"),
     ("election.leader_timeout_fixed", "../scripted/leader_dies_on_slow_disks_and_links"),

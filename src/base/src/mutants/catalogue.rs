@@ -556,7 +556,13 @@ catalogue! {
         "While the controllers are down, a restarted node serves the shards that it is handing over.",
         seen in "this project: a restored group acknowledged writes while the new owner was down, and they were lost";
     FencingRestartAwaitsControllers = "fencing"."restart_awaits_controllers", caught by "admin.directories" at [Unit, Simulation],
-        "While the controllers are down, a restarted node serves none of its shards.",
+        "While the controllers are down, a restarted node serves none of its shards, although a confirmed member is running.",
+        seen in "no public report known";
+    FencingServesUnconfirmed = "fencing"."serves_unconfirmed", caught by "admin.directories" at [Simulation],
+        "A restarted group serves its shards if the controllers have not answered within 3 s.",
+        seen in "this project: a restored group acknowledged writes to shards that it had handed over, and they were lost";
+    FencingMemberConfigIgnored = "fencing"."member_config_ignored", caught by "kv.linearizable" at [Unit],
+        "A member that kept running confirms restored members, although it has adopted a later config than theirs.",
         seen in "no public report known";
     FencingNotDurable = "fencing"."not_durable", caught by "fencing.superseded" at [Simulation],
         "The fence is not persisted, so a fenced member serves requests again after a restart.",

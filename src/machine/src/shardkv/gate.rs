@@ -4,11 +4,14 @@
 //! its handover has ended since. The next owner therefore has the controllers record the handover before it takes the last data, and each
 //! process reads these records once. A handover that is recorded later takes its last data from the state that this process continues.
 //!
+//! The gate also holds the process's [`Confirmation`], without which the node serves no shard at all.
+//!
 //! Invariant: a leader admits no request for a tenure whose handover was recorded before its process started, provided that the
 //! controllers have answered, or that the group's logs or another group have shown the config that ended the tenure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::confirmation::{Confirmation, Wait};
 use super::migrate::{Next, Stage, Tenure};
 use super::record::{load_adopted, load_all_tenures};
 use crate::ctrler::Config;
@@ -19,9 +22,10 @@ use eraft_messages::ctrler::Handover;
 
 /// The shards that a group is handing over, in one applied state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Outgoing {
+struct Outgoing {
     adopted: ConfigNum,
+    /// Whether the group has no copy of any shard, and waits for none.
+    is_empty: bool,
     /// The shards that the adopted config gives to the group.
     owned: BTreeSet<ShardId>,
     /// The epoch of each shard's oldest tenure that has a successor, and is served or will be once its data has arrived.
@@ -30,10 +34,12 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Reads the outgoing shards of the group in `view`.
-    pub fn of(view: &dyn View) -> Result<Self, ViewError> {
+    fn of(view: &dyn View) -> Result<Self, ViewError> {
         let mut owned = BTreeSet::new();
         let mut epochs = BTreeMap::new();
-        for (shard, tenures) in load_all_tenures(view)? {
+        let all = load_all_tenures(view)?;
+        let is_empty = all.is_empty();
+        for (shard, tenures) in all {
             if tenures.last().is_some_and(|tenure| tenure.next == Next::Stays) {
                 owned.insert(shard);
             }
@@ -46,7 +52,7 @@ impl Outgoing {
             };
             epochs.extend(tenures.0.values().find(is_outgoing).map(|tenure| (shard, tenure.epoch)));
         }
-        Ok(Self { adopted: load_adopted(view)?.config, owned, epochs })
+        Ok(Self { adopted: load_adopted(view)?.config, is_empty, owned, epochs })
     }
 }
 
@@ -54,6 +60,10 @@ impl Outgoing {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct HandoverGate {
+    /// Whether the process may rely on its config.
+    pub confirmation: Confirmation,
+    /// Whether `outgoing` has been read from a state.
+    has_observed: bool,
     /// The controllers' records, once they have answered.
     recorded: Option<BTreeMap<ShardId, ConfigNum>>,
     outgoing: Outgoing,
@@ -83,10 +93,42 @@ impl HandoverGate {
         }
     }
 
-    /// Stores a later state. `current_in` is the node's term as the leader, if that state has all entries of earlier terms.
-    pub fn observe(&mut self, outgoing: Outgoing, current_in: Option<Term>) {
-        self.outgoing = outgoing;
-        self.current_in = current_in.or(self.current_in);
+    /// Reads the node's latest applied state.
+    pub fn observe(&mut self, view: &dyn View) -> Result<(), ViewError> {
+        self.outgoing = Outgoing::of(view)?;
+        self.has_observed = true;
+        // The state of a member that kept running can be replaced by that of a restored majority.
+        self.confirmation.require(self.outgoing.adopted);
+        Ok(())
+    }
+
+    /// Whether the config in `view` is not the observed one. This reads only one small record.
+    pub fn has_other_config(&self, view: &dyn View) -> Result<bool, ViewError> {
+        Ok(!self.has_observed || load_adopted(view)?.config != self.outgoing.adopted)
+    }
+
+    /// Records that the observed state has all entries before `term`, in which the node leads.
+    pub fn set_current_in(&mut self, term: Term) {
+        self.current_in = Some(term);
+    }
+
+    /// Whether the observed state has no shards.
+    pub fn is_empty(&self) -> bool {
+        self.outgoing.is_empty
+    }
+
+    /// Returns why the node, which `leads` or not, must refuse the requests for all shards. A node without shards waits for nothing.
+    pub fn wait(&self, leads: bool) -> Option<Wait> {
+        self.confirmation.wait(self.outgoing.adopted, leads).filter(|_| !self.is_empty())
+    }
+
+    /// Returns the config with which the node confirms other members. They lack the controllers' records, so it confirms nobody while
+    /// only those show that one of its shards is gone.
+    pub fn announcement(&self) -> Option<ConfigNum> {
+        let Outgoing { adopted, owned, .. } = &self.outgoing;
+        let is_current =
+            self.has_observed && !owned.iter().any(|shard| self.is_handed_over(*shard, *adopted));
+        self.confirmation.announcement(*adopted).filter(|_| is_current)
     }
 
     /// Whether the node, which `leads` in that term if at all, may have unapplied entries that begin a handover of any shard. The
@@ -104,9 +146,7 @@ impl HandoverGate {
     pub fn withholds(&self, shard: ShardId, mutants: Mutants) -> bool {
         match self.is_checked() {
             true => self.has_obsolete_copy(shard),
-            false => mutate!(mutants, self.is_outgoing(shard),
-                FencingHandoverUnchecked => false,
-                FencingRestartAwaitsControllers => true),
+            false => mutate!(mutants, self.is_outgoing(shard), FencingHandoverUnchecked => false),
         }
     }
 
@@ -124,13 +164,10 @@ impl HandoverGate {
         self.is_handed_over(shard, oldest)
     }
 
-    /// The shards that wait for the controllers' answer.
-    pub fn waiting(&self) -> Vec<ShardId> {
-        if self.is_checked() {
-            return Vec::new();
-        }
+    /// The shards of the group for which [`Self::withholds`] is true.
+    pub fn withheld(&self, mutants: Mutants) -> Vec<ShardId> {
         let held: BTreeSet<_> = self.outgoing.epochs.keys().chain(&self.outgoing.owned).copied().collect();
-        held.into_iter().filter(|shard| self.is_outgoing(*shard)).collect()
+        held.into_iter().filter(|shard| self.withholds(*shard, mutants)).collect()
     }
 
     /// Whether the gate will never withhold a shard again.
@@ -160,7 +197,7 @@ mod tests {
     }
 
     fn observe(gate: &mut HandoverGate, world: &mut World) {
-        gate.observe(Outgoing::of(&world.group(1).map).unwrap(), None);
+        gate.observe(&world.group(1).map).unwrap();
     }
 
     fn withheld(gate: &HandoverGate, mutants: Mutants) -> [bool; 2] {
@@ -180,7 +217,7 @@ mod tests {
     fn gate_withholds_only_an_outgoing_shard_until_the_controllers_answer() {
         let mut gate = during_move();
         assert_eq!(withheld(&gate, Mutants::default()), [false, true]);
-        assert_eq!(gate.waiting(), [ShardId(1)]);
+        assert_eq!(gate.withheld(Mutants::default()), [ShardId(1)]);
         gate.learn(&[Handover { epoch: 1, ..MOVING }]);
         gate.learn(&[MOVING]);
         assert_eq!(withheld(&gate, Mutants::default()), [false, false], "only the first answer counts");
@@ -214,7 +251,7 @@ mod tests {
         gate.note_config(world.config().clone());
         gate.note_config(Config { num: ConfigNum(1), ..Config::empty(2) });
         assert_eq!(withheld(&gate, Mutants::default()), [false, true]);
-        assert_eq!(gate.waiting(), [ShardId(1)]);
+        assert_eq!(gate.withheld(Mutants::default()), [ShardId(1)]);
         gate.learn(&[]);
         assert_eq!(withheld(&gate, Mutants::default()), [false, false], "it was never handed over");
     }
@@ -222,8 +259,7 @@ mod tests {
     #[test]
     fn gate_without_an_answer_needs_a_current_state_in_each_term() {
         let mut gate = HandoverGate::default();
-        gate.observe(Outgoing::default(), Some(Term(3)));
-        gate.observe(Outgoing::default(), None);
+        gate.set_current_in(Term(3));
         let may_lack =
             |gate: &HandoverGate| [None, Some(Term(3)), Some(Term(4))].map(|it| gate.may_lack_handovers(it));
         assert_eq!(may_lack(&gate), [true, false, true]);
@@ -231,11 +267,41 @@ mod tests {
         assert_eq!(may_lack(&gate), [false; 3]);
     }
 
+    #[test]
+    fn gate_waits_for_a_confirmation_unless_it_has_seen_a_state_without_shards() {
+        let (mut gate, mut world) = (HandoverGate::default(), World::new(2, 2));
+        assert_eq!(gate.wait(true), Some(Wait::Confirmation));
+        observe(&mut gate, &mut world);
+        assert_eq!((gate.wait(true), gate.announcement()), (None, None), "an empty disk confirms nobody");
+        observe(&mut gate, &mut before_move());
+        assert_eq!(gate.wait(true), Some(Wait::Confirmation));
+    }
+
+    #[test]
+    fn gate_confirms_no_member_while_it_owns_a_shard_that_was_handed_over() {
+        let (mut gate, mut world) = (HandoverGate::default(), before_move());
+        gate.learn(&[MOVING]);
+        gate.confirmation.confirm(ConfigNum(1));
+        observe(&mut gate, &mut world);
+        assert_eq!(gate.announcement(), None);
+        assert!(world.adopt_next(1) && gate.has_other_config(&world.group(1).map).unwrap());
+        observe(&mut gate, &mut world);
+        assert_eq!(gate.announcement(), Some(ConfigNum(2)));
+    }
+
+    #[test]
+    fn gate_waits_if_its_state_is_replaced_by_one_with_an_earlier_config() {
+        let mut gate = during_move();
+        gate.confirmation.consent();
+        assert_eq!(gate.wait(false), None);
+        observe(&mut gate, &mut before_move());
+        assert_eq!((gate.wait(false), gate.announcement()), (Some(Wait::Config(ConfigNum(2))), None));
+    }
+
     #[cfg(feature = "mutants")]
     #[test]
-    fn gate_mutants_withhold_too_little_or_too_much() {
-        use eraft_base::mutants::MutantId::{FencingHandoverUnchecked, FencingRestartAwaitsControllers};
-        assert_eq!(withheld(&during_move(), Mutants::with(FencingHandoverUnchecked)), [false, false]);
-        assert_eq!(withheld(&during_move(), Mutants::with(FencingRestartAwaitsControllers)), [true, true]);
+    fn gate_mutant_withholds_too_little() {
+        let mutants = Mutants::with(eraft_base::mutants::MutantId::FencingHandoverUnchecked);
+        assert_eq!(withheld(&during_move(), mutants), [false, false]);
     }
 }

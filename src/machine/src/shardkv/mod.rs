@@ -37,6 +37,7 @@
 mod adopt;
 mod anew;
 mod chunk;
+mod confirmation;
 mod follow;
 mod gate;
 mod live;
@@ -65,9 +66,11 @@ pub mod testing;
 #[doc(hidden)]
 pub use chunk::BEHIND_ALL;
 pub use chunk::CHUNK_LIMIT;
+#[doc(hidden)]
+pub use confirmation::{Confirmation, Wait};
 pub use follow::{Follow, Follower, adopt, follow};
 #[doc(hidden)]
-pub use gate::{HandoverGate, Outgoing};
+pub use gate::HandoverGate;
 #[doc(hidden)]
 pub use live::{LIVE_START, SIZE_ONLY, decode_cursor, encode_cursor};
 #[doc(hidden)]

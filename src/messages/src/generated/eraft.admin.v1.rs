@@ -135,6 +135,9 @@ pub struct Status {
     /// no controller is at any of the addresses that the node was started with
     #[prost(bool, tag = "56")]
     pub has_outdated_ctrlers: bool,
+    /// the shard node has restarted, and serves no keys until its config is confirmed
+    #[prost(bool, tag = "90")]
+    pub unconfirmed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Notice {
@@ -166,6 +169,7 @@ pub mod notice {
         Replica = 5,
         Migration = 6,
         Contradiction = 7,
+        Unconfirmed = 8,
     }
     impl Cause {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -182,6 +186,7 @@ pub mod notice {
                 Self::Replica => "REPLICA",
                 Self::Migration => "MIGRATION",
                 Self::Contradiction => "CONTRADICTION",
+                Self::Unconfirmed => "UNCONFIRMED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -195,6 +200,7 @@ pub mod notice {
                 "REPLICA" => Some(Self::Replica),
                 "MIGRATION" => Some(Self::Migration),
                 "CONTRADICTION" => Some(Self::Contradiction),
+                "UNCONFIRMED" => Some(Self::Unconfirmed),
                 _ => None,
             }
         }
@@ -401,6 +407,22 @@ pub struct DrainReply {
     pub leads: bool,
     /// why nothing was done; empty: it was
     #[prost(string, tag = "2")]
+    pub refused: ::prost::alloc::string::String,
+}
+/// Lets the process of a shard node serve although the controllers have not confirmed its config. It is safe to repeat.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmRequest {
+    /// empty: whichever it is
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// nodes of another group or epoch reject the request; absent: any
+    #[prost(message, optional, tag = "2")]
+    pub expected: ::core::option::Option<super::super::raft::v1::GroupIdentity>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmReply {
+    /// why the node still serves no keys; empty: it serves them
+    #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
 }
 /// All of it happens, or nothing.

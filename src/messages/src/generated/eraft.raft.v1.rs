@@ -360,6 +360,9 @@ pub struct Condition {
     pub stores_ahead: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "18")]
     pub commits_ahead: ::prost::alloc::vec::Vec<u64>,
+    /// a shard config that the group has reached; absent: the sender is not confirmed
+    #[prost(uint64, optional, tag = "30")]
+    pub confirmed_config: ::core::option::Option<u64>,
 }
 /// A member's commit index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

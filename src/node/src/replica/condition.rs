@@ -1,14 +1,14 @@
 //! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::round_trips::RoundTrips;
 use super::space::{Shortage, SpareSpace};
 use eraft_base::types::NodeId;
 use eraft_env::timers::Moment;
-use eraft_machine::shardkv::HandoverGate;
+use eraft_machine::shardkv::{HandoverGate, Wait};
 use eraft_proto::raft as pb;
 
 /// The reason why a group rejects all writes except those that free space.
@@ -59,9 +59,9 @@ pub(super) struct Condition {
     concern: Mutex<String>,
     /// Whether the replica may still be replaying old shard configs after a loss of data.
     pub is_replaying: AtomicBool,
-    /// Whether the replica has restarted, and may lack shard configs that its group has reported.
-    pub may_lack_configs: AtomicBool,
-    handover_gate: Mutex<HandoverGate>,
+    /// Whether the replica belongs to a shard group that follows controllers. Otherwise `gate` is unused.
+    pub follows_ctrlers: AtomicBool,
+    gate: Mutex<HandoverGate>,
     /// Whether the controllers have recorded this group's identity, if this node has asked them.
     pub is_registered: Mutex<Option<bool>>,
     /// Whether a leader tells its followers of each commit immediately.
@@ -120,8 +120,25 @@ impl Condition {
         });
     }
 
-    pub fn handover_gate(&self) -> MutexGuard<'_, HandoverGate> {
-        lock(&self.handover_gate)
+    pub fn follows_ctrlers(&self) -> bool {
+        self.follows_ctrlers.load(Ordering::Acquire)
+    }
+
+    pub fn gate(&self) -> impl std::ops::Deref<Target = HandoverGate> {
+        lock(&self.gate)
+    }
+
+    /// Changes the gate, and reports to the peers whether this replica confirms them.
+    pub fn update_gate<T>(&self, change: impl FnOnce(&mut HandoverGate) -> T) -> T {
+        let mut gate = lock(&self.gate);
+        let result = change(&mut gate);
+        self.tell(|own| own.confirmed_config = gate.announcement().map(|config| config.0));
+        result
+    }
+
+    /// Returns why this replica, which `leads` or not, serves none of its shards.
+    pub fn shard_wait(&self, leads: bool) -> Option<Wait> {
+        self.follows_ctrlers().then(|| self.gate().wait(leads))?
     }
 
     pub fn spare_space(&self) -> MutexGuard<'_, Option<SpareSpace>> {

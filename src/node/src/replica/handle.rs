@@ -27,6 +27,7 @@ use super::space::SpareSpace;
 use super::standby;
 use super::stores::state::StateCopy;
 use super::stores::sum;
+use super::unconfirmed;
 use crate::replica::log_version::LogVersion;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
@@ -35,7 +36,7 @@ use eraft_env::names;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Stages;
 use eraft_machine::StateMachine;
-use eraft_machine::shardkv::HandoverGate;
+use eraft_machine::shardkv::{HandoverGate, Wait};
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{GroupIdentity, Identities};
@@ -397,19 +398,40 @@ impl<M> Handle<M> {
         self.context.condition.is_replaying.load(Ordering::Acquire)
     }
 
-    /// Records whether this replica may have started on a disk from before a handover. It must not serve clients until that is ruled out.
-    pub(crate) fn set_may_lack_configs(&self, may_lack: bool) {
-        self.context.condition.may_lack_configs.store(may_lack, Ordering::Release);
+    /// Records that this replica belongs to a shard group with controllers, so that its gate applies. Call this before it runs.
+    pub(crate) fn follow_ctrlers(&self) {
+        self.context.condition.follows_ctrlers.store(true, Ordering::Release);
     }
 
-    /// See [`Self::set_may_lack_configs`].
-    pub(crate) fn may_lack_configs(&self) -> bool {
-        self.context.condition.may_lack_configs.load(Ordering::Acquire)
+    /// See [`Self::follow_ctrlers`].
+    pub(crate) fn follows_ctrlers(&self) -> bool {
+        self.context.condition.follows_ctrlers()
     }
 
-    /// Reads or updates what this process knows about the handovers of its shard group.
-    pub(crate) fn with_handover_gate<T>(&self, access: impl FnOnce(&mut HandoverGate) -> T) -> T {
-        access(&mut self.context.condition.handover_gate())
+    /// Reads what this process knows about the configs and handovers of its shard group.
+    pub(crate) fn with_gate<T>(&self, read: impl FnOnce(&HandoverGate) -> T) -> T {
+        read(&self.context.condition.gate())
+    }
+
+    /// Updates what this process knows about the configs and handovers of its shard group.
+    pub(crate) fn update_gate<T>(&self, change: impl FnOnce(&mut HandoverGate) -> T) -> T {
+        self.context.condition.update_gate(change)
+    }
+
+    /// Shows the applied state to the gate. Returns `None` as [`Self::inspect`] does.
+    pub(crate) async fn refresh_gate(&self) -> Option<()> {
+        let condition = self.context.condition.clone();
+        self.inspect(move |view| condition.update_gate(|gate| gate.observe(view))).await
+    }
+
+    /// Returns why this replica serves none of its shards.
+    pub(crate) fn shard_wait(&self) -> Option<Wait> {
+        self.context.condition.shard_wait(self.leadership.term().is_some())
+    }
+
+    /// Describes `wait` and its remedy.
+    pub(crate) fn explain_wait(&self, wait: Wait) -> String {
+        unconfirmed::explain(wait, &self.own_address())
     }
 
     /// The reason why the group rejects writes that grow its state, if this replica is the leader and rejects them.

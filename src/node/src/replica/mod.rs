@@ -36,6 +36,7 @@ mod snapshots;
 mod space;
 mod standby;
 mod stores;
+mod unconfirmed;
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -269,7 +269,9 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
     let handle = replica.handle();
     upgrade::check_start(&handle, identity.id)?;
     handle.set_replaying(asked.data_lost && ctrlers.is_some());
-    handle.set_may_lack_configs(ctrlers.is_some());
+    if ctrlers.is_some() {
+        handle.follow_ctrlers();
+    }
     let (stop, stopped) = oneshot::channel::<()>();
     let raft_server = RaftServer::new(handle.raft_service())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)

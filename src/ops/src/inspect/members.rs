@@ -46,7 +46,7 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
     found.extend(frequent_elections(group));
     found.extend(drained(group));
     found.extend(diverged(group));
-    found.extend(notices(group, |_| true));
+    found.extend(notices(group, |cause| cause != Cause::Unconfirmed));
     found
 }
 
@@ -62,7 +62,7 @@ pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
         let remedy = "run `eraft inspect` to diagnose its group";
         found.push(Finding::new(Critical, "leader", what, why, remedy));
     }
-    found.extend(notices(group, |_| true));
+    found.extend(notices(group, |cause| cause != Cause::Unconfirmed));
     found
 }
 
@@ -422,7 +422,7 @@ fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
         Cause::Contradiction => "follow the notice; see docs/operate/RECOVERY.md#restoring-disk-snapshots",
         Cause::Migration => "remove the cause that the notice names, and the group continues automatically; if the controllers were restored, see \
             docs/operate/RECOVERY.md#recovered-controllers",
-        Cause::Unknown => "search docs/operate/TROUBLESHOOTING.md for the notice",
+        Cause::Unknown | Cause::Unconfirmed => "search docs/operate/TROUBLESHOOTING.md for the notice",
     }
     .to_owned()
 }

@@ -18,6 +18,7 @@ mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
+mod unconfirmed;
 mod upgrade;
 
 use std::time::Duration;
@@ -103,6 +104,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> =
         groups.iter().filter(|group| !group.has_left).flat_map(members::check).collect();
     all.extend(groups.iter().filter(|group| group.has_left).flat_map(members::migration_notices));
+    all.extend(groups.iter().flat_map(unconfirmed::check));
     all.extend(shards::check(found, &groups));
     all.extend(groups.iter().flat_map(transactions::check));
     all.extend(groups.iter().filter(|group| !group.has_left).flat_map(latency::check));
@@ -119,6 +121,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
 #[doc(hidden)] // shared with the dashboard
 pub fn check_node(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> = groups::groups(found).iter().flat_map(members::check_own).collect();
+    all.extend(groups::groups(found).iter().flat_map(unconfirmed::check));
     all.extend(groups::groups(found).iter().flat_map(latency::check));
     all.extend(machines::check(&found.nodes));
     all.extend(space::snapshots(&found.nodes));

@@ -349,7 +349,7 @@ impl<'a> Shards<'a> {
         let kept = copies("BePulling").map(|which| {
             let what = format!("group {id} keeps an old copy of {which}, which another group serves");
             let why = "the group was restored from older disks, and the copy will never be pulled. It has no later writes, unless the \
-                       group ran without the controllers after the restore, or the handover preceded the upgrade to 0.1.8";
+                       group served without the controllers' confirmation after the restore, or the handover preceded the upgrade to 0.1.8";
             let remedy = "keep the copy if it may have such writes; to delete it, restart the group's nodes with --data-lost until it is gone";
             Finding::new(Advice, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
         });

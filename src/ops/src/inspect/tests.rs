@@ -397,6 +397,22 @@ fn inspect_finds_a_reused_config_number() {
 }
 
 #[test]
+fn inspect_names_the_consent_for_an_unconfirmed_group_but_not_for_an_outdated_one() {
+    for unconfirmed in [true, false] {
+        let finding = only(&sharded(|group, _, status| {
+            if let (101, Some(status)) = (group, status) {
+                status.unconfirmed = unconfirmed;
+                status.notices.push(Notice { cause: Cause::Unconfirmed.into(), text: "it waits".to_owned() });
+            }
+        }));
+        assert_eq!((finding.check, finding.severity), ("unconfirmed", Severity::Critical));
+        let names_consent =
+            finding.command.is_some_and(|it| it.starts_with("eraft member confirm --cluster "));
+        assert_eq!(names_consent, unconfirmed);
+    }
+}
+
+#[test]
 fn inspect_shows_only_the_migration_notices_of_a_group_that_has_left() {
     for (cause, is_shown) in [(Cause::Migration, true), (Cause::NodeList, false)] {
         let mut found = sharded(|group, _, status| {

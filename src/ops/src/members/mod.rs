@@ -8,6 +8,7 @@
 
 mod announce;
 mod bootstrap;
+mod confirm;
 mod drain;
 mod group;
 mod pin;
@@ -20,6 +21,7 @@ use eraft_proto::admin::{ChangeRequest, Status};
 pub use self::announce::ControllerUpdate;
 use self::announce::{update_controllers, warn_about_new_addresses};
 pub use self::bootstrap::bootstrap_without;
+pub use self::confirm::confirm;
 pub use self::drain::{drain, undrain};
 #[doc(hidden)] // shared with the command line
 pub use self::group::{Group, LOOK_EVERY, names};

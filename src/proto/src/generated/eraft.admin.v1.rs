@@ -189,6 +189,30 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("eraft.admin.v1.Admin", "Drain"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn confirm(
+            &mut self,
+            request: impl tonic::IntoRequest<::eraft_messages::admin::v1::ConfirmRequest>,
+        ) -> std::result::Result<
+            tonic::Response<::eraft_messages::admin::v1::ConfirmReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/eraft.admin.v1.Admin/Confirm",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("eraft.admin.v1.Admin", "Confirm"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn change_members(
             &mut self,
             request: impl tonic::IntoRequest<::eraft_messages::admin::v1::ChangeRequest>,
@@ -331,6 +355,13 @@ pub mod admin_server {
             request: tonic::Request<::eraft_messages::admin::v1::DrainRequest>,
         ) -> std::result::Result<
             tonic::Response<::eraft_messages::admin::v1::DrainReply>,
+            tonic::Status,
+        >;
+        async fn confirm(
+            &self,
+            request: tonic::Request<::eraft_messages::admin::v1::ConfirmRequest>,
+        ) -> std::result::Result<
+            tonic::Response<::eraft_messages::admin::v1::ConfirmReply>,
             tonic::Status,
         >;
         async fn change_members(
@@ -615,6 +646,54 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DrainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/eraft.admin.v1.Admin/Confirm" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<
+                        ::eraft_messages::admin::v1::ConfirmRequest,
+                    > for ConfirmSvc<T> {
+                        type Response = ::eraft_messages::admin::v1::ConfirmReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::eraft_messages::admin::v1::ConfirmRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::confirm(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

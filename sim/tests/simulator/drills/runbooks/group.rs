@@ -230,6 +230,11 @@ impl<'a> Group<'a> {
         Ok((leader, followers))
     }
 
+    /// Runs `eraft member confirm`.
+    pub(super) async fn confirm(&self) -> Checked {
+        eraft_ops::members::confirm(&self.connect()?).await.map_err(|error| error.to_string())
+    }
+
     pub(super) async fn status(&self, id: u64) -> Checked<Status> {
         let asked = eraft_ops::rpc::ask(self.node(id).machine.address, WITHIN, &self.sandbox.env()).await;
         asked.succeeds("a status request")

@@ -12,7 +12,7 @@ use crate::drills::{Checked, ensure, mentions, same, sleep_ms};
 
 const OLD_OWNER: u64 = 100;
 const NEW_OWNER: u64 = 101;
-/// Longer than a restart, a node's wait for the controllers, and a few polls for configs.
+/// Longer than a restart and a few polls for configs.
 const SETTLES_MS: u64 = 8_000;
 
 fn key_of(config: &Config, shard: u64) -> Bytes {
@@ -91,6 +91,9 @@ async fn restore_old_owner(sandbox: &Sandbox, has_ctrlers: bool) -> Checked {
         cluster.ctrlers.stop(1).await;
     }
     cluster.groups[&OLD_OWNER].restart_on(1, snapshot).await?;
+    if !has_ctrlers {
+        cluster.groups[&OLD_OWNER].confirm().await?;
+    }
     sleep_ms(SETTLES_MS).await;
     moving.expect_only_staying_served().await?;
     if !has_ctrlers {
@@ -120,6 +123,7 @@ pub(super) async fn restart(sandbox: &Sandbox) -> Checked {
     moving.put(&moving.moving, "new").await.succeeds("a put without the controllers")?;
     old_owner.stop(1).await;
     old_owner.start(1);
+    old_owner.confirm().await?;
     sleep_ms(SETTLES_MS).await;
     moving.expect_only_staying_served().await?;
     let waits = format!("does not serve the shards that it is handing over ({}, ", moving.shard);
@@ -147,6 +151,7 @@ pub(super) async fn round_trip(sandbox: &Sandbox) -> Checked {
     cluster.settle().await?;
     cluster.ctrlers.stop(1).await;
     cluster.groups[&OLD_OWNER].restart_on(1, snapshot).await?;
+    cluster.groups[&OLD_OWNER].confirm().await?;
     sleep_ms(SETTLES_MS).await;
     let written = client.put(key_of(&config, shard), "lost".into()).await.into_result();
     ensure(written.is_err(), || "the restored group has acknowledged a write to its old copy".to_owned())?;

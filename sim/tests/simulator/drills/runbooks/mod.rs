@@ -32,6 +32,7 @@ mod sharded;
 mod slow_disks;
 mod stub;
 mod unchanged_flags;
+mod unconfirmed;
 mod undo;
 
 use std::collections::BTreeMap;
@@ -77,7 +78,12 @@ drills! {
     restored_group_serves_no_shard_whose_handover_has_ended: handovers::restore,
     restored_group_withholds_its_outgoing_shard_without_the_controllers: handovers::restore_without_ctrlers,
     restored_group_withholds_a_shard_that_has_left_and_returned: handovers::round_trip,
-    restarted_group_waits_for_the_controllers_only_with_its_outgoing_shard: handovers::restart,
+    confirmed_group_waits_for_the_controllers_only_with_its_outgoing_shard: handovers::restart,
+    restarted_group_waits_for_a_consent_that_covers_one_start: unconfirmed::consent,
+    confirmation_survives_failovers_and_a_rolling_restart: unconfirmed::rolling_restart,
+    restored_members_are_confirmed_neither_by_each_other_nor_by_an_empty_one: unconfirmed::restored_group,
+    restored_majority_needs_the_config_of_the_member_that_kept_running: unconfirmed::restored_majority,
+    restored_controllers_confirm_no_group_with_a_later_config: unconfirmed::old_ctrlers,
     group_that_joined_after_the_restored_snapshots_is_fenced: rollbacks::before_join,
     group_whose_join_only_the_controllers_have_lost_keeps_serving: rollbacks::of_ctrlers_only,
     migration_over_a_slow_link_sends_its_data_once: rebalance::slow_migration,

@@ -122,6 +122,8 @@ impl Driver {
     /// Handles a batch of Raft messages from the peer `from`, which is running on the data directory `store`.
     fn receive(&mut self, from: NodeId, store: StoreId, condition: pb::Condition, messages: Vec<Message>) {
         let sender_differs = condition.differs_at != 0;
+        let confirmed_config = condition.confirmed_config.filter(|_| self.raft.knows(from, store));
+        self.shard_config.hear(confirmed_config, &self.raft);
         if self.peers.received(from, store, condition, &messages) {
             self.consistency.compare_with_announced(&self.raft, self.peers.conditions());
         }

@@ -40,6 +40,7 @@ mod proposals;
 mod quorum_check;
 mod reads;
 mod rebuild;
+mod shard_config;
 mod slow_members;
 mod slowness;
 mod snapshot_receiver;
@@ -80,6 +81,7 @@ use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
 use eraft_machine::view::ViewError;
 use eraft_proto::admin::Status;
+use eraft_proto::admin::notice::Cause;
 use eraft_proto::raft::GroupIdentity;
 use eraft_raft::{Effect, Raft};
 use eraft_storage::{BoxFuture, StorageError, is_resource_error};
@@ -91,6 +93,7 @@ use members::Members;
 use peers::Peers;
 use proposals::Proposals;
 use reads::Reads;
+use shard_config::ShardConfig;
 use slow_members::Pause;
 use snapshot_receiver::SnapshotReceiver;
 use snapshot_sender::SnapshotSender;
@@ -148,6 +151,7 @@ pub(super) struct Driver {
     capacity: Capacity,
     disk_space: DiskSpace,
     commit_notices: CommitNotices,
+    shard_config: ShardConfig,
     catch_up: CatchUp,
     apply_spans: ApplySpans,
 }
@@ -193,6 +197,7 @@ impl Driver {
             capacity: Capacity::new(condition.clone()),
             disk_space: DiskSpace::new(condition.clone()),
             commit_notices: CommitNotices::new(condition.clone()),
+            shard_config: ShardConfig::new(condition.clone()),
             catch_up: CatchUp::new(condition),
             apply_spans,
         };
@@ -230,7 +235,8 @@ impl Driver {
         let mut wake_up: Option<(Moment, BoxFuture<()>)> = None;
         let link = self.context.surroundings.link.clone();
         self.observe_opened();
-        for notice in self.notices() {
+        // Every shard node starts unconfirmed. Its worker logs that if it lasts.
+        for notice in self.notices().into_iter().filter(|notice| notice.cause() != Cause::Unconfirmed) {
             tracing::warn!(target: "eraft::node", node = %self.context.id, "{}", notice.text);
         }
         if self.members.state().fenced_by().is_none() {
@@ -248,6 +254,7 @@ impl Driver {
                 self.applier.assert_matches(&self.raft);
             }
             self.log_writer.submit(&self.context);
+            self.shard_config.watch(&self.applier, &self.raft)?;
             self.applier.flush_if_full(&mut self.timers, &self.context);
             self.snapshot_sender.report_load(
                 self.request_ids.issued(),
@@ -358,8 +365,9 @@ impl Driver {
         let notice = standby::notice(self.members.state().stored_identities().of_group(), by);
         tracing::error!(target: "eraft::node", node = %self.context.id, "{notice}");
         let role = standby::FENCED.to_owned();
+        let (notices, fenced_by) = (Vec::new(), Some(by));
         let last =
-            Status { role, leader: 0, notice, notices: Vec::new(), fenced_by: Some(by), ..self.status() };
+            Status { role, leader: 0, notice, notices, fenced_by, unconfirmed: false, ..self.status() };
         // The block drops the rest of the driver.
         let inbox = { self }.inbox.into_receiver();
         standby::stand_by(inbox, last, shutdown).await;

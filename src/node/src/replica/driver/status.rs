@@ -2,7 +2,9 @@
 
 use super::Driver;
 use crate::replica::log_version::LogVersion;
+use crate::replica::unconfirmed;
 use eraft_base::types::{NodeId, StoreId};
+use eraft_machine::shardkv::Wait;
 use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Notice, Status};
 use eraft_proto::status::MemberRole;
@@ -44,6 +46,7 @@ impl Driver {
             behind: self
                 .contradiction()
                 .unwrap_or_else(|| self.catch_up.behind(raft, applied, &self.context)),
+            unconfirmed: self.shard_wait() == Some(Wait::Confirmation),
             latency: self.peers.own_condition().told().and_then(|own| own.latency),
             quota_bytes: self.context.options.quota_bytes,
             compared: self.consistency.status(raft.is_leader(), self.peers.conditions()),
@@ -67,6 +70,19 @@ impl Driver {
         is_behind.then(|| shortage.notice(shortage.remedy(self.raft.commit())))
     }
 
+    fn shard_wait(&self) -> Option<Wait> {
+        self.peers.own_condition().shard_wait(self.raft.is_leader())
+    }
+
+    /// Explains why this replica serves none of its shards, if it waits for the controllers.
+    fn unconfirmed_notice(&self) -> Option<String> {
+        let wait = self.shard_wait()?;
+        // A follower gets a missing config from its leader, whose worker reports the obstacles once the controllers have answered.
+        let needs_ctrlers = wait == Wait::Confirmation
+            || (self.raft.is_leader() && !self.peers.own_condition().gate().is_checked());
+        needs_ctrlers.then(|| unconfirmed::explain(wait, &self.members.state().own_address()))
+    }
+
     /// Collects the components' messages for operators.
     pub(super) fn notices(&self) -> Vec<Notice> {
         let is_leader = self.raft.is_leader();
@@ -83,6 +99,7 @@ impl Driver {
             (Cause::Replica, self.state_stores.notice()),
             (Cause::Replica, self.state_stores.replaced_notice()),
             (Cause::Contradiction, self.contradiction()),
+            (Cause::Unconfirmed, self.unconfirmed_notice()),
             (Cause::Migration, is_leader.then(|| self.peers.own_condition().concern())),
         ];
         let notices =

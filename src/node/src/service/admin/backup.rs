@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::client_service::COPIES_MAX;
 use crate::replica::{Decision, Denial, StateCopy};
 use crate::service::machines::services::NodePipeline;
+use crate::service::machines::shardkv::withheld::reason_not_to_copy;
 use crate::service::{ClientService, DEADLINE_MS_MAX};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
@@ -70,7 +71,11 @@ impl<M: 'static> Backup for ClientService<M> {
             omitted: 0,
             _one: one,
         };
-        match self.up_to_date().await? {
+        let state = self.up_to_date().await?;
+        if let Some(reason) = reason_not_to_copy(&self.pipeline.handle, &shards) {
+            return Err(Status::unavailable(reason));
+        }
+        match state {
             Ok(state) => {
                 caller.audit(self.pipeline.identity.id, || "copy all data for a backup".to_owned(), "begun");
                 drop(spawn(async move {

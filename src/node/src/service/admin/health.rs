@@ -93,6 +93,13 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
             }),
         ),
         (
+            "confirmed",
+            of_status(|status| match status.unconfirmed {
+                true => Err("the node waits for the controllers to confirm its shard config".to_owned()),
+                false => Ok(()),
+            }),
+        ),
+        (
             "store",
             of_status(|status| match status.unhealthy.as_str() {
                 "" => Ok(()),
@@ -172,6 +179,12 @@ mod tests {
             is_well(Question::Ready, &Said::Status(Box::new(status)), false)
         };
         assert!(!is_ready(1) && is_ready(2));
+    }
+
+    #[test]
+    fn readiness_fails_while_a_shard_node_is_unconfirmed() {
+        let said = Said::Status(Box::new(Status { leader: 2, unconfirmed: true, ..Status::default() }));
+        assert!(is_well(Question::Lives, &said, false) && !is_well(Question::Ready, &said, false));
     }
 
     #[test]

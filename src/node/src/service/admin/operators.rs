@@ -13,12 +13,16 @@ use eraft_base::addresses::Addresses;
 use eraft_base::types::NodeId;
 use eraft_env::caller::Caller;
 use eraft_env::timers::Clock;
+use eraft_machine::shardkv::Wait;
 use eraft_proto::admin;
 use eraft_proto::admin::admin_server::Admin;
 use eraft_proto::raft::GroupIdentity;
 
 /// The most time that the entry at which replicas are compared waits for the driver.
 const COMPARE_MAX: Duration = Duration::from_secs(1);
+
+/// The longest time that a consent waits for the leader to apply its committed entries.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the status of a node with its machine's part, or `None` if its replica has stopped.
 #[cfg(not(madsim))]
@@ -227,6 +231,40 @@ impl<M: 'static> Admin for ClientService<M> {
         let reply = controls::drain(self.controls.as_deref(), !end).await;
         under_way.ended(reply.as_ref().ok().map(|reply| audit::done_unless(&reply.refused)));
         reply.map(Response::new)
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<admin::ConfirmRequest>,
+    ) -> Result<Response<admin::ConfirmReply>, Status> {
+        let caller = Caller::of(request.extensions());
+        let admin::ConfirmRequest { cluster_id, expected } = request.into_inner();
+        self.check_target(&cluster_id, expected).map_err(Status::failed_precondition)?;
+        let (handle, node) = (&self.pipeline.handle, self.pipeline.identity.id);
+        if !handle.follows_ctrlers() {
+            return Err(Status::failed_precondition(
+                "this node does not belong to a shard group, and never waits for the controllers",
+            ));
+        }
+        if handle.shard_wait().is_some() {
+            tracing::warn!(target: "eraft::node", %node, "an operator has consented to serving without the controllers' confirmation");
+        }
+        handle.update_gate(|gate| gate.confirmation.consent());
+        caller.audit(node, || "serve without the controllers' confirmation".to_owned(), "done");
+        if handle.shard_wait().is_some() {
+            // A new leader may not have applied its last config yet. If it cannot catch up, the reply says what it lacks.
+            let deadline = self.pipeline.surroundings.clock.now().after(CATCH_UP_MAX);
+            let _ = self.pipeline.catch_up(self.pipeline.machine.status_query(), deadline).await;
+            handle.refresh_gate().await;
+        }
+        let refused = match handle.shard_wait() {
+            Some(Wait::Config(config)) => format!(
+                "the group now allows backups, but serves no keys: it has reached shard config {config} before, and runs on older \
+                 disks; start it on its latest ones, or start the controllers"
+            ),
+            Some(Wait::Confirmation) | None => String::new(),
+        };
+        Ok(Response::new(admin::ConfirmReply { refused }))
     }
 
     async fn profile(

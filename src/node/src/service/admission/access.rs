@@ -19,6 +19,7 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.admin.v1.Admin/GetStatus", &[Client, Operator, Peer]),
     ("/eraft.admin.v1.Admin/TransferLeadership", &[Operator]),
     ("/eraft.admin.v1.Admin/Drain", &[Operator]),
+    ("/eraft.admin.v1.Admin/Confirm", &[Operator]),
     ("/eraft.admin.v1.Admin/ChangeMembers", &[Operator]),
     ("/eraft.admin.v1.Admin/Compare", &[Operator]),
     ("/eraft.admin.v1.Admin/LogLevel", &[Operator]),

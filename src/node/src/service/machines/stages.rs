@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::services::{MachineServices, NodePipeline};
+use super::shardkv::withheld;
 use super::{txn, writes};
 use crate::replica::{LogVersion, Service};
 use crate::service::Refusal;
@@ -95,10 +96,7 @@ impl NodePipeline {
             }
             _ => {}
         }
-        if let Some(shard) = request.shard
-            && !matches!(asked, request::Operation::Pull(_) | request::Operation::Arrived(_))
-            && let Some(detail) = reason_not_to_serve(self, ShardId(shard), asked)
-        {
+        if let Some(detail) = withheld::reason_to_refuse(&self.handle, asked, request.shard.map(ShardId)) {
             // The leader may have caught up already, so a follower sends its clients on.
             let is_leader = self.handle.leadership().term().is_some();
             let reason =
@@ -109,38 +107,4 @@ impl NodePipeline {
         limited::scope_session(asked, caller);
         Ok(())
     }
-}
-
-/// An outdated state would make the node serve shards that its group has handed over.
-fn reason_not_to_serve(
-    pipeline: &NodePipeline,
-    shard: ShardId,
-    asked: &request::Operation,
-) -> Option<&'static str> {
-    if pipeline.handle.is_replaying() {
-        Some(
-            "this node was started with --data-lost, and serves keys only as the leader of a group that has reached the latest shard config",
-        )
-    } else if pipeline.handle.may_lack_configs() {
-        Some(
-            "this node has restarted, and is checking its shard configs against the controllers; retry in a few seconds, and run `eraft inspect` if this persists",
-        )
-    } else if pipeline.services.ctrlers_client.is_some() && may_have_handed_over(pipeline, shard, asked) {
-        Some(
-            "this node has restarted, and its group may have handed the shard over; retry, and run `eraft inspect` if this persists",
-        )
-    } else {
-        None
-    }
-}
-
-fn may_have_handed_over(pipeline: &NodePipeline, shard: ShardId, asked: &request::Operation) -> bool {
-    let leads = pipeline.handle.leadership().term();
-    // A follower answers stale reads, but it may have become the leader by the time that it proposes a write.
-    let needs_current_state =
-        leads.is_some() || matches!(asked, request::Operation::Execute(_) | request::Operation::Step(_));
-    pipeline.handle.with_handover_gate(|gate| {
-        gate.withholds(shard, pipeline.handle.mutants())
-            || (needs_current_state && gate.may_lack_handovers(leads))
-    })
 }

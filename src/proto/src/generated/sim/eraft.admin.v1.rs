@@ -145,6 +145,28 @@ pub mod admin_client {
             );
             self.inner.unary(request.into_request(), path, codec).await
         }
+        pub async fn confirm(
+            &mut self,
+            request: impl tonic::IntoRequest<::eraft_messages::admin::v1::ConfirmRequest>,
+        ) -> Result<
+            tonic::Response<::eraft_messages::admin::v1::ConfirmReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::new(
+                        tonic::Code::Unknown,
+                        format!("Service was not ready: {e}"),
+                    )
+                })?;
+            let codec = ();
+            let path = http::uri::PathAndQuery::from_static(
+                "/eraft.admin.v1.Admin/Confirm",
+            );
+            self.inner.unary(request.into_request(), path, codec).await
+        }
         pub async fn change_members(
             &mut self,
             request: impl tonic::IntoRequest<::eraft_messages::admin::v1::ChangeRequest>,
@@ -357,6 +379,13 @@ pub mod admin_server {
             tonic::Response<::eraft_messages::admin::v1::DrainReply>,
             tonic::Status,
         >;
+        async fn confirm(
+            &self,
+            request: tonic::Request<::eraft_messages::admin::v1::ConfirmRequest>,
+        ) -> Result<
+            tonic::Response<::eraft_messages::admin::v1::ConfirmReply>,
+            tonic::Status,
+        >;
         async fn change_members(
             &self,
             request: tonic::Request<::eraft_messages::admin::v1::ChangeRequest>,
@@ -537,6 +566,29 @@ pub mod admin_server {
                             });
                         let response: tonic::Response<_> = (*inner)
                             .drain(request)
+                            .await?;
+                        Ok(
+                            response
+                                .map(|msg| {
+                                    stream::once(async move { Ok(Box::new(msg) as BoxMessage) })
+                                        .boxed()
+                                }),
+                        )
+                    })
+                }
+                "/eraft.admin.v1.Admin/Confirm" => {
+                    let inner = self.inner.clone();
+                    Box::pin(async move {
+                        let request = request
+                            .map(|mut stream| {
+                                let first = stream.next().now_or_never().unwrap().unwrap();
+                                *first
+                                    .unwrap()
+                                    .downcast::<::eraft_messages::admin::v1::ConfirmRequest>()
+                                    .unwrap()
+                            });
+                        let response: tonic::Response<_> = (*inner)
+                            .confirm(request)
                             .await?;
                         Ok(
                             response

@@ -247,7 +247,14 @@ impl Cluster {
     }
 
     pub fn connect(&self, timeout: Duration, through_ctrler: bool) -> Connection {
-        let service = self.nodes[self.ctrler().unwrap_or_default()].service;
+        self.connect_to(self.nodes[self.ctrler().unwrap_or_default()].service, timeout, through_ctrler)
+    }
+
+    pub fn connect_to_group(&self, group: GroupId) -> Connection {
+        self.connect_to(Service::Shard(group), PATIENCE, false)
+    }
+
+    fn connect_to(&self, service: Service, timeout: Duration, through_ctrler: bool) -> Connection {
         let nodes = self.list(service).into_iter().map(|(id, address)| (id, address.to_string())).collect();
         let nodes = eraft_ops::Cluster::numbered(nodes).expect("the addresses differ");
         let new = if through_ctrler { Connection::sharded } else { Connection::group };

@@ -4,7 +4,8 @@
 //! A restore loses writes on purpose, so it uses a separate cluster. The oracle admin.directories requires that:
 //! - every acknowledged write that began after the restore is readable once the operator has followed the manual;
 //! - so is every write to a shard that the group has not held since the snapshots, and every write that the snapshots have;
-//! - without the controller, the restored group serves the shards that it is not handing over.
+//! - a group that is restarted member by member keeps serving without the controller;
+//! - after the operator's consent, a group with the latest config serves the shards that it is not handing over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -16,11 +17,13 @@ use eraft_client::{Client, Which};
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::{Config, shard_of};
 use eraft_machine::shardkv::ShardState;
+use eraft_ops::members::confirm;
 use eraft_proto::admin::Status;
 use eraft_proto::ctrler::Move;
 use eraft_proto::ctrler::change::Change;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
+use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
 
 use super::super::{Admin, Order, while_operator};
@@ -36,7 +39,9 @@ const RESTORES_PER_FAULT: usize = 2;
 /// The deadline of a write, which may be refused.
 const ATTEMPT: Duration = Duration::from_millis(400);
 const WRITE_EVERY: Duration = Duration::from_millis(250);
-/// An outage lasts for longer than a restarted node waits for the controller.
+/// The deadline of a write by a client that has been idle since the snapshots.
+const LATE_ATTEMPT: Duration = Duration::from_secs(1);
+/// An outage lasts long enough for a group that tires of waiting for the controller to serve.
 const OUTAGE: Duration = Duration::from_millis(4_500);
 /// The operator waits this long for the moves to end, before concluding that the restored group has lost shards.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);
@@ -57,6 +62,8 @@ struct Snapshots {
     disks: Vec<(usize, DirectoryCopy)>,
     /// The status of a member shortly before.
     status: Status,
+    /// A client that keeps the config of that moment, because it stays idle.
+    idle: Client,
 }
 
 impl Snapshots {
@@ -97,6 +104,9 @@ impl Admin {
                 received: BTreeSet::new(),
             };
             operator.settle(PATIENCE).await?;
+            if operator.cluster.size > 1 {
+                operator.roll_without_ctrler().await?;
+            }
             for _ in 0..RESTORES_PER_FAULT {
                 operator.restore_under_load().await?;
             }
@@ -130,6 +140,40 @@ async fn write(client: &Client, key: Bytes, writes: &Writes) -> Result<(), Strin
 impl Operator {
     fn note(&self, act: &str) {
         self.admin.world.watcher.note("operator", OPERATOR_ACTION, &format!("{act}, in a separate cluster"));
+    }
+
+    /// Restarts the members of the first group one at a time, while the controller is down.
+    async fn roll_without_ctrler(&mut self) -> Result<(), Statement> {
+        let client = self.cluster.connect(PATIENCE, true).client(None);
+        client.config().await.into_result()?;
+        self.note(&format!("restarts the members of group {GROUP} in turn, while the controller is down"));
+        let ctrler = self.cluster.ctrler().expect("the cluster is sharded");
+        self.cluster.settle().await?;
+        self.cluster.stop(ctrler);
+        for place in self.cluster.places_of(GROUP) {
+            self.cluster.start_node(place);
+            self.cluster.settle().await?;
+        }
+        self.expect_served(&client, GROUP, self.config.shards_of(GROUP).collect(), "a rolling restart")
+            .await?;
+        self.cluster.start_node(ctrler);
+        Ok(())
+    }
+
+    async fn expect_served(
+        &self,
+        client: &Client,
+        group: GroupId,
+        shards: BTreeSet<ShardId>,
+        after: &str,
+    ) -> Result<(), String> {
+        for shard in shards {
+            let written = write(client, key_in(shard, self.admin.serial()), &self.writes).await;
+            written.map_err(|why| {
+                format!("group {group} does not serve its shard {shard} after {after} without the controller: {why}")
+            })?;
+        }
+        Ok(())
     }
 
     async fn restore_under_load(&mut self) -> Result<(), Statement> {
@@ -168,7 +212,7 @@ impl Operator {
         let receiver = *self.draw.pick(&others).expect("there are several groups");
         self.pause(500).await;
 
-        let early = if self.draw.chance(0.2) { Some(self.take_snapshots(group).await?) } else { None };
+        let early = if self.draw.chance(0.35) { Some(self.take_snapshots(group).await?) } else { None };
         // A receiver that is down keeps the handover open.
         let is_delayed = self.draw.chance(0.6);
         if is_delayed {
@@ -209,9 +253,8 @@ impl Operator {
     async fn restore(&mut self, snapshots: Snapshots, others: &[GroupId]) -> Result<(), Statement> {
         let group = snapshots.group;
         let has_latest_config = ConfigNum(snapshots.status.config) == self.config.num;
-        let is_ctrler_down = self.draw.chance(0.4);
-        // The manual requires that a group which lacks configs can reach the controllers or the other groups.
-        let are_others_down = self.draw.chance(0.7) && (has_latest_config || !is_ctrler_down);
+        let is_ctrler_down = self.draw.chance(if has_latest_config { 0.5 } else { 0.8 });
+        let are_others_down = self.draw.chance(0.8);
         let down = if are_others_down { others } else { &[] };
         // A client has to learn the config while the controller runs.
         let client = self.cluster.connect(PATIENCE, true).client(None);
@@ -232,18 +275,18 @@ impl Operator {
         }
         self.start(group);
 
+        // The manual allows the consent only for a group that has missed no config.
         if is_ctrler_down && has_latest_config {
-            for shard in staying {
-                let written = write(&client, key_in(shard, self.admin.serial()), &self.writes).await;
-                written.map_err(|why| {
-                    format!(
-                        "group {group} does not serve its shard {shard} while the controller is down: {why}"
-                    )
-                })?;
-            }
+            self.note(&format!("lets group {group} serve without the controller"));
+            let consent = confirm(&self.cluster.connect_to_group(group)).await;
+            consent.map_err(|why| format!("`eraft member confirm` fails: {why}"))?;
+            self.expect_served(&client, group, staying, "the consent").await?;
         }
         let outage = if is_ctrler_down { OUTAGE } else { OUTAGE / 3 };
         sleep(outage.saturating_sub(restored_at.elapsed())).await;
+        let late =
+            |shard: &ShardId| write(&snapshots.idle, key_in(*shard, self.admin.serial()), &self.writes);
+        join_all(served.iter().map(late)).await;
         self.note("ends the outage");
         if is_ctrler_down {
             self.cluster.start_node(ctrler);
@@ -263,10 +306,12 @@ impl Operator {
 
     async fn take_snapshots(&mut self, group: GroupId) -> Result<Snapshots, Statement> {
         let places = self.cluster.places_of(group);
+        let idle = self.cluster.connect(LATE_ATTEMPT, true).client(None);
+        idle.config().await.into_result()?;
         let status = self.cluster.status(places[0]).await?;
         self.note(&format!("takes disk snapshots of group {group} at config {}", status.config));
         let disks = places.into_iter().map(|place| (place, self.cluster.snapshot(place))).collect();
-        Ok(Snapshots { group, at: Instant::now(), disks, status })
+        Ok(Snapshots { group, at: Instant::now(), disks, status, idle })
     }
 
     /// Moves no shard about half of the time, and seldom more than two.

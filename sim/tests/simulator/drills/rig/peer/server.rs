@@ -143,6 +143,10 @@ impl Admin for Peer {
         self.respond().await
     }
 
+    async fn confirm(&self, _: Request<admin::ConfirmRequest>) -> Reply<admin::ConfirmReply> {
+        self.respond().await
+    }
+
     async fn change_members(&self, _: Request<admin::ChangeRequest>) -> Reply<admin::ChangeReply> {
         self.respond().await
     }

@@ -4,6 +4,7 @@ pub(crate) mod known_ctrlers;
 mod live;
 #[cfg(test)]
 mod tests;
+pub(crate) mod withheld;
 pub(crate) mod worker;
 
 use std::time::Duration;

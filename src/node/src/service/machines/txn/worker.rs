@@ -9,6 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::{Monitor, stamp, step_result};
 use crate::replica::{Decision, Handle};
+use crate::service::machines::shardkv::withheld::reason_not_to_serve;
 use crate::service::pipeline::erased::AnyServed;
 use eraft_base::limits::Limit;
 use eraft_base::mutants::mutate;
@@ -199,8 +200,11 @@ impl Worker {
             self.monitor.mark(shard);
         }
         // A copy gets no renewals and no decisions, so it would delete the keys of live leases and abort commits in other groups.
-        let may_work = mutate!(self.handle.mutants(), shard.is_none() || !self.handle.may_be_a_copy(),
+        let is_original = mutate!(self.handle.mutants(), shard.is_none() || !self.handle.may_be_a_copy(),
             FencingCopyEndsLeases => true);
+        // The same holds for the old copy of a shard in a restored group.
+        let may_work =
+            is_original && shard.is_none_or(|shard| reason_not_to_serve(&self.handle, shard, true).is_none());
         let stamp = stamp(&self.handle, &self.clock).unwrap_or_default();
         let tick_ms = can_expire.then(|| ms_until_tick(&state, stamp, data_epoch));
         tick_ms.into_iter().for_each(|ms| tasks.look_again(shard, now.after(Duration::from_millis(ms))));

@@ -10,17 +10,19 @@ use futures_util::future::{join, join_all};
 
 use super::concerns::Topic;
 use super::moves::Pull;
+use super::restart::LOGGED_AFTER;
 use super::{Failed, Worker};
 use crate::replica::Decision;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, ShardId, Term};
 use eraft_client::Which;
-use eraft_machine::shardkv::{Outgoing, ShardQuery, leaving_copies};
+use eraft_env::timers::Moment;
+use eraft_machine::shardkv::{ShardQuery, leaving_copies};
 use eraft_proto::ctrler::{Handover, Report};
 use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command;
 
-/// The controllers normally answer within this time. It leaves the other groups time to answer before the node starts to serve.
+/// The controllers normally answer within this time. The other groups are asked only after it.
 const GROUPS_ASKED_AFTER: Duration = Duration::from_secs(1);
 
 impl Worker {
@@ -40,14 +42,10 @@ impl Worker {
     }
 
     /// Reads the controllers' records, unless this process has them. A leader needs them before it proposes an entry that can make a
-    /// shard `Leaving`, because the gate sees that entry's effect only after a delay.
+    /// shard `Leaving`, because the gate sees that entry's effect only after a delay. A group that has adopted a config is thus
+    /// confirmed.
     pub(super) async fn learn_handovers(&self) -> Result<(), String> {
-        if !self.handle.with_handover_gate(|gate| gate.is_checked()) {
-            let (registry, _) =
-                self.ctrlers.registry_with_handovers(self.handle.identities(), self.group).await?;
-            self.handle.with_handover_gate(|gate| gate.learn(&registry.handovers));
-        }
-        Ok(())
+        if self.handle.with_gate(|gate| gate.is_checked()) { Ok(()) } else { self.ask_ctrlers().await }
     }
 
     /// Keeps the gate up to date, until it is open.
@@ -57,13 +55,13 @@ impl Worker {
 
     /// Tells the gate the configs of the other groups, unless the controllers answer.
     async fn ask_groups_for_configs(&self) {
-        let is_checked = || self.handle.with_handover_gate(|gate| gate.is_checked());
+        let is_checked = || self.handle.with_gate(|gate| gate.is_checked());
         self.surroundings.clock.sleep(GROUPS_ASKED_AFTER).await;
         if is_checked() {
             return;
         }
         let Some(own) = self.follower_from(ConfigNum(0)).await.config else { return };
-        let note = |config| self.handle.with_handover_gate(|gate| gate.note_config(config));
+        let note = |config| self.handle.update_gate(|gate| gate.note_config(config));
         let others = own.groups.iter().filter(|(group, _)| **group != self.group);
         join_all(others.map(|(group, addresses)| {
             self.until_answered(move || async move {
@@ -86,15 +84,16 @@ impl Worker {
     async fn observe_applied_state(&self) {
         let clock = &self.surroundings.clock;
         let (look_min, look_max) = self.options.look_ms;
+        let started = clock.now();
         loop {
             let mut applied = std::pin::pin!(self.handle.applied());
             applied.as_mut().enable();
             let current_in = self.catch_up_as_leader().await;
-            if let Some(outgoing) = self.handle.inspect(Outgoing::of).await {
-                self.handle.with_handover_gate(|gate| gate.observe(outgoing, current_in));
+            if let (Some(()), Some(term)) = (self.handle.refresh_gate().await, current_in) {
+                self.handle.update_gate(|gate| gate.set_current_in(term));
             }
-            self.tell_of_waiting_shards();
-            if self.handle.with_handover_gate(|gate| gate.is_open()) {
+            self.tell_of_waiting_shards(started);
+            if self.handle.with_gate(|gate| gate.is_open()) {
                 return;
             }
             if self.handle.leadership().term().is_some() {
@@ -109,7 +108,7 @@ impl Worker {
     /// If the gate needs that, waits until this leader has applied the entries of earlier terms. Returns its term then.
     async fn catch_up_as_leader(&self) -> Option<Term> {
         let term = self.handle.leadership().term()?;
-        if !self.handle.with_handover_gate(|gate| gate.may_lack_handovers(Some(term))) {
+        if !self.handle.with_gate(|gate| gate.may_lack_handovers(Some(term))) {
             return None;
         }
         let deadline = self.surroundings.clock.now().after(self.call_timeout());
@@ -122,7 +121,7 @@ impl Worker {
     async fn freeze_handed_over(&self) -> Result<(), Failed> {
         for pb::Confirm { shard, epoch, by } in self.handle.inspect(leaving_copies).await.unwrap_or_default()
         {
-            if self.handle.with_handover_gate(|gate| gate.is_handed_over(ShardId(shard), ConfigNum(epoch))) {
+            if self.handle.with_gate(|gate| gate.is_handed_over(ShardId(shard), ConfigNum(epoch))) {
                 self.propose(command::Operation::Freeze(pb::Freeze { shard, epoch, by })).await?;
                 tracing::info!(
                     target: "eraft::node", node = %self.node, shard, owner = by.unwrap_or_default().group,
@@ -133,10 +132,13 @@ impl Worker {
         Ok(())
     }
 
-    fn tell_of_waiting_shards(&self) {
-        let waiting = self.handle.with_handover_gate(|gate| gate.waiting());
-        // An ordinary restart has its answer before the node serves any shard.
-        let is_overdue = !waiting.is_empty() && !self.handle.may_lack_configs();
+    fn tell_of_waiting_shards(&self, started: Moment) {
+        let (is_checked, waiting) =
+            self.handle.with_gate(|gate| (gate.is_checked(), gate.withheld(self.handle.mutants())));
+        let is_overdue = !is_checked
+            && !waiting.is_empty()
+            && self.handle.shard_wait().is_none()
+            && self.surroundings.clock.now().since(started) >= LOGGED_AFTER;
         let notice = is_overdue.then(|| {
             let shards: Vec<String> = waiting.iter().map(ShardId::to_string).collect();
             let words = format!(

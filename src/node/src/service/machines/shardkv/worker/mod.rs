@@ -12,6 +12,7 @@
 //!   longer timeouts (`sources.rs`). Nothing is proposed unless there is work to do, so an idle cluster's logs do not
 //!   grow.
 //! - After a loss of data, key versions keep rising and obsolete copies of shards are deleted (`loss.rs`).
+//! - Every member has its config confirmed after its start (`restart.rs`).
 //! - The controllers record the end of each handover, so that a restored old owner does not serve the shard again (`handovers.rs`).
 //! - Persistent failures are reported to operators (`concerns.rs`).
 

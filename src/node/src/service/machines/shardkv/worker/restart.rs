@@ -1,49 +1,91 @@
 //! Keeps a node that has restarted on an old copy of its directory from serving shards that its group has handed over since.
 //!
-//! The controllers know which config the group had reached. They may be silent, or have been restored too, so the other groups are
-//! asked as well.
+//! The controllers know which config the group had reached, and their answer is one source of the node's
+//! [`Confirmation`](eraft_machine::shardkv::Confirmation). They may have been restored too, so the other groups are asked as well. Those can
+//! only show a later config: a group that knows of none may have missed it, or have been restored itself.
 
-use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::future::join3;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::Worker;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::ConfigNum;
-use eraft_machine::ctrler::Config;
-use eraft_machine::shardkv::ShardState;
+use eraft_machine::ctrler::{Config, Past};
+use eraft_machine::shardkv::{ShardState, Wait};
 use eraft_proto::admin::Status;
 use eraft_proto::status::NodeRole;
 
-/// After this time the node serves without the controllers' answer, because groups must survive their outage.
-const CTRLERS_PATIENCE: Duration = Duration::from_secs(3);
+/// An ordinary restart has the controllers' answer within this time, so only a longer wait is reported.
+pub(super) const LOGGED_AFTER: Duration = Duration::from_secs(2);
+
+/// The pause between two calls of an unconfirmed node stops growing after this many failures, because its clients wait meanwhile.
+const UNCONFIRMED_FAILURES_MAX: u32 = 2;
 
 impl Worker {
-    /// Keeps the node from serving keys while it lacks a config that its group has adopted. Never returns.
+    /// Finds out which config the group had reached before this process started.
     pub(super) async fn check_at_start(&self) {
-        let mut ctrlers = pin!(self.until_answered(|| self.ask_ctrlers()).fuse());
-        let mut groups = pin!(self.ask_other_groups().fuse());
-        let mut patience = pin!(self.surroundings.clock.sleep(CTRLERS_PATIENCE).fuse());
-        let mut is_waiting = true;
-        let mut lacked: Option<ConfigNum> = None;
-        loop {
-            tokio::select! {
-                biased;
-                _ = self.follower_from(lacked.unwrap_or_default()), if lacked.is_some() => lacked = None,
-                found = &mut groups => {
-                    self.handed_over_in.store(found.unwrap_or_default().0, Ordering::Relaxed);
-                    lacked = lacked.max(found);
-                }
-                found = &mut ctrlers => {
-                    is_waiting = false;
-                    lacked = lacked.max(found);
-                }
-                () = &mut patience => is_waiting = false,
+        let of_groups = async {
+            let Some(config) = self.ask_other_groups().await else { return };
+            self.handed_over_in.store(config.0, Ordering::Relaxed);
+            self.handle.update_gate(|gate| gate.confirmation.require(config));
+        };
+        join3(self.poll_ctrlers(), of_groups, self.log_wait()).await;
+    }
+
+    /// Asks the controllers until they have answered.
+    async fn poll_ctrlers(&self) {
+        // A node with an empty disk cannot recognize its controllers. It gets their ID with its group's state.
+        if self.handle.identities().cluster.is_none() {
+            self.await_first_config().await;
+        }
+        let (mut failures, mut is_logged) = (0u32, false);
+        let started = self.surroundings.clock.now();
+        while let Err(reason) = self.learn_handovers().await {
+            failures = failures.saturating_add(1);
+            let is_waiting = self.handle.shard_wait() == Some(Wait::Confirmation);
+            if is_waiting && !is_logged && self.surroundings.clock.now().since(started) >= LOGGED_AFTER {
+                is_logged = true;
+                tracing::warn!(target: "eraft::node", node = %self.node, reason, "the controllers have not confirmed this node's shard config");
             }
-            self.handle.set_may_lack_configs(is_waiting || lacked.is_some());
+            let counted = if is_waiting { failures.min(UNCONFIRMED_FAILURES_MAX) } else { failures };
+            self.surroundings.clock.sleep(self.pause(counted)).await;
+        }
+    }
+
+    async fn await_first_config(&self) {
+        loop {
+            let mut applied = std::pin::pin!(self.handle.applied());
+            applied.as_mut().enable();
+            if self.follower_from(ConfigNum(0)).await.config.is_some() {
+                return;
+            }
+            // A snapshot changes the state without applying an entry.
+            self.surroundings.clock.timeout(Duration::from_millis(self.options.look_ms.1), applied).await;
+        }
+    }
+
+    /// Logs the beginning and the end of a wait that outlasts an ordinary restart.
+    async fn log_wait(&self) {
+        let clock = &self.surroundings.clock;
+        while !self.handle.is_initialized() {
+            clock.sleep(LOGGED_AFTER).await;
+        }
+        clock.sleep(LOGGED_AFTER).await;
+        let mut logged = None;
+        while let Some(wait) = self.handle.shard_wait().filter(|_| self.handle.fence_notice().is_none()) {
+            if logged.replace(wait) != Some(wait) {
+                tracing::warn!(target: "eraft::node", node = %self.node, "{}", self.handle.explain_wait(wait));
+            }
+            clock.sleep(Duration::from_secs(1)).await;
+            mutate!(self.handle.mutants(), (),
+                FencingServesUnconfirmed => self.handle.update_gate(|gate| gate.confirmation.confirm(ConfigNum(0))));
+        }
+        if logged.is_some() && self.handle.shard_wait().is_none() {
+            tracing::info!(target: "eraft::node", node = %self.node, "this node's shard config is confirmed");
         }
     }
 
@@ -67,24 +109,29 @@ impl Worker {
     }
 
     /// Asks the controllers whether the group was force-recovered while this node was down, so that a majority of old members
-    /// never starts serving, and which handovers have ended. Returns the last config that the group has reported, if this node lacks it.
-    async fn ask_ctrlers(&self) -> Result<Option<ConfigNum>, String> {
-        let own = self.handle.identities();
-        if own.cluster.is_none() {
-            // The node has no data of any cluster, so it has none from before a handover.
-            self.handle.with_handover_gate(|gate| gate.learn(&[]));
-            return Ok(None);
-        }
+    /// never starts serving, which handovers have ended, and which config the group has reported. Their answer confirms the node.
+    pub(super) async fn ask_ctrlers(&self) -> Result<(), String> {
+        let (own, follower) = (self.handle.identities(), self.follower().await.ok());
         let (registry, latest) = self.ctrlers.registry_with_handovers(own, self.group).await?;
-        self.fence_if_superseded(&registry.of(self.group));
-        self.handle.with_handover_gate(|gate| gate.learn(&registry.handovers));
-        let follower = self.follower_from(ConfigNum(0)).await;
-        if follower.adopted() >= latest {
-            return Ok(None);
+        if own.cluster.is_some() {
+            self.fence_if_superseded(&registry.of(self.group));
         }
-        let (_, past) =
-            self.ctrlers.next_config(follower.adopted(), (self.group, own), false).await.into_result()?;
-        Ok(follower.was_further(past))
+        let follower = follower.ok_or("this node's state is not readable yet")?;
+        // Controllers that have lost a config of this group may have lost later ones too.
+        follower.check_latest(latest)?;
+        let mut reached = follower.adopted();
+        if reached < latest {
+            let (_, past) =
+                self.ctrlers.next_config(reached, (self.group, own), false).await.into_result()?;
+            if let Past::Lost(config) | Past::Left(config) = past {
+                reached = config;
+            }
+        }
+        self.handle.update_gate(|gate| {
+            gate.learn(&registry.handovers);
+            gate.confirmation.confirm(reached);
+        });
+        Ok(())
     }
 
     /// Returns a config that this node lacks, according to a node of another group.
