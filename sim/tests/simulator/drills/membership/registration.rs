@@ -79,7 +79,7 @@ pub(super) async fn run(rig: Rig) -> Checked {
         )?;
     }
     let (status, cluster) = (node.status().await?, identity_in(&controller.status().await?));
-    let expected = (joined.0, Some(Identities { group: Some(own), cluster, log_version: 12 }), "");
+    let expected = (joined.0, Some(Identities { group: Some(own), cluster, log_version: 13 }), "");
     same(
         "the config, identities and notice",
         (status.config, status.identities, status.notice.as_str()),
