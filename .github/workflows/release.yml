@@ -1,4 +1,4 @@
-# A tag such as v0.1.8 builds and checks the packages, and attaches them to a draft release. A maintainer publishes the draft.
+# A tag such as v0.1.9 builds and checks the packages, and attaches them to a draft release. A maintainer publishes the draft.
 name: Release
 
 on:
