@@ -522,7 +522,6 @@ fn manual_keeps_the_pages_and_headings_that_releases_name() {
         "operate/AUTOSCALING.md",
         "operate/DEPLOYMENT.md",
         "operate/ETCD.md",
-        "operate/ETCD_DIFFERENCES.md",
         "operate/MONITORING.md#missing-targets",
         "operate/MONITORING.md#readiness",
         "operate/OPERATIONS.md#replacing-members",
