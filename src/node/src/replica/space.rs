@@ -74,7 +74,11 @@ pub(super) struct Shortage {
     pub free_bytes: u64,
     /// The stores of earlier states, such as a corrupt one.
     pub obsolete_bytes: u64,
+    /// The intact stores that repairs have replaced. Only the operator deletes them.
+    pub replaced_bytes: u64,
     pub state_bytes: u64,
+    /// Whether the state has another history than the group, and so may be the only copy of some writes.
+    pub is_state_different: bool,
     /// The last entry that the snapshot covers.
     pub index: Index,
     /// The entry up to which a majority of the voters has confirmed a durable state; 0 if they were not asked.
@@ -90,6 +94,8 @@ pub(super) enum Remedy {
     DiscardState,
     /// The snapshot would fit in place of the state, but too few members have confirmed a newer one.
     AwaitMajority,
+    /// The snapshot would fit in place of data that may have writes which the group has lost.
+    AwaitOperator,
     /// The snapshot would not fit in place of the state either.
     AwaitSpace,
 }
@@ -120,7 +126,12 @@ impl Shortage {
         } else if self.needed_bytes() <= self.free_bytes.saturating_add(self.obsolete_bytes) {
             Remedy::DeleteObsoleteStores
         } else if !self.is_due_to_state() {
-            Remedy::AwaitSpace
+            let freeable =
+                self.obsolete_bytes.saturating_add(self.replaced_bytes).saturating_add(self.state_bytes);
+            let could_fit = self.needed_bytes() <= self.free_bytes.saturating_add(freeable);
+            if could_fit { Remedy::AwaitOperator } else { Remedy::AwaitSpace }
+        } else if self.is_state_different {
+            Remedy::AwaitOperator
         } else if self.majority_applied > commit {
             Remedy::DiscardState
         } else {
@@ -139,6 +150,14 @@ impl Shortage {
             Remedy::AwaitMajority => {
                 "it keeps its outdated state until a majority of the voters confirms a newer one, so start the members \
                  that are down, or enlarge the disk"
+            }
+            Remedy::AwaitOperator if self.is_state_different => {
+                "it keeps its state, which differs from its leader's and may have writes that the group has lost. Enlarge the \
+                 disk, or stop the node, move its data directory to another disk, and start it on an empty one"
+            }
+            Remedy::AwaitOperator => {
+                "it keeps the states that repairs have replaced, which may have writes that the group has lost. Enlarge the \
+                 disk, or save those states with `eraft data dump --store` and delete them"
             }
             Remedy::AwaitSpace => {
                 "the snapshot would not fit in place of its own state either, so it cannot catch up until the disk is \
@@ -182,5 +201,23 @@ mod tests {
         assert_eq!(remedy(40, 10, 50, 8), Remedy::DiscardState);
         assert_eq!(remedy(40, 10, 50, 7), Remedy::AwaitMajority);
         assert_eq!(remedy(40, 10, 49, 8), Remedy::AwaitSpace);
+    }
+
+    #[test]
+    fn shortage_waits_for_the_operator_only_if_data_of_another_history_is_in_the_way() {
+        let remedy = |free_bytes, replaced_bytes, is_state_different| {
+            let needed = Shortage {
+                snapshot_bytes: 100,
+                state_bytes: 30,
+                majority_applied: Index(8),
+                ..Shortage::default()
+            };
+            Shortage { free_bytes, replaced_bytes, is_state_different, ..needed }.remedy(Index(7))
+        };
+        assert_eq!(remedy(100, 50, true), Remedy::Retry);
+        assert_eq!(remedy(70, 50, false), Remedy::DiscardState);
+        assert_eq!(remedy(70, 0, true), Remedy::AwaitOperator);
+        assert_eq!(remedy(20, 50, false), Remedy::AwaitOperator);
+        assert_eq!(remedy(19, 50, false), Remedy::AwaitSpace);
     }
 }

@@ -35,13 +35,18 @@ impl Driver {
         Ok(applied)
     }
 
-    /// Keeps the state that a snapshot is about to replace, if it has another history than the group.
-    pub(super) async fn keep_state_if_different(&mut self) -> Result<(), ReplicaError> {
+    /// Whether the state has another history than the group, and so may be the only copy of some writes.
+    fn is_state_different(&self) -> bool {
         let is_different = match self.consistency.has_diverged() {
             true => self.consistency.is_intact(),
             false => self.spot_check.difference().is_some(),
         };
-        if is_different && self.applier.applied() != Position::default() {
+        is_different && self.applier.applied() != Position::default()
+    }
+
+    /// Keeps the state that a snapshot is about to replace, if it has another history than the group.
+    pub(super) async fn keep_state_if_different(&mut self) -> Result<(), ReplicaError> {
+        if self.is_state_different() {
             self.flush_state().await?;
             self.state_stores.keep_current(&self.context).await?;
         }
@@ -65,6 +70,7 @@ impl Driver {
     ) -> Result<Remedy, ReplicaError> {
         self.snapshot_receiver.stream_abandoned(&mut self.timers, &self.context);
         let commit = self.raft.commit();
+        let shortage = Shortage { is_state_different: self.is_state_different(), ..shortage };
         let remedy = mutate!(self.context.mutants, shortage.remedy(commit),
             RoomStateNeverDiscarded if shortage.is_due_to_state() => Remedy::AwaitSpace);
         let previous = self.peers.own_condition().shortage().replace(shortage);

@@ -4,6 +4,7 @@ use super::space_tests::{append, deliver, deliver_from, driver_of};
 use super::tests::replica_on;
 use super::*;
 use crate::replica::Options;
+use crate::replica::space::{Remedy, Shortage};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::observe::NoObserver;
@@ -182,4 +183,20 @@ async fn mutant_deletes_an_intact_state() {
     let mutants = Mutants::with(eraft_base::mutants::MutantId::CompareIntactStateDeleted);
     let _driver = repaired(&volume, true, mutants).await;
     assert_eq!(volume.list().await.unwrap(), ["log", "state.1"]);
+}
+
+#[tokio::test]
+async fn contradicted_state_is_not_discarded_for_a_snapshot() {
+    let mut driver = follower(&Arc::default()).await;
+    contradict(&mut driver).await;
+    let shortage = Shortage {
+        snapshot_bytes: 5,
+        state_bytes: 5,
+        index: Index(9),
+        majority_applied: Index(9),
+        ..Shortage::default()
+    };
+    assert_eq!(driver.relieve_shortage(shortage, Vec::new()).await.unwrap(), Remedy::AwaitOperator);
+    let status = driver.status();
+    assert!(status.applied == 3 && status.notice.contains("it keeps its state, which differs"), "{status:?}");
 }

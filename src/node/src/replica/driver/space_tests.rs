@@ -229,6 +229,22 @@ async fn obsolete_store_is_deleted_for_a_snapshot_that_does_not_fit_beside_it() 
     assert_eq!(send_snapshot(&handle, 20, 41).await, Ok(()));
 }
 
+/// Regression: the only copy of writes that the group had lost was deleted to make space.
+#[tokio::test]
+async fn replaced_store_is_kept_until_the_operator_deletes_it_for_a_snapshot() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let handle = half_full(&disk).await;
+    let batch = Batch { writes: vec![(b"k/old".to_vec(), Some(vec![0; 590_000]))] };
+    disk.open("state.0").await.unwrap().write(batch).await.unwrap();
+    disk.replace_file("replaced", b"state.0".to_vec()).await.unwrap();
+    assert!(send_snapshot(&handle, 20, 50).await.is_err());
+    let notice = handle.status().await.unwrap().notice;
+    assert_eq!(disk.list().await.unwrap(), ["log", "state.0", "state.1"]);
+    assert!(notice.contains("it keeps the states that repairs have replaced"), "{notice}");
+    disk.remove("state.0").await.unwrap();
+    assert_eq!(send_snapshot(&handle, 20, 50).await, Ok(()));
+}
+
 /// Hands the driver a message of n2 in term 3, and completes the writes that follow.
 pub(super) async fn deliver(driver: &mut Driver, body: Body) {
     deliver_from(driver, NodeId(2), pb::Condition::default(), Message { term: Term(3), body }).await;

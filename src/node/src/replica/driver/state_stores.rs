@@ -5,7 +5,7 @@
 //! snapshot while the disk is low on space, or if the snapshot does not fit beside it.
 //!
 //! An intact store that a repair replaces is kept until the operator deletes it, because the majority may be the side that has lost
-//! writes. The node deletes it only for a snapshot that does not fit beside it.
+//! writes. A snapshot that does not fit beside it waits.
 
 use std::sync::Arc;
 
@@ -112,16 +112,10 @@ impl StateStores {
         }
     }
 
-    /// Deletes `obsolete`, which are the stores of all earlier states, including a corrupt one.
+    /// Deletes `obsolete`, which are the stores of earlier states, including a corrupt one.
     pub fn delete_obsolete(&mut self, obsolete: Vec<String>, context: &Context) {
         self.corrupt.take_if(|corrupt| obsolete.contains(corrupt));
-        for store in self.replaced.extract_if(.., |store| obsolete.contains(store)) {
-            tracing::warn!(
-                target: "eraft::node", node = %context.id, store,
-                "deleting a state that a repair has replaced, because a snapshot needs its disk space"
-            );
-        }
-        obsolete.into_iter().for_each(|store| delete(store, context));
+        obsolete.into_iter().for_each(|store| self.retire(store, context));
     }
 
     /// Tells operators where the replaced stores are.

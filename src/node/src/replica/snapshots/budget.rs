@@ -12,8 +12,8 @@ use crate::replica::event::StateStore;
 use crate::replica::membership::status::ask_status;
 use crate::replica::options::ms;
 use crate::replica::space::{Density, Shortage, margin};
-use crate::replica::stores::pointer;
 use crate::replica::stores::state::Summary;
+use crate::replica::stores::{findings, pointer};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId, StoreId};
 use eraft_env::names;
@@ -107,13 +107,20 @@ impl<'a> Budget<'a> {
         let mut obsolete = volume.list().await.unwrap_or_default();
         obsolete
             .retain(|name| pointer::store_number(name).is_some_and(|number| number < self.current.number));
+        // If the record is unreadable, any of the stores may be one to keep.
+        let replaced = findings::read_replaced(&**volume, &obsolete, self.current.number).await;
+        let replaced = replaced.unwrap_or_else(|_| obsolete.clone());
+        obsolete.retain(|name| !replaced.contains(name));
+        let replaced_bytes = join_all(replaced.iter().map(|name| self.store_bytes(name))).await;
         let obsolete_bytes = join_all(obsolete.iter().map(|name| self.store_bytes(name))).await;
         let mut shortage = Shortage {
             content_bytes: self.summary.content.bytes,
             snapshot_bytes,
             margin_bytes: self.margin_bytes(),
             obsolete_bytes: obsolete_bytes.iter().sum(),
+            replaced_bytes: replaced_bytes.iter().sum(),
             state_bytes: self.state_bytes().await,
+            is_state_different: false, // Only the driver knows.
             free_bytes: volume.free_bytes().unwrap_or(u64::MAX),
             index: self.summary.base.position.index,
             majority_applied: Index(0),
