@@ -148,7 +148,8 @@ impl Driver {
             // The store ID is checked for each message, because the previous message may have changed the records.
             if !message.body.is_counted() || self.raft.knows(from, store) {
                 self.contradictions.check(from, &message, self.peers.conditions(), &self.raft);
-                let regression = self.members.check_log_regression(from, &message, &self.raft, &self.context);
+                let regression =
+                    self.members.log_regression_mut().check(from, &message, &self.raft, &self.context);
                 self.step_if_some(regression);
                 self.step(Input::Message { from, message });
             }
@@ -367,12 +368,13 @@ impl Driver {
         Sample { applied: self.applier.applied().index, hash: self.applier.replica_hash() }
     }
 
-    /// On a follower, compares the state with the hash that the leader has announced. Also acts on a contradiction of its log.
+    /// On a follower, compares the state with the hash that the leader has announced. Also stores the findings about its log.
     pub(super) async fn compare_with_leader(&mut self) -> Result<(), ReplicaError> {
         let announced = |leader| self.peers.conditions().verified(leader, &self.raft)?.state;
         if let Some(announced) = self.raft.leader().and_then(announced) {
             self.spot_check.compare(self.sample(), announced);
         }
+        self.members.log_regression_mut().store(&self.raft, &self.context).await?;
         self.publish_contradiction();
         Ok(self.contradictions.store(&self.raft, &self.context).await?)
     }

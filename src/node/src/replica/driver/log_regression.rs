@@ -6,14 +6,17 @@
 //! count.
 //!
 //! The member itself notices the regression at the leader's first heartbeat. Until it has the entries again, it supports no candidate
-//! that lacks them, including itself, because its vote would no longer protect them.
+//! that lacks them, including itself, because its vote would no longer protect them. That finding is durable, because
+//! the leader, which alone could repeat it, may be down after the member's next start.
 
 use std::collections::BTreeMap;
 
 use super::context::Context;
+use crate::replica::stores::findings;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
 use eraft_raft::{Body, Input, Message, Raft, Role};
+use eraft_storage::StorageError;
 
 /// The minimum duration of the rejections, in maximum election timeouts.
 const REJECTED_FOR_TIMEOUTS: u64 = 4;
@@ -29,14 +32,44 @@ struct Rejections {
 }
 
 /// Counts, for each follower, its rejections of entries that it has already acknowledged to this leader.
-#[derive(Default)]
 pub(super) struct LogRegression {
     rejections: BTreeMap<NodeId, Rejections>,
     /// The highest committed entry that this node is known to have lost.
-    lost: Index,
+    lost: Option<Index>,
+    /// The value of `lost` that is on disk.
+    stored: Option<Index>,
 }
 
 impl LogRegression {
+    pub fn new(stored: Option<Index>) -> Self {
+        Self { rejections: BTreeMap::new(), lost: stored, stored }
+    }
+
+    /// Starts afresh. A node that lacks entries leads only without votes, as after a forced recovery, which gives those entries up.
+    pub fn became_leader(&mut self) {
+        self.rejections.clear();
+        self.lost = None;
+    }
+
+    /// Durably records that this node has lost entries, or has them again.
+    pub async fn store(&mut self, raft: &Raft, context: &Context) -> Result<(), StorageError> {
+        self.lost.take_if(|lost| raft.commit().min(raft.durable()) >= *lost);
+        if self.lost != self.stored {
+            findings::write_lost(&*context.volume, self.lost).await?;
+            self.stored = self.lost;
+        }
+        Ok(())
+    }
+
+    /// Tells operators why this node withholds its vote.
+    pub fn notice(&self, raft: &Raft) -> Option<String> {
+        let lost = self.lost.filter(|lost| raft.log().last().index < *lost)?;
+        Some(format!(
+            "this node has lost entries up to {lost} that it had acknowledged, and votes only for members that have them. It \
+             catches up from such a member. If none is left, force a recovery with `eraft data recover`"
+        ))
+    }
+
     /// Inspects a message from a follower. If it confirms a regression, returns the input that makes the core resend
     /// the lost entries.
     pub fn check(
@@ -79,16 +112,16 @@ impl LogRegression {
     /// Whether `message` asks for votes for a log that lacks entries which this node has lost. Those entries are committed, so
     /// dropping the message stops no candidate that could rightly win.
     pub fn endangers_lost_entries(&self, message: &Message) -> bool {
-        matches!(message.body, Body::PreVote { last } | Body::Vote { last, .. } if last.index < self.lost)
+        matches!(message.body, Body::PreVote { last } | Body::Vote { last, .. } if Some(last.index) < self.lost)
     }
 
     /// Notes a heartbeat whose commit index is beyond the log. A leader sends only indexes that this node has acknowledged.
     fn check_own_log(&mut self, message: &Message, raft: &Raft, context: &Context) {
         if let Body::Heartbeat { commit, .. } = message.body
             && message.term >= raft.hard().term
-            && commit > raft.log().last().index.max(self.lost)
+            && commit > raft.log().last().index.max(self.lost.unwrap_or_default())
         {
-            self.lost = commit;
+            self.lost = Some(commit);
             tracing::warn!(
                 target: "eraft::node", node = %context.id, index = commit.0,
                 "log regression: this node lacks entries that it has acknowledged, and votes only for members that have them"

@@ -51,11 +51,11 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub fn new(state: Arc<MembershipState>) -> Self {
+    pub fn new(state: Arc<MembershipState>, log_regression: LogRegression) -> Self {
         Self {
             state,
             liveness: Liveness::default(),
-            log_regression: LogRegression::default(),
+            log_regression,
             replaced_at: BTreeMap::new(),
             pending: BTreeMap::new(),
             quorum_check: None,
@@ -74,7 +74,7 @@ impl Members {
     /// Discards the observations from earlier terms.
     pub fn became_leader(&mut self, now: Moment) {
         self.liveness = Liveness::new(now);
-        self.log_regression = LogRegression::default();
+        self.log_regression.became_leader();
     }
 
     /// On a leader, records that `node` is alive and running on the data directory `store`.
@@ -88,15 +88,8 @@ impl Members {
         &self.log_regression
     }
 
-    /// See [`LogRegression::check`].
-    pub fn check_log_regression(
-        &mut self,
-        from: NodeId,
-        message: &Message,
-        raft: &Raft,
-        context: &Context,
-    ) -> Option<Input> {
-        self.log_regression.check(from, message, raft, context)
+    pub fn log_regression_mut(&mut self) -> &mut LogRegression {
+        &mut self.log_regression
     }
 
     /// On a leader, plans an operator's `change`. Replies immediately if the change is invalid or has no effect.

@@ -88,6 +88,7 @@ use eraft_storage::{BoxFuture, StorageError, is_resource_error};
 use failover::Failover;
 use inbox::{Inbox, RequestIds};
 use latencies::Latencies;
+use log_regression::LogRegression;
 use log_writer::LogWriter;
 use members::Members;
 use peers::Peers;
@@ -184,7 +185,7 @@ impl Driver {
             state_stores: StateStores::new(opened.state_number, opened.corrupt_store, opened.replaced_stores),
             proposals: Proposals::new(mutants),
             reads: Reads::default(),
-            members: Members::new(membership_state),
+            members: Members::new(membership_state, LogRegression::new(opened.lost)),
             transfers: Transfers::default(),
             failover: Failover::new(),
             latencies: Latencies::default(),

@@ -33,6 +33,8 @@ pub(in crate::replica) struct Opened {
     pub replaced_stores: Vec<String>,
     /// The commit index that a leader has contradicted.
     pub contradicted: Option<Index>,
+    /// The highest committed entry that this node has acknowledged and lost.
+    pub lost: Option<Index>,
     /// Whether this is the first start on a state in which deleted keys could return.
     pub is_upgraded: bool,
 }
@@ -180,6 +182,7 @@ async fn open_stores(
         corrupt_store,
         replaced_stores,
         contradicted: findings::read_contradicted(volume).await?,
+        lost: findings::read_lost(volume).await?,
         is_upgraded,
     })
 }

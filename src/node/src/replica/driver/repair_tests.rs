@@ -3,10 +3,11 @@
 use super::space_tests::{append, deliver, deliver_from, driver_of};
 use super::tests::replica_on;
 use super::*;
-use crate::replica::Options;
 use crate::replica::space::{Remedy, Shortage};
+use crate::replica::stores::findings;
+use crate::replica::{Options, recover};
 use eraft_base::mutants::Mutants;
-use eraft_base::types::{Index, NodeId, Term};
+use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::observe::NoObserver;
 use eraft_machine::Content;
 use eraft_proto::raft as pb;
@@ -199,4 +200,53 @@ async fn contradicted_state_is_not_discarded_for_a_snapshot() {
     assert_eq!(driver.relieve_shortage(shortage, Vec::new()).await.unwrap(), Remedy::AwaitOperator);
     let status = driver.status();
     assert!(status.applied == 3 && status.notice.contains("it keeps its state, which differs"), "{status:?}");
+}
+
+/// Whether the replica votes in `term` for n3, whose log ends at `last`.
+async fn votes_for_log(driver: &mut Driver, term: u64, last: u64) -> bool {
+    let request = Body::Vote { last: Position { index: Index(last), term: Term(3) }, transfer: false };
+    hear(driver, 3, pb::Condition::default(), term, request).await;
+    driver.raft.hard().vote == Some(NodeId(3))
+}
+
+/// Returns a disk whose replica has three entries, and has learned that it had acknowledged five.
+async fn regressed() -> Arc<MemoryVolume> {
+    let volume = Arc::default();
+    let mut driver = follower(&volume).await;
+    hear(&mut driver, 2, pb::Condition::default(), 3, heartbeat(5)).await;
+    volume
+}
+
+/// Regression: after a restart, the member helped to elect a leader without the committed entries.
+#[tokio::test]
+async fn member_that_lost_entries_votes_only_for_logs_with_them_also_after_a_restart() {
+    let mut driver = open(&regressed().await, Mutants::default()).await;
+    driver.step(Input::Timeout(Timer::Election));
+    assert!(!votes_for_log(&mut driver, 4, 4).await);
+    assert!(driver.status().notice.contains("has lost entries up to 5"));
+    assert!(votes_for_log(&mut driver, 5, 5).await);
+}
+
+#[tokio::test]
+async fn record_of_lost_entries_ends_once_the_member_has_them_again() {
+    let volume = regressed().await;
+    let mut driver = open(&volume, Mutants::default()).await;
+    for (index, lost) in [(4, Some(Index(5))), (5, None)] {
+        hear(&mut driver, 2, pb::Condition::default(), 3, append(index, Payload::Noop, index)).await;
+        assert_eq!(findings::read_lost(&*volume).await.unwrap(), lost);
+    }
+    assert!(!driver.status().notice.contains("has lost entries"));
+}
+
+#[tokio::test]
+async fn record_of_lost_entries_ends_with_a_forced_recovery() {
+    let volume = regressed().await;
+    let survivor = recover::survivor(&*volume, NodeId(1)).await.unwrap();
+    survivor.go_on_alone(StoreId(0), None).await.unwrap();
+    let mut driver = open(&volume, Mutants::default()).await;
+    driver.hasten_first_election();
+    // The node leads once its own vote is durable.
+    hear(&mut driver, 2, pb::Condition::default(), 0, Body::VoteReply { granted: false }).await;
+    assert!(driver.raft.is_leader());
+    assert_eq!(findings::read_lost(&*volume).await.unwrap(), None);
 }

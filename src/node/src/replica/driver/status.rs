@@ -98,6 +98,7 @@ impl Driver {
             (Cause::Replica, self.consistency.notice(is_leader)),
             (Cause::Replica, self.state_stores.notice()),
             (Cause::Replica, self.state_stores.replaced_notice()),
+            (Cause::Replica, self.members.log_regression().notice(&self.raft)),
             (Cause::Contradiction, self.contradiction()),
             (Cause::Unconfirmed, self.unconfirmed_notice()),
             (Cause::Migration, is_leader.then(|| self.peers.own_condition().concern())),

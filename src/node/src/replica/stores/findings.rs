@@ -8,6 +8,9 @@ use eraft_storage::{StorageError, Volume};
 /// Holds the replica's commit index while a leader contradicts it, and is empty afterwards.
 const CONTRADICTED_FILE: &str = "contradicted";
 
+/// Holds the highest committed entry that the replica has acknowledged and lost, and is empty once its log has that entry again.
+const LOST_FILE: &str = "lost";
+
 /// Names the intact state stores that repairs have replaced, one per line.
 const REPLACED_FILE: &str = "replaced";
 
@@ -28,16 +31,32 @@ async fn read<T>(
     })
 }
 
+async fn read_index(volume: &dyn Volume, file: &str) -> Result<Option<Index>, ReplicaError> {
+    Ok(read(volume, file, |word| word.parse().ok().map(Index)).await?.pop())
+}
+
+async fn write_index(volume: &dyn Volume, file: &str, index: Option<Index>) -> Result<(), StorageError> {
+    let text = index.map(|index| index.0.to_string()).unwrap_or_default();
+    volume.replace_file(file, text.into_bytes()).await
+}
+
 pub(crate) async fn read_contradicted(volume: &dyn Volume) -> Result<Option<Index>, ReplicaError> {
-    Ok(read(volume, CONTRADICTED_FILE, |word| word.parse().ok().map(Index)).await?.pop())
+    read_index(volume, CONTRADICTED_FILE).await
 }
 
 pub(crate) async fn write_contradicted(
     volume: &dyn Volume,
     commit: Option<Index>,
 ) -> Result<(), StorageError> {
-    let text = commit.map(|commit| commit.0.to_string()).unwrap_or_default();
-    volume.replace_file(CONTRADICTED_FILE, text.into_bytes()).await
+    write_index(volume, CONTRADICTED_FILE, commit).await
+}
+
+pub(crate) async fn read_lost(volume: &dyn Volume) -> Result<Option<Index>, ReplicaError> {
+    read_index(volume, LOST_FILE).await
+}
+
+pub(crate) async fn write_lost(volume: &dyn Volume, lost: Option<Index>) -> Result<(), StorageError> {
+    write_index(volume, LOST_FILE, lost).await
 }
 
 /// Returns the replaced stores that are among `stores`, and that precede the state store with the number `current`.
