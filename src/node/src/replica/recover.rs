@@ -18,7 +18,15 @@ pub struct Recovered {
     pub last: Position,
 }
 
+fn no_data() -> ReplicaError {
+    ReplicaError::Inconsistent("the data directory holds no data to recover from".to_owned())
+}
+
 async fn open(volume: &dyn Volume, id: NodeId) -> Result<driver::Opened, ReplicaError> {
+    // Opening would create empty stores, and the node would no longer notice their loss.
+    if volume.list().await?.is_empty() {
+        return Err(no_data());
+    }
     driver::open_survivor(volume, Config::new(id)).await.map_err(|error| match error {
         ReplicaError::Storage(damage @ StorageError::Corrupt { .. }) => ReplicaError::Inconsistent(format!(
             "{damage}; the data was not modified, and `eraft data dump` prints its readable part"
@@ -44,9 +52,7 @@ pub(crate) struct Survivor {
 pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor, ReplicaError> {
     let opened = open(volume, id).await?;
     if opened.is_blank() {
-        return Err(ReplicaError::Inconsistent(
-            "the data directory holds no data to recover from".to_owned(),
-        ));
+        return Err(no_data());
     }
     if opened.raft.lacks_state() {
         let reason = "its state was corrupt or was deleted to free disk space, and it is waiting for a snapshot from \

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::error::NodeError;
-use crate::replica::{FORMAT_VERSION, Identity, LOG_STORE, ReplicaError};
+use crate::replica::{FORMAT_VERSION, Identity, LOG_STORE, ReplicaError, group_file};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::Surroundings;
@@ -28,6 +28,11 @@ const PUT_IT_BACK: &str = "restore it, or move the data directory aside so that 
 /// What is said of a data directory that has a state and no log.
 const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing, so this node has lost its \
      votes and acknowledged entries";
+
+/// What is said of a member's data directory that has no stores.
+const STORES_ARE_MISSING: &str = "the subdirectory \"stores\" is missing or empty, although this node has been a member of a \
+     group and its data was there; restore or mount that subdirectory. To start without the data, move the whole data directory \
+     aside: the node then rejoins its group, or starts an empty one if it was the only member";
 
 /// Reads the identity of the node that owns `volume`.
 #[doc(hidden)]
@@ -57,8 +62,8 @@ fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
 /// Writes this node's identity and a new store ID to an empty data directory, or checks that an existing directory has
 /// the same identity. Returns the store ID.
 ///
-/// A directory whose stores were deleted gets a new store ID, because the node would otherwise vote as if it still had
-/// its data. For the same reason, a directory that has a state but has lost its log is rejected.
+/// A directory that has lost its log is rejected, because the node would vote as if it still had its data. So is a member's directory
+/// without any stores, which could bootstrap an empty group. Without a record of its group, such a directory gets a new store ID.
 pub(super) async fn check_identity(
     volume: &dyn Volume,
     identity: &Identity,
@@ -108,6 +113,10 @@ pub(super) async fn check_identity(
         if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
             return Err(ReplicaError::Inconsistent(format!("{LOG_IS_MISSING}; {PUT_IT_BACK}")).into());
         }
+        // The stores are made before the node enters a group. Only an upgrade hold is recorded earlier.
+        if stores.is_empty() && group_file::read(volume).await?.identities.is_some() {
+            return Err(ReplicaError::Inconsistent(STORES_ARE_MISSING.to_owned()).into());
+        }
         if found.store != 0 && !stores.is_empty() {
             return Ok(StoreId(found.store));
         }
@@ -146,6 +155,29 @@ mod tests {
         volume.remove("log").await.expect("it is closed");
         let second = start(3).await;
         assert!(second != first && start(4).await == second);
+    }
+
+    /// Regression: a single node whose stores were not mounted served an empty store.
+    #[tokio::test]
+    async fn directory_without_stores_is_refused_only_if_its_node_has_entered_a_group() {
+        let (id, volume) = (NodeId(1), MemoryVolume::default());
+        let identity =
+            Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
+        let (clock, draws) = (Clock::default(), Draws::new(1, "identity"));
+        let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
+        let check = async || check_identity(&volume, &identity, &around, Mutants::default()).await;
+        crate::service::upgrade::hold(&volume).await.expect("it writes");
+        check().await.expect("it is new");
+        let first = check().await.expect("it has crashed before it made its stores");
+
+        let record = pb::GroupRecord { identities: Some(Default::default()), ..Default::default() };
+        group_file::write(&volume, record).await.expect("it writes");
+        let error = check().await.expect_err("the stores are missing").to_string();
+        assert!(error.contains("\"stores\" is missing or empty"), "{error}");
+        let looked = crate::replica::recover::look(&volume, id).await;
+        assert!(looked.is_err() && check().await.is_err(), "a dry run of a recovery makes no empty stores");
+        drop(volume.open("log").await.expect("it is put back"));
+        assert_eq!(check().await.ok(), Some(first), "nothing was changed");
     }
 
     /// Before its state reaches the disk, such a member's directory looks like that of a node that has never had a group.
