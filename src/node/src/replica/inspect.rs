@@ -113,7 +113,7 @@ impl Inspection {
         }));
         if self.trust == Trust::Suspect {
             known.push(
-                "a read of the state failed, so the node verifies the state at its next start".to_owned(),
+                "a read of the state failed or found corruption, so the node verifies the state at its next start".to_owned(),
             );
         }
         (wrong, known)

@@ -5,6 +5,8 @@
 //! majority of the voters has. A replica with a different checksum discards and rebuilds its state (`rebuild.rs`).
 //! Without such a majority, no state is discarded and operators are notified. A replica that lacks the file descriptors or
 //! the memory to read its state takes no part in that check.
+//!
+//! A state that fails its own checksum is corrupt whatever the others report, so it serves no requests, and a leader hands over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +49,8 @@ pub(super) struct ConsistencyCheck {
     previous: Option<Checksum>,
     /// Whether the local state differs from the majority's and has yet to be discarded.
     has_diverged: bool,
+    /// Whether the local state has failed its own checksum, and has not been replaced since.
+    is_corrupt: bool,
     /// The index of the check after which the local state was last discarded, or 0.
     discarded_at: Index,
     /// The problem that this replica found as the leader. Empty if there is none.
@@ -63,6 +67,7 @@ impl ConsistencyCheck {
             own: None,
             previous: None,
             has_diverged: false,
+            is_corrupt: false,
             discarded_at: Index(0),
             finding: String::new(),
         }
@@ -157,6 +162,7 @@ impl ConsistencyCheck {
         }
         let Content { hash, keys, bytes } = read.unwrap_or_default();
         let (index, damaged) = (index.0, corruption.is_some());
+        self.is_corrupt = damaged;
         self.publish(Some(Checksum { index, hash, keys, bytes, damaged, under_way: false }));
         true
     }
@@ -230,8 +236,23 @@ impl ConsistencyCheck {
         self.own.is_some_and(|own| !own.damaged)
     }
 
+    /// Whether the local state has failed its own checksum, and has not been replaced since.
+    pub fn is_corrupt(&self) -> bool {
+        self.is_corrupt
+    }
+
+    /// Tells operators why this replica serves no requests.
+    pub fn corruption_notice(&self) -> Option<String> {
+        self.is_corrupt.then(|| {
+            "this node's state has failed its checksum, so the node serves no requests. Unless a majority repairs it, restart the \
+             node: it then verifies the state, and fetches an intact one if its group has other members"
+                .to_owned()
+        })
+    }
+
     /// Records that the local state is being replaced, by a snapshot or a rebuild.
     pub fn state_replaced(&mut self, is_leader: bool, context: &Context) {
+        self.is_corrupt = false;
         if !std::mem::take(&mut self.has_diverged) {
             return self.publish(None);
         }

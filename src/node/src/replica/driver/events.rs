@@ -39,6 +39,14 @@ impl Driver {
                     self.execute_effects().await?;
                     let _ = reply.send(self.relieve_shortage(*shortage, obsolete_stores).await?);
                 }
+                Event::SummedUp { .. } => {
+                    self.propose_queued();
+                    self.handle(event);
+                    if self.consistency.is_corrupt() {
+                        self.state_stores.mark_suspect(&self.context).await;
+                    }
+                    self.execute_effects().await?;
+                }
                 Event::Propose { .. } => self.handle(event),
                 _ => {
                     if matches!(event, Event::Status { .. }) {
@@ -75,7 +83,7 @@ impl Driver {
                 self.receive(from, store, condition, messages)
             }
             Event::Propose { command, deadline, reply } => self.admit_proposal(command, deadline, reply),
-            Event::Query { stale: true, reply, .. } if self.raft.lacks_state() => {
+            Event::Query { stale, reply, .. } if self.refuses_read(stale) => {
                 reply.send(Decision::Refused(Denial::Unhealthy));
             }
             Event::Query { query, stale: true, reply, .. } => {
@@ -116,6 +124,40 @@ impl Driver {
                 let _ = installed.send(self.snapshot_received(from, staged));
             }
             Event::SnapshotSent { to, index, result } => self.snapshot_sent(to, index, result),
+        }
+    }
+
+    /// Whether this node would answer from a corrupt state. A follower still names its leader.
+    fn leads_with_corrupt_state(&self) -> bool {
+        self.consistency.is_corrupt() && self.raft.is_leader()
+    }
+
+    /// Whether the state is unfit to answer a read.
+    fn refuses_read(&self, is_stale: bool) -> bool {
+        match is_stale {
+            true => self.raft.lacks_state() || self.consistency.is_corrupt(),
+            false => self.leads_with_corrupt_state(),
+        }
+    }
+
+    /// Transfers the leadership to a member that has not reported corruption. A rebuild gives it up anyway.
+    fn hand_over_if_corrupt(&mut self) {
+        if !self.leads_with_corrupt_state() || self.consistency.has_diverged() {
+            return;
+        }
+        let successor = self.raft.membership().voters.iter().copied().find(|node| {
+            let checksum = self.peers.conditions().verified(*node, &self.raft).and_then(|peer| peer.sum);
+            *node != self.context.id
+                && self.members.liveness().is_reachable(*node, &self.context)
+                && self.can_lead(*node)
+                && checksum.is_none_or(|checksum| !checksum.damaged)
+        });
+        if let Some(to) = successor {
+            tracing::warn!(
+                target: "eraft::node", node = %self.context.id, %to,
+                "transferring the leadership, because this node's state is corrupt"
+            );
+            self.hand_over(to, false);
         }
     }
 
@@ -214,6 +256,10 @@ impl Driver {
         let now = self.context.now();
         if now >= deadline {
             return reply.send(Decision::Refused(Denial::Deadline));
+        }
+        // Another check may find a majority, or show that a read error has passed.
+        if self.leads_with_corrupt_state() && command != MARK {
+            return reply.send(Decision::Refused(Denial::Unhealthy));
         }
         let is_overloaded = self.applier.is_overloaded(&self.context.options);
         let is_rejected = mutate!(self.context.mutants, is_overloaded,
@@ -329,7 +375,7 @@ impl Driver {
     }
 
     /// Delivers an election or heartbeat timeout to the core, and runs the components' periodic checks.
-    fn tick(&mut self, timer: Timer) {
+    pub(super) fn tick(&mut self, timer: Timer) {
         self.step_if_some(self.members.check_removed(&self.raft, &self.peers, &self.context));
         let is_election = timer == Timer::Election;
         if is_election && self.postpones_election_timeout() {
@@ -353,6 +399,7 @@ impl Driver {
             self.members.liveness(),
             &self.context,
         );
+        self.hand_over_if_corrupt();
         if mutate!(self.context.mutants, self.raft.is_leader(), CopiesHashesNotCompared => false) {
             self.spot_check.announce(self.sample());
             self.consistency.request_after(SpotCheck::reported(&self.raft, self.peers.conditions()));

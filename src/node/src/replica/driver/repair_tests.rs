@@ -1,15 +1,19 @@
 //! Tests of a replica whose history differs from its leader's.
 
 use super::space_tests::{append, deliver, deliver_from, driver_of};
-use super::tests::replica_on;
+use super::tests::{replica_on, soon};
 use super::*;
+use crate::replica::machine::AnyQuery;
+use crate::replica::outcome::{Decision, Denial};
 use crate::replica::space::{Remedy, Shortage};
 use crate::replica::stores::findings;
+use crate::replica::stores::pointer::{StatePointer, Trust};
 use crate::replica::{Options, recover};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::observe::NoObserver;
 use eraft_machine::Content;
+use eraft_machine::kv::KvQuery;
 use eraft_proto::raft as pb;
 use eraft_raft::{Body, Config, Input, Message, Payload, Position, Role, Timer};
 use eraft_storage::Volume as _;
@@ -249,4 +253,81 @@ async fn record_of_lost_entries_ends_with_a_forced_recovery() {
     hear(&mut driver, 2, pb::Condition::default(), 0, Body::VoteReply { granted: false }).await;
     assert!(driver.raft.is_leader());
     assert_eq!(findings::read_lost(&*volume).await.unwrap(), None);
+}
+
+/// Completes a consistency check at `index`, which finds the state intact or corrupt.
+async fn check_state(driver: &mut Driver, index: u64, is_intact: bool) {
+    let (index, recorded) = (Index(index), Content::default());
+    let read = Ok(if is_intact { recorded } else { recorded.with(b"key", b"value") });
+    driver.consistency.marker_applied(index, driver.applier.state(), &driver.inbox, &driver.context).unwrap();
+    driver.handle_batch(Event::SummedUp { index, recorded, read }).await.unwrap();
+}
+
+fn refuses_read(driver: &mut Driver, stale: bool) -> bool {
+    let (reply, mut outcome) = tokio::sync::oneshot::channel();
+    let query = AnyQuery::new(KvQuery::Status);
+    driver.handle(Event::Query { query, stale, deadline: soon(), reply: reply.into() });
+    matches!(outcome.try_recv(), Ok(Decision::Refused(Denial::Unhealthy)))
+}
+
+fn refuses_write(driver: &mut Driver) -> bool {
+    let (reply, mut outcome) = tokio::sync::oneshot::channel();
+    driver.handle(Event::Propose { command: "write".into(), deadline: soon(), reply: reply.into() });
+    matches!(outcome.try_recv(), Ok(Decision::Refused(Denial::Unhealthy)))
+}
+
+/// Returns the leader of term 1, whose first entry n2 has acknowledged.
+async fn leader(volume: &Arc<MemoryVolume>) -> Driver {
+    let mut driver = open(volume, Mutants::default()).await;
+    driver.step(Input::Timeout(Timer::Election));
+    let accepted = Body::AppendAccepted { matched: Index(1) };
+    for body in [Body::PreVoteReply { granted: true }, Body::VoteReply { granted: true }, accepted] {
+        hear(&mut driver, 2, pb::Condition::default(), 1, body).await;
+    }
+    driver
+}
+
+/// Regression: without a majority that could repair it, a corrupt state was served.
+#[tokio::test]
+async fn leader_serves_nothing_while_its_state_fails_its_checksum() {
+    let volume = Arc::default();
+    let mut driver = leader(&volume).await;
+    for (index, is_corrupt) in [(1, false), (2, true), (3, false)] {
+        check_state(&mut driver, index, !is_corrupt).await;
+        let is_unready = driver.status().behind.contains("failed its checksum");
+        let reads = [true, false].map(|stale| refuses_read(&mut driver, stale));
+        assert_eq!(
+            (reads, refuses_write(&mut driver), is_unready),
+            ([is_corrupt; 2], is_corrupt, is_corrupt)
+        );
+        let trust = StatePointer::read(&*volume).await.unwrap().trust;
+        assert_eq!(trust == Trust::Suspect, index >= 2, "a restart verifies the state");
+    }
+}
+
+#[tokio::test]
+async fn corrupt_follower_refuses_only_stale_reads_and_only_until_its_repair() {
+    let mut driver = follower(&Arc::default()).await;
+    check_state(&mut driver, 3, false).await;
+    assert!(
+        refuses_read(&mut driver, true) && !refuses_read(&mut driver, false) && !refuses_write(&mut driver)
+    );
+    driver.rebuild().await.unwrap();
+    assert!(!refuses_read(&mut driver, true));
+}
+
+#[tokio::test]
+async fn corrupt_leader_hands_over_but_not_to_a_corrupt_member() {
+    for (is_intact, damaged, successor) in
+        [(false, false, Some(NodeId(2))), (false, true, None), (true, false, None)]
+    {
+        let mut driver = leader(&Arc::default()).await;
+        check_state(&mut driver, 1, is_intact).await;
+        let sum = Some(pb::Sum { index: 1, damaged, ..pb::Sum::default() });
+        let reply = Body::HeartbeatReply { round: 0, lacks_state: false };
+        hear(&mut driver, 2, pb::Condition { sum, ..pb::Condition::default() }, 1, reply).await;
+        driver.tick(Timer::Heartbeat);
+        let Role::Leader(leading) = driver.raft.role() else { panic!("it still leads") };
+        assert_eq!(leading.transfer.as_ref().map(|transfer| transfer.to), successor);
+    }
 }

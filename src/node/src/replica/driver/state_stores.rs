@@ -87,7 +87,7 @@ impl StateStores {
         }
     }
 
-    /// Records that the current store could not be read, so that the next start verifies it.
+    /// Records that the current store could not be read or has failed its checksum, so that the next start verifies it.
     pub async fn mark_suspect(&self, context: &Context) {
         let suspect = StatePointer { number: self.current, trust: Trust::Suspect };
         if let Err(error) = suspect.write(&*context.volume).await {

@@ -45,6 +45,7 @@ impl Driver {
             no_room: self.capacity.low_space().unwrap_or_default(),
             behind: self
                 .contradiction()
+                .or_else(|| self.consistency.corruption_notice())
                 .unwrap_or_else(|| self.catch_up.behind(raft, applied, &self.context)),
             unconfirmed: self.shard_wait() == Some(Wait::Confirmation),
             latency: self.peers.own_condition().told().and_then(|own| own.latency),

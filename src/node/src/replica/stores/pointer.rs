@@ -16,7 +16,7 @@ const POINTER_FILE: &str = "state";
 pub(crate) enum Trust {
     /// No corruption is known.
     Whole,
-    /// A read has failed. The store is verified before it is used again.
+    /// A read or a consistency check has failed. The store is verified before it is used again.
     Suspect,
     /// The store was created empty to replace a corrupt one, so there may be a gap between the state and the start of
     /// the log.
