@@ -1,5 +1,6 @@
 //! Inspects the stores of a stopped replica without repairing them.
 
+use super::driver::{is_ahead_of, lost_entries_error};
 use super::outcome::ReplicaError;
 use super::stores::findings;
 use super::stores::log_store::{LOG_STORE, LogStore};
@@ -86,7 +87,9 @@ impl Inspection {
         }
         if let (Ok(log), Ok(state)) = (&self.log, &self.state) {
             let applied = state.durable().base.position;
-            let Fit { wrong: bad, known: note } = fit(log, applied, self.trust);
+            // The verification above reports a state that cannot be read.
+            let is_from_log = state.is_from_log().unwrap_or(false);
+            let Fit { wrong: bad, known: note } = fit(log, applied, is_from_log, self.trust);
             wrong.extend(bad);
             known.extend(note);
         }
@@ -166,7 +169,12 @@ struct Fit {
 }
 
 /// Compares a log with a state that ends with `applied`, by the rule with which a replica opens them.
-fn fit(StoppedLog { log, is_blank, .. }: &StoppedLog, applied: Position, trust: Trust) -> Fit {
+fn fit(
+    StoppedLog { log, is_blank, .. }: &StoppedLog,
+    applied: Position,
+    is_from_log: bool,
+    trust: Trust,
+) -> Fit {
     let wrong = |why: String| Fit { wrong: Some(why), known: None };
     let known = |why: String| Fit { wrong: None, known: Some(why) };
     let ends = applied.index;
@@ -184,7 +192,10 @@ fn fit(StoppedLog { log, is_blank, .. }: &StoppedLog, applied: Position, trust: 
             )),
         };
     }
-    if ends > log.last().index || log.term_at(ends).is_some_and(|term| term != applied.term) {
+    if is_ahead_of(log, applied) {
+        if is_from_log {
+            return wrong(lost_entries_error(ends));
+        }
         return known(
             "the state is ahead of the log, as after a crash while a snapshot was installed; the next start resets the log"
                 .to_owned(),
@@ -207,11 +218,15 @@ mod tests {
             log: Log::new(Base { position: at(base), membership: Membership::default() }),
             is_blank: false,
         };
-        assert_eq!(fit(&log(5), at(5), Trust::Whole), Fit::default());
-        assert!(fit(&log(5), at(3), Trust::Whole).wrong.unwrap().contains("starts at entry 6"));
-        assert!(fit(&log(5), at(0), Trust::Rebuilding).known.unwrap().contains("waiting for a snapshot"));
-        assert!(fit(&log(5), at(9), Trust::Whole).known.unwrap().contains("ahead of the log"));
+        assert_eq!(fit(&log(5), at(5), false, Trust::Whole), Fit::default());
+        assert!(fit(&log(5), at(3), false, Trust::Whole).wrong.unwrap().contains("starts at entry 6"));
+        assert!(
+            fit(&log(5), at(0), false, Trust::Rebuilding).known.unwrap().contains("waiting for a snapshot")
+        );
+        assert!(fit(&log(5), at(9), false, Trust::Whole).known.unwrap().contains("ahead of the log"));
+        assert!(fit(&log(5), at(9), true, Trust::Whole).wrong.unwrap().contains("has lost that entry"));
+        assert_eq!(fit(&log(5), at(5), true, Trust::Whole), Fit::default());
         let blank = StoppedLog { is_blank: true, ..log(0) };
-        assert!(fit(&blank, at(9), Trust::Whole).wrong.unwrap().contains("the Raft log is missing"));
+        assert!(fit(&blank, at(9), false, Trust::Whole).wrong.unwrap().contains("the Raft log is missing"));
     }
 }

@@ -3,7 +3,7 @@
 //! This is unsafe: acknowledged entries may be missing on this replica, and unacknowledged entries in its log become
 //! committed. It is therefore always an operator's decision and never automatic.
 
-use super::driver;
+use super::driver::{self, Purpose};
 use super::outcome::ReplicaError;
 use eraft_base::types::{Index, NodeId, StoreId};
 use eraft_raft::{Config, Entry, HardState, MemberRecord, Membership, Payload, Persist, Position, WriteId};
@@ -22,12 +22,12 @@ fn no_data() -> ReplicaError {
     ReplicaError::Inconsistent("the data directory holds no data to recover from".to_owned())
 }
 
-async fn open(volume: &dyn Volume, id: NodeId) -> Result<driver::Opened, ReplicaError> {
+async fn open(volume: &dyn Volume, id: NodeId, purpose: Purpose) -> Result<driver::Opened, ReplicaError> {
     // Opening would create empty stores, and the node would no longer notice their loss.
     if volume.list().await?.is_empty() {
         return Err(no_data());
     }
-    driver::open_survivor(volume, Config::new(id)).await.map_err(|error| match error {
+    driver::open_survivor(volume, Config::new(id), purpose).await.map_err(|error| match error {
         ReplicaError::Storage(damage @ StorageError::Corrupt { .. }) => ReplicaError::Inconsistent(format!(
             "{damage}; the data was not modified, and `eraft data dump` prints its readable part"
         )),
@@ -38,7 +38,7 @@ async fn open(volume: &dyn Volume, id: NodeId) -> Result<driver::Opened, Replica
 /// The members in the log of the stopped replica `id` in `volume`, and the last entry of that log.
 #[cfg(not(madsim))]
 pub(crate) async fn look(volume: &dyn Volume, id: NodeId) -> Result<(Membership, Position), ReplicaError> {
-    let opened = open(volume, id).await?;
+    let opened = open(volume, id, Purpose::Look).await?;
     Ok((opened.raft.membership().clone(), opened.raft.log().last()))
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Survivor {
 
 /// Opens the stopped replica `id` in `volume`. Returns an error if a group cannot be recovered from it.
 pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor, ReplicaError> {
-    let opened = open(volume, id).await?;
+    let opened = open(volume, id, Purpose::Recover).await?;
     if opened.is_blank() {
         return Err(no_data());
     }

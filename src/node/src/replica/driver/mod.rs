@@ -103,7 +103,9 @@ use state_stores::StateStores;
 use timers::Timers;
 use transfers::Transfers;
 
-pub(super) use open::{Opened, open, open_survivor};
+pub(super) use open::{Opened, Purpose, open, open_survivor};
+#[cfg(not(madsim))]
+pub(super) use open::{is_ahead_of, lost_entries_error};
 
 /// The state that a driver shares with the handles of its replica.
 pub(super) struct Shared {

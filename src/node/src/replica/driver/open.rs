@@ -1,9 +1,11 @@
 //! Opens a replica's stores and reconciles the log with the state after a crash.
 //!
-//! The state is authoritative. If it is ahead of the log, or the log has a different term at the state's applied index,
-//! the node crashed between installing a snapshot and resetting the log, so the log is reset on open. If the log starts
-//! after the state ends, entries are missing and the replica refuses to start. The exception is a replica whose state
-//! is missing or corrupt and that has peers: it waits for a snapshot.
+//! If the state is ahead of the log, or the log has a different term at the state's applied index, the node crashed between
+//! installing a snapshot and resetting the log, so the log is reset on open. A state to which entries have been flushed rules that out.
+//! The log has then lost synced entries, and the replica refuses to start.
+//!
+//! If the log starts after the state ends, entries are missing and the replica refuses to start too. The exception is a replica whose
+//! state is missing or corrupt and that has peers: it waits for a snapshot.
 
 use crate::replica::outcome::ReplicaError;
 use crate::replica::stores::findings;
@@ -13,7 +15,7 @@ use crate::replica::stores::state::State;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_raft::founding::Place;
-use eraft_raft::{Base, Config, Effect, HardState, Membership, Position, Raft};
+use eraft_raft::{Base, Config, Effect, HardState, Log, Membership, Position, Raft};
 use eraft_storage::{StorageError, Volume, is_resource_error};
 
 /// The opened stores and the recovered core with which a driver starts.
@@ -58,13 +60,24 @@ impl Opened {
     }
 }
 
+/// The reason for opening the stores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::replica) enum Purpose {
+    Start,
+    /// A dry run of a forced recovery. The result must not be written to.
+    #[cfg_attr(madsim, allow(dead_code))]
+    Look,
+    /// A forced recovery, which accepts a log that has lost entries.
+    Recover,
+}
+
 /// Opens the stores of a replica and reconciles its log with its state.
 pub(in crate::replica) async fn open(
     volume: &dyn Volume,
     config: Config,
     members: &Membership,
 ) -> Result<Opened, ReplicaError> {
-    open_stores(volume, config, members, false).await
+    open_stores(volume, config, members, Purpose::Start).await
 }
 
 /// Like [`open`], for the only surviving replica of a group. No other copy of the state exists, so a corrupt state is an
@@ -72,16 +85,18 @@ pub(in crate::replica) async fn open(
 pub(in crate::replica) async fn open_survivor(
     volume: &dyn Volume,
     config: Config,
+    purpose: Purpose,
 ) -> Result<Opened, ReplicaError> {
-    open_stores(volume, config, &Membership::default(), true).await
+    open_stores(volume, config, &Membership::default(), purpose).await
 }
 
 async fn open_stores(
     volume: &dyn Volume,
     config: Config,
     members: &Membership,
-    is_survivor: bool,
+    purpose: Purpose,
 ) -> Result<Opened, ReplicaError> {
+    let is_survivor = purpose != Purpose::Start;
     let store = volume.open(LOG_STORE).await?;
     let (mut log_store, hard, mut log) = mutate!(config.mutants, LogStore::open(store, members),
         DiskDamagedLogWiped => mutated::open_or_wipe_log(store, members, volume).await)?;
@@ -118,6 +133,11 @@ async fn open_stores(
              directory aside so that the node rejoins as it would after a disk replacement",
             position.index
         )));
+    }
+    let is_state_ahead = is_ahead_of(&log, position);
+    let has_lost_entries = is_state_ahead && state.is_from_log()?;
+    if has_lost_entries && purpose == Purpose::Start {
+        return Err(ReplicaError::Inconsistent(lost_entries_error(position.index)));
     }
     let has_gap = log.first_index() > position.index.next();
     // A replica that is rebuilding its state gets a snapshot, if there is another member to send one.
@@ -160,12 +180,14 @@ async fn open_stores(
     for name in earlier.into_iter().filter(|name| !is_kept(name)) {
         volume.remove(name).await?;
     }
-    let behind = position.index > log.last().index;
-    let hard = if behind || log.term_at(position.index).is_some_and(|term| term != position.term) {
+    let hard = if is_state_ahead {
         // The write that recorded the state's term may have been lost. A vote in an earlier term is then obsolete.
         let vote = hard.vote.filter(|_| hard.term >= position.term);
         let hard = HardState { term: hard.term.max(position.term), vote };
-        log = log_store.reset(hard, applied).await?;
+        log = match has_lost_entries && purpose != Purpose::Recover {
+            true => Log::new(applied), // The next start must still notice the loss.
+            false => log_store.reset(hard, applied).await?,
+        };
         hard
     } else {
         hard
@@ -185,6 +207,20 @@ async fn open_stores(
         lost: findings::read_lost(volume).await?,
         is_upgraded,
     })
+}
+
+/// Whether `log` lacks the entry `applied`, which it has not compacted either.
+pub(in crate::replica) fn is_ahead_of(log: &Log, applied: Position) -> bool {
+    applied.index > log.last().index || log.term_at(applied.index).is_some_and(|term| term != applied.term)
+}
+
+/// The error message for a log that lacks the entry `applied`, which the state has got from it.
+pub(in crate::replica) fn lost_entries_error(applied: Index) -> String {
+    format!(
+        "the state has applied entry {applied}, but the Raft log has lost that entry, so this node may also have lost votes and \
+         later entries that it acknowledged. Move the whole data directory aside so that the node rejoins as it would after a disk \
+         replacement. If no other member has the data, `eraft data recover` continues from the state, without those later entries"
+    )
 }
 
 fn verify(state: &State) -> Result<(), StorageError> {

@@ -170,12 +170,14 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
         write(&volume, "state.1", APPLIED_KEY, b"damaged, too").await;
     }
 
-    let Err(error) = open_survivor(&volume, config.clone()).await else { panic!("one key is missing") };
+    let Err(error) = open_survivor(&volume, config.clone(), Purpose::Recover).await else {
+        panic!("one key is missing")
+    };
     assert!(error.to_string().contains("checksum mismatch"), "{error}");
     write(&volume, "state.0", b"k/b", b"2").await; // the disk can be read again
     write(&volume, "state.2", b"k/a", b"a part of a snapshot").await;
     for _ in 0..2 {
-        let opened = open_survivor(&volume, config.clone()).await.expect("it is whole");
+        let opened = open_survivor(&volume, config.clone(), Purpose::Recover).await.expect("it is whole");
         assert_eq!((opened.state.now().base.position, opened.corrupt_store), (position, None));
     }
     let opened = open(&volume, config, &members).await.expect("it is whole");

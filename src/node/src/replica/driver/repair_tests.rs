@@ -331,3 +331,24 @@ async fn corrupt_leader_hands_over_but_not_to_a_corrupt_member() {
         assert_eq!(leading.transfer.as_ref().map(|transfer| transfer.to), successor);
     }
 }
+
+/// Regression: the log was reset as after an interrupted snapshot, and the member voted without its later entries.
+#[tokio::test]
+async fn log_that_lacks_an_applied_entry_is_refused_until_a_forced_recovery() {
+    let volume: Arc<MemoryVolume> = Arc::default();
+    follower(&volume).await.stop().await.unwrap();
+    let start = async || super::open(&*volume, Config::new(NodeId(1)), &Default::default()).await.map(drop);
+    start().await.expect("the log reaches the state");
+
+    let mut cut = eraft_machine::view::Batch::new();
+    cut.delete(&b"e\0\0\0\0\0\0\0\x03"[..]);
+    volume.open("log").await.unwrap().write(cut).await.unwrap();
+    assert_eq!(recover::look(&*volume, NodeId(1)).await.unwrap().1.index, Index(3));
+    let error = start().await.expect_err("a dry run accepts nothing").to_string();
+    assert!(error.contains("has applied entry 3, but the Raft log has lost that entry"), "{error}");
+    assert_eq!(crate::replica::inspect::inspect(&*volume).await.unwrap().verify().0, [error]);
+
+    let survivor = recover::survivor(&*volume, NodeId(1)).await.unwrap();
+    survivor.go_on_alone(StoreId(0), None).await.unwrap();
+    start().await.expect("the operator has accepted the loss");
+}

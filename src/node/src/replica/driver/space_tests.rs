@@ -293,6 +293,26 @@ async fn discarded_state_leaves_the_term_the_vote_and_the_end_of_the_log_also_af
     assert!(driver.raft.lacks_state() && promises(&driver.raft) == before);
 }
 
+/// A crash may come before the reset of the log is durable, also after a flush that had no entries to write.
+#[tokio::test]
+async fn installed_snapshot_may_be_ahead_of_the_log_at_the_next_start() {
+    let disk = SmallDisk::new(1_000 * KB, 1);
+    let replica = follower(&disk).await;
+    let handle = replica.handle();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let running = tokio::spawn(replica.run(async { drop(stopped.await) }));
+    assert_eq!(send_snapshot(&handle, 10, 1).await, Ok(()));
+    drop(stop);
+    running.await.unwrap().unwrap();
+
+    let members = Membership::of([1, 2, 3].map(NodeId));
+    let mut opened = open(&*disk, Config::new(NodeId(1)), &members).await.unwrap();
+    let old = Base { position: Position::default(), membership: members };
+    opened.log_store.reset(Default::default(), old).await.unwrap();
+    drop(opened);
+    assert_eq!(driver_of(follower(&disk).await).raft.log().last().index, Index(10));
+}
+
 /// Regression: the disk was measured twice per second, so a fast import used up the reserve unnoticed.
 #[tokio::test]
 async fn disk_is_low_as_soon_as_unapplied_entries_would_reach_the_reserve() {

@@ -31,6 +31,10 @@ use eraft_storage::{BoxFuture, StorageError, Store, is_resource_error};
 /// The key of the driver's own record. The keys of state machines start with another byte.
 pub const APPLIED_KEY: &[u8] = b"\0applied";
 
+/// A record of the driver that marks a store to which log entries have been flushed. Snapshots do not carry it, and earlier releases
+/// neither read nor write it.
+const FROM_LOG_KEY: &[u8] = b"\0from log";
+
 /// The page size for reading through the whole state.
 const WALK_PAGE: PageLimit = PageLimit { pairs_max: 4096, bytes_max: 4 << 20 };
 
@@ -90,6 +94,8 @@ pub struct State {
     named_at: Option<Index>,
     /// The summary as of the last completed flush.
     durable: Summary,
+    /// Whether a flush has written [`FROM_LOG_KEY`] since the store was opened.
+    is_marked: bool,
     /// Whether the machine uses a key for its own records.
     is_own: fn(&[u8]) -> bool,
     /// The digest of those records. It is not stored, because then all replicas would have to agree on it.
@@ -127,6 +133,7 @@ impl State {
             durable: summary.clone(),
             now: summary,
             named_at: None,
+            is_marked: false,
             is_own: |_| false,
             is_write_once: |_| false,
             own: Content::default(),
@@ -191,6 +198,12 @@ impl State {
             range = range.after(last);
             content = page.iter().fold(content, |content, (key, value)| content.with(key, value));
         }
+    }
+
+    /// Whether the store is known to include entries of this node's log, unlike a snapshot that has just been installed. Only durable
+    /// entries are applied, so the log on disk must reach such a state.
+    pub(crate) fn is_from_log(&self) -> Result<bool, StorageError> {
+        Ok(self.store.get(FROM_LOG_KEY).map_err(unreadable)?.is_some())
     }
 
     pub(crate) fn store(&self) -> &dyn Store {
@@ -283,12 +296,16 @@ impl State {
         let layer = Arc::new(std::mem::take(&mut self.recent));
         self.recent_bytes = 0;
         let record = summary.record().encode_to_vec();
+        let has_entries = summary.base.position > self.durable.base.position;
+        let mark = (has_entries && !self.is_marked).then(|| (FROM_LOG_KEY.to_vec(), Some(Vec::new())));
+        self.is_marked |= has_entries;
         self.flushing = layer.clone();
         if layer.len() >= LARGE_LAYER_KEYS {
             let store = self.store.clone();
             let write = async move {
                 let mut batch = in_background(move || batch_of(&layer)).await;
                 batch.put(APPLIED_KEY, record);
+                batch.writes.extend(mark);
                 store.write(batch).await
             };
             return (summary, Box::pin(write));
@@ -297,6 +314,7 @@ impl State {
         mutate!(self.mutants, (),
             DiskStateAndIndexInTwoBatches => return (summary, mutated::split_write(self, record, batch)));
         batch.put(APPLIED_KEY, record);
+        batch.writes.extend(mark);
         (summary, self.store.write(batch))
     }
 
