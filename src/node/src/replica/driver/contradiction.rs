@@ -4,6 +4,9 @@
 //! from it in elections (`spot_check.rs`). Only other such nodes vote for it, so it can lead, and send its history to others, only if a
 //! majority contradicts the leader. The finding is durable, because a restart must not make the node a candidate again.
 //!
+//! Entries cannot clear the node, because a term that was used twice makes two histories look like one. It therefore stays
+//! *unconfirmed* until its state hash has matched a leader's, a snapshot has replaced its state, or a majority has elected it.
+//!
 //! A leader that has written enough shows the contradiction by its entries. Otherwise the node reports its commit index, and the leader
 //! compares that with its log.
 
@@ -31,6 +34,8 @@ struct Contradiction {
 pub(super) struct Contradictions {
     condition: Arc<Condition>,
     latest: Option<Contradiction>,
+    /// The commit index of the last contradiction, until the state is known to have the group's history.
+    unconfirmed: Option<Index>,
     /// The commit index that is on disk.
     stored: Option<Index>,
     /// The commit index that this node reports to its leader.
@@ -40,7 +45,7 @@ pub(super) struct Contradictions {
 impl Contradictions {
     pub fn new(condition: Arc<Condition>, stored: Option<Index>) -> Self {
         let latest = stored.map(|commit| Contradiction { leader: None, index: commit, commit });
-        Self { condition, latest, stored, reported: None }
+        Self { condition, latest, unconfirmed: stored, stored, reported: None }
     }
 
     fn lasting(&self, raft: &Raft) -> Option<&Contradiction> {
@@ -48,9 +53,14 @@ impl Contradictions {
         self.latest.as_ref().filter(|it| raft.commit() <= it.commit)
     }
 
-    /// The committed entry that a leader lacks, for as long as the contradiction lasts.
+    /// The committed entry that a leader lacks or has lacked, until the state is known to have the group's history.
     pub fn index(&self, raft: &Raft) -> Option<Index> {
-        self.lasting(raft).map(|it| it.index)
+        self.lasting(raft).map(|it| it.index).or(self.unconfirmed)
+    }
+
+    /// Notes that the state as of entry `applied` is that of a leader.
+    pub fn state_confirmed(&mut self, applied: Index) {
+        self.unconfirmed.take_if(|commit| applied >= *commit);
     }
 
     /// Whether `message` would keep or put a node in office that lacks an entry which this node has committed. Without this node's
@@ -117,14 +127,19 @@ impl Contradictions {
         });
     }
 
-    /// Durably records that a contradiction has begun or ended.
-    pub async fn store(&mut self, raft: &Raft, context: &Context) -> Result<(), StorageError> {
+    /// Notes that a contradiction has begun or ended.
+    pub fn update(&mut self, raft: &Raft) {
         // A rebuild lowers the commit index, which must not revive an old contradiction.
         self.latest.take_if(|it| raft.commit() > it.commit);
-        let commit = self.lasting(raft).map(|it| it.commit);
-        if commit != self.stored {
-            findings::write_contradicted(&*context.volume, commit).await?;
-            self.stored = commit;
+        let earlier = self.unconfirmed.filter(|_| !raft.is_leader());
+        self.unconfirmed = self.lasting(raft).map(|it| it.commit).or(earlier);
+    }
+
+    /// Makes the result of [`Self::update`] durable.
+    pub async fn store(&mut self, context: &Context) -> Result<(), StorageError> {
+        if self.unconfirmed != self.stored {
+            findings::write_contradicted(&*context.volume, self.unconfirmed).await?;
+            self.stored = self.unconfirmed;
         }
         Ok(())
     }
@@ -132,6 +147,12 @@ impl Contradictions {
     /// Tells operators why this node does not follow its leader, for as long as that lasts.
     pub fn notice(&self, raft: &Raft) -> Option<String> {
         let index = self.index(raft)?;
+        if self.lasting(raft).is_none() {
+            return Some(format!(
+                "a leader has lacked entries up to {index}, which this node had committed. This node serves no reads until its \
+                 state has matched a leader's, or has been replaced; run `eraft compare` if this persists"
+            ));
+        }
         Some(format!(
             "the leader lacks entry {index}, which this node has committed, as after a restore of disk snapshots of different \
              times. This node ignores the leader's entries. Stop it, move its data directory aside and keep it, because it has the \

@@ -150,6 +150,7 @@ impl Driver {
         let previous = self.state_stores.switch_to(&staged.name, &self.context).await?;
         self.applier.replace_state(staged.store, &base.membership, &mut self.timers)?;
         self.consistency.state_replaced(self.raft.is_leader(), &self.context);
+        self.contradictions.state_confirmed(base.position.index);
         self.snapshot_sender.release();
         mutate!(self.context.mutants, self.state_stores.retire(previous, &self.context),
             SnapshotOldStoreKept => drop(previous));

@@ -135,7 +135,11 @@ impl Driver {
     /// Whether the state is unfit to answer a read.
     fn refuses_read(&self, is_stale: bool) -> bool {
         match is_stale {
-            true => self.raft.lacks_state() || self.consistency.is_corrupt(),
+            true => {
+                self.raft.lacks_state()
+                    || self.consistency.is_corrupt()
+                    || self.contradictions.index(&self.raft).is_some()
+            }
             false => self.leads_with_corrupt_state(),
         }
     }
@@ -418,12 +422,15 @@ impl Driver {
     /// On a follower, compares the state with the hash that the leader has announced. Also stores the findings about its log.
     pub(super) async fn compare_with_leader(&mut self) -> Result<(), ReplicaError> {
         let announced = |leader| self.peers.conditions().verified(leader, &self.raft)?.state;
-        if let Some(announced) = self.raft.leader().and_then(announced) {
-            self.spot_check.compare(self.sample(), announced);
+        if let Some(announced) = self.raft.leader().and_then(announced)
+            && self.spot_check.compare(self.sample(), announced)
+        {
+            self.contradictions.state_confirmed(self.applier.applied().index);
         }
+        self.contradictions.update(&self.raft);
         self.members.log_regression_mut().store(&self.raft, &self.context).await?;
         self.publish_contradiction();
-        Ok(self.contradictions.store(&self.raft, &self.context).await?)
+        Ok(self.contradictions.store(&self.context).await?)
     }
 
     pub(super) fn publish_contradiction(&mut self) {

@@ -35,6 +35,7 @@ async fn follower(volume: &Arc<MemoryVolume>) -> Driver {
 
 /// Delivers a message of `from` in `term`, and does what the event loop does afterwards.
 async fn hear(driver: &mut Driver, from: u64, condition: pb::Condition, term: u64, body: Body) {
+    driver.applier.begin_iteration();
     deliver_from(driver, NodeId(from), condition, Message { term: Term(term), body }).await;
     driver.compare_with_leader().await.unwrap();
 }
@@ -43,8 +44,19 @@ fn heartbeat(commit: u64) -> Body {
     Body::Heartbeat { commit: Index(commit), round: 0 }
 }
 
+/// An AppendEntries request without entries. Unlike a heartbeat, it commits entries of an earlier term.
+fn probe(last: u64, commit: u64) -> Body {
+    let previous = Position { index: Index(last), term: Term(3) };
+    Body::Append { previous, entries: Vec::new(), commit: Index(commit) }
+}
+
 fn told(driver: &Driver) -> pb::Condition {
     driver.peers.own_condition().told().unwrap_or_default()
+}
+
+/// The condition of a leader whose state has `hash` at `index`.
+fn announcing(index: u64, hash: u64) -> pb::Condition {
+    pb::Condition { state: Some(pb::Sum { index, hash, ..pb::Sum::default() }), ..pb::Condition::default() }
 }
 
 /// Makes n2 say that it lacks the follower's entries.
@@ -107,7 +119,9 @@ async fn contradicted_member_is_not_ready_and_counts_as_different_also_after_a_r
     assert_eq!(told(&driver).differs_at, 3);
 
     // The operator has given n2 its latest data.
-    hear(&mut driver, 2, pb::Condition::default(), 4, heartbeat(3)).await;
+    let same = announcing(3, driver.applier.replica_hash());
+    hear(&mut driver, 2, pb::Condition::default(), 4, probe(3, 3)).await;
+    hear(&mut driver, 2, same, 4, heartbeat(3)).await;
     assert_eq!(told(&driver).differs_at, 0);
     drop(driver);
     assert_eq!(told(&open(&volume, Mutants::default()).await).differs_at, 0);
@@ -351,4 +365,26 @@ async fn log_that_lacks_an_applied_entry_is_refused_until_a_forced_recovery() {
     let survivor = recover::survivor(&*volume, NodeId(1)).await.unwrap();
     survivor.go_on_alone(StoreId(0), None).await.unwrap();
     start().await.expect("the operator has accepted the loss");
+}
+
+/// Regression: a term that was used twice let the member apply a new leader's entries on top of its own, and then lead.
+#[tokio::test]
+async fn contradicted_member_stays_different_after_new_entries_until_its_hash_matches() {
+    let volume = Arc::default();
+    let mut driver = follower(&volume).await;
+    contradict(&mut driver).await;
+    hear(&mut driver, 3, pb::Condition::default(), 4, append(4, Payload::Noop, 4)).await;
+    assert_eq!(driver.applier.applied().index, Index(4));
+    assert!(told(&driver).differs_at == 3 && refuses_read(&mut driver, true));
+    drop(driver);
+
+    let mut driver = open(&volume, Mutants::default()).await;
+    let hash = driver.applier.replica_hash();
+    for (index, announced, is_different) in [(2, hash, true), (4, !hash, true), (4, hash, false)] {
+        hear(&mut driver, 3, announcing(index, announced), 4, probe(4, index)).await;
+        let is_unready = driver.status().behind.contains("which this node ha");
+        let found = [told(&driver).differs_at != 0, is_unready, refuses_read(&mut driver, true)];
+        assert_eq!(found, [is_different; 3], "at {index}");
+        assert_eq!(driver.applier.applied().index, Index(index));
+    }
 }

@@ -40,13 +40,14 @@ impl SpotCheck {
         self.condition.tell(|condition| condition.state = Some(state));
     }
 
-    /// Compares this replica's `own` sample with the one that its leader has `announced`.
-    pub fn compare(&mut self, own: Sample, announced: Sum) {
+    /// Compares this replica's `own` sample with the one that its leader has `announced`. Returns true if they are equal.
+    pub fn compare(&mut self, own: Sample, announced: Sum) -> bool {
         if own.applied == Index(0) || own.applied.0 != announced.index {
-            return;
+            return false;
         }
         // The index stays the same while the difference lasts, so that one difference causes one consistency check.
         self.publish(self.differs_at.or(Some(own.applied)).filter(|_| own.hash != announced.hash));
+        own.hash == announced.hash
     }
 
     /// Forgets a difference, because the state is being rebuilt or this replica now leads.
