@@ -109,6 +109,26 @@ async fn exercise_lease_of_another_shard(store: &Store) -> Result<(), Error> {
 }
 
 #[test]
+fn lock_is_lost_once_its_key_is_deleted_or_detached() {
+    let (runtime, nodes) = unsharded(KvMachine::default(), 1);
+    runtime.block_on(async {
+        let store = patient(nodes[0]).await;
+        let kept = store.lock("kept", "", PATIENCE).await.unwrap();
+        let deleted = store.lock("deleted", "", PATIENCE).await.unwrap();
+        let detached = store.try_lock("detached", "", PATIENCE).await.unwrap().unwrap();
+        let proclaim = Op::put_with_lease("kept", "ready", kept.lease());
+        store.transact(Transaction::new().when(kept.guard()).then(proclaim)).await.unwrap();
+        store.delete("deleted").await.unwrap();
+        store.put("detached", "").await.unwrap();
+        for lock in [deleted, detached] {
+            let error = tokio::time::timeout(PATIENCE, lock.lost()).await.unwrap();
+            assert_eq!(error.code(), ErrorCode::LeaseNotFound);
+        }
+        assert!(tokio::time::timeout(Duration::from_millis(200), kept.lost()).await.is_err());
+    });
+}
+
+#[test]
 fn store_coordinates_in_one_group() {
     let (runtime, nodes) = unsharded(KvMachine::default(), 1);
     runtime.block_on(async {

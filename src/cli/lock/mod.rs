@@ -167,7 +167,7 @@ impl Lock {
         };
         // Failed renewals are reported a tenth of the time to live before the lease can end.
         let code = match Running::start(&self.command, &lock, self.ttl / 20) {
-            Ok(running) => self.supervise(running, store, key, &lock, terminations).await.map_err(|cause| {
+            Ok(running) => self.supervise(running, &lock, terminations).await.map_err(|cause| {
                 Failure::new(
                     Code::Unknown,
                     format!("{what}: the lock was lost, so the command was stopped: {cause}"),
@@ -231,28 +231,15 @@ impl Lock {
     async fn supervise(
         &self,
         mut running: Running,
-        store: &Store,
-        key: &Bytes,
         lock: &Held,
         mut terminations: Terminations,
     ) -> Result<i32, String> {
-        // Renewals do not notice that somebody has deleted or overwritten the key.
-        let mut taken = std::pin::pin!(async {
-            loop {
-                store.clock().sleep(self.ttl / 3).await;
-                let item = store.get_item(key.clone()).await;
-                if item.is_ok_and(|item| item.and_then(|item| item.lease) != Some(lock.lease())) {
-                    break;
-                }
-            }
-        });
         let cause = loop {
             tokio::select! {
                 biased;
                 error = lock.lost() => break error.message().to_owned(),
                 code = running.wait() => return Ok(code),
                 signal = terminations.next() => running.forward(signal),
-                () = &mut taken => break "its key has expired, or was deleted or overwritten".to_owned(),
             }
         };
         running.signal(guard::STOP);

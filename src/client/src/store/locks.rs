@@ -19,6 +19,9 @@ use eraft_proto::txn::{self as pb, step::Kind};
 /// The pause of a waiter after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// The longest time between two checks that a holder still has its key.
+const KEY_CHECK_MAX: Duration = Duration::from_secs(5);
+
 /// A lock that this client holds. A background task renews its lease.
 ///
 /// A holder can lose the lock without noticing in time, for example while its process is paused. Therefore add [`Lock::guard`]
@@ -64,6 +67,9 @@ impl Lock {
     }
 
     /// Completes when the lease has ended, or is about to end because renewals have failed. Cancel safe.
+    ///
+    /// It also completes, with [`ErrorCode::LeaseNotFound`], if the key was deleted or no longer belongs to the lease. The key is
+    /// checked three times per time to live, and at least every five seconds.
     pub async fn lost(&self) -> Error {
         self.lost.clone().await
     }
@@ -166,7 +172,7 @@ impl Store {
             Some(Candidate { lease, .. }) => self.renew(*lease).await.map(|_| *lease)?,
             None => candidate.insert(self.candidate(key, ttl).await?).lease,
         };
-        let mut lock = self.start_renewals(key.clone(), lease, ttl, sent);
+        let (mut lock, granted) = self.start_renewals(key.clone(), lease, ttl, sent);
         let wait = if waits { POLL } else { Duration::ZERO };
         while lock.token == 0 {
             lock.token = tokio::select! {
@@ -178,6 +184,7 @@ impl Store {
                 return Ok(None);
             }
         }
+        let _ = granted.send(lock.token);
         park!(self.buggify(), ParkLockGranted);
         // After a suspension, the token can arrive before the renewals notice that the lease is in doubt.
         if self.clock().now_with_suspensions().since(sent) >= ttl / 2 {
@@ -200,11 +207,12 @@ impl Store {
         }
         let sent = self.clock().now_with_suspensions();
         let candidate = self.candidate(&key, ttl).await?;
-        let mut lock = self.start_renewals(key.clone(), candidate.lease, ttl, sent);
+        let (mut lock, granted) = self.start_renewals(key.clone(), candidate.lease, ttl, sent);
         let Some(token) = self.create_if_missing(&key, &value, candidate.lease).await? else {
             return Ok(None);
         };
         lock.token = token;
+        let _ = granted.send(token);
         let lock = lock.unless_lost()?;
         candidate.keep();
         Ok(Some(lock))
@@ -292,18 +300,51 @@ impl Store {
         Ok(Candidate { lease, kept })
     }
 
-    /// Returns a lock that has no token yet.
-    fn start_renewals(&self, key: Bytes, lease: LeaseId, ttl: Duration, sent: Moment) -> Lock {
-        let store = self.clone();
-        let renewals = eraft_env::spawn(async move { store.keep_alive_from(lease, ttl, sent).await });
+    /// Returns a lock that has no token yet, and the channel for its token, which starts the checks of its key.
+    fn start_renewals(
+        &self,
+        key: Bytes,
+        lease: LeaseId,
+        ttl: Duration,
+        sent: Moment,
+    ) -> (Lock, oneshot::Sender<u64>) {
+        let (store, checked, (granted, token)) = (self.clone(), key.clone(), oneshot::channel());
+        let renewals = eraft_env::spawn(async move {
+            let key_lost = async {
+                let token = token.await.ok()?;
+                Some(store.await_key_loss(&checked, lease, token, (ttl / 3).min(KEY_CHECK_MAX)).await)
+            };
+            tokio::select! {
+                biased;
+                error = store.keep_alive_from(lease, ttl, sent) => error,
+                Some(error) = key_lost => error,
+            }
+        });
         let stopped = |_| Error::permanent(ErrorCode::Unavailable, "the renewals of the lease have stopped");
-        Lock {
+        let lock = Lock {
             store: self.clone(),
             key,
             lease,
             token: 0,
             renewals: renewals.abort_handle(),
             lost: renewals.map(move |lost| lost.unwrap_or_else(stopped)).boxed().shared(),
+        };
+        (lock, granted)
+    }
+
+    /// Completes once `key` is no longer the lock with `lease` and `token`. Renewals succeed even then.
+    async fn await_key_loss(&self, key: &Bytes, lease: LeaseId, token: u64, interval: Duration) -> Error {
+        loop {
+            self.clock().sleep(interval).await;
+            // The lease is in the key's shard, so the renewals report an outage.
+            if let Ok(item) = self.get_item(key.clone()).await
+                && !item.is_some_and(|item| (item.lease, item.created) == (Some(lease), token))
+            {
+                return Error::permanent(
+                    ErrorCode::LeaseNotFound,
+                    "the lock's key has expired, or was deleted or overwritten",
+                );
+            }
         }
     }
 }
