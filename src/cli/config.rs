@@ -23,7 +23,7 @@ use super::secrets::without_secrets;
 use super::settings::{Set, changes, show, show_running};
 use super::tls::{CONSENTS, TlsArgs};
 use super::values::Cluster;
-use super::{Cli, with_environment, with_variable};
+use super::{Cli, LOSS_FLAGS, with_environment, with_variable};
 use crate::process::logging::{self, LEVELS, PARTS};
 use crate::proto::admin;
 use crate::types::NodeId;
@@ -125,20 +125,21 @@ pub(super) fn at_start(service: &str) -> Result<Vec<Setting>, Failure> {
     settings(with_environment(Cli::command()), &values, service, super::arguments())
 }
 
-/// Returns a warning if `ERAFT_CLUSTER` overrides the config file's member list and omits some of its nodes. A node
-/// with an empty data directory would then contact only the remaining members, and might bootstrap a new group.
-pub(super) fn hidden_nodes(service: &str) -> Option<String> {
-    let listed = AT_START.get()?.get("cluster")?;
-    let Setting { value, from, .. } =
-        at_start(service).ok()?.into_iter().find(|setting| setting.name == "cluster")?;
+/// Returns an error if `ERAFT_CLUSTER` overrides the config file's member list and omits some of its nodes. A node
+/// with an empty data directory would then contact only the remaining members, and might bootstrap a second cluster.
+pub(super) fn check_no_node_is_hidden(service: &str) -> Result<(), Failure> {
+    let Some(listed) = AT_START.get().and_then(|values| values.get("cluster")) else { return Ok(()) };
     let nodes = |list: &str| -> BTreeSet<_> {
         list.parse::<Cluster>().map(|cluster| cluster.nodes().into_values().collect()).unwrap_or_default()
     };
-    let counts = value.filter(|value| from == "environment" && !nodes(listed).is_subset(&nodes(value)))?;
-    Some(format!(
-        "ERAFT_CLUSTER={counts} overrides cluster = \"{listed}\" in the configuration file; unset the variable if it is \
-         meant only for client commands"
-    ))
+    let setting = at_start(service)?.into_iter().find(|it| it.name == "cluster" && it.from == "environment");
+    match setting.and_then(|setting| setting.value) {
+        Some(value) if !nodes(listed).is_subset(&nodes(&value)) => Err(Failure::usage(format!(
+            "ERAFT_CLUSTER={value} omits nodes of cluster = \"{listed}\" in the configuration file, so this node could \
+             bootstrap a second cluster; run `unset ERAFT_CLUSTER`, or pass --cluster to override the file"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the settings that this process's node would have if it started now.
@@ -217,6 +218,13 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
             (line, format!("{key}: expected a string, a number or a list of strings, as in {long} = \"…\""))
         })?;
         check(flag, &value).map_err(|reason| (line, format!("{key}: {}", untrusted::message(&reason))))?;
+        if LOSS_FLAGS.contains(&long.as_str()) && value == "true" {
+            let reason = "in a file, it would also accept every later loss of data";
+            return Err((
+                line,
+                format!("{key}: {reason}; remove this line, and pass --{long} for one start"),
+            ));
+        }
         if values.insert(long, value).is_some() {
             return Err((line, format!("`{key}` is set twice, once with - and once with _")));
         }

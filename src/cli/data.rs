@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 
 use super::client::{ClientArgs, HistoryArgs};
 use super::failure::{Code, Failure, outcome};
-use super::items::{column, failed, json_bytes, json_item, lease_id, ttl};
+use super::items::{UNSAFE_TO_RETRY, column, failed, json_bytes, json_item, lease_id, ttl, unknown};
 use super::output::{Format, Output};
 use super::target::Fallback;
 use super::values::{ValueSource, argument, shown, to_hex};
 use crate::client::store::{Committed, Compare, LeaseId, Op, Transaction};
 use crate::client::{Outcome, Store};
+use crate::errors::for_display;
 use crate::history::{Operation, OperationResult};
 
 /// Arguments shared by all single-key commands.
@@ -125,7 +126,10 @@ impl DataArgs {
         if !matches!(answer, Outcome::Unknown(_)) {
             client.close().await; // a loop of one-shot commands must not fill the servers' table of sessions
         }
-        let result = outcome(&what, answer, "read the key");
+        let result = match answer {
+            Outcome::Unknown(cause) => Err(unknown(&what, &for_display(&cause), UNSAFE_TO_RETRY)),
+            known => outcome(&what, known, ""),
+        };
         self.history.finish(recorder.as_deref())?;
         result
     }
@@ -138,7 +142,7 @@ impl DataArgs {
         }
         let transact = async |store: &Store| {
             let committed = store.transact(transaction).await;
-            committed.map_err(|error| failed(what, &error, "read the key before trying again"))
+            committed.map_err(|error| failed(what, &error, UNSAFE_TO_RETRY))
         };
         self.client.with_store(Fallback::Announced, transact).await
     }

@@ -3,14 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::client::Reach;
 use super::failure::{Code, Failure};
-use super::output::{Output, note};
+use super::output::Output;
+use super::settings::is_switched_on;
 use super::target::{Fallback, TargetArgs};
 use super::values::duration;
 use crate::env::Surroundings;
-use crate::env::names::written;
-use crate::ops::inspect::{Finding, Inspection, inspect};
+use crate::env::names::{one_dialable, written};
+use crate::ops::inspect::{Finding, Inspection, Verdict, data_lost, inspect, outsider};
 use crate::ops::rpc::{ANSWER_MAX, ask};
 use crate::ops::status::ClusterStatus;
 
@@ -31,9 +34,13 @@ impl Inspect {
         let target = self.target.resolve(&self.reach, Fallback::Silent).await?;
         let connection = self.reach.connect(&target)?;
         let Inspection { status, verdict, .. } = inspect(&connection, self.patience).await;
-        for endpoint in self.target.endpoints().into_iter().flat_map(|endpoints| endpoints.dialable()) {
-            warn_if_outside(endpoint, &status, &connection.surroundings).await;
-        }
+        let (mut findings, around) = (verdict.findings, &connection.surroundings);
+        let endpoints = self.target.endpoints().into_iter().flat_map(|endpoints| endpoints.dialable());
+        let outsiders = join_all(endpoints.map(|endpoint| check_endpoint(endpoint, &status, around)));
+        findings.extend(outsiders.await.into_iter().flatten());
+        findings.extend(check_data_lost(&status, around).await);
+        findings.sort_by_key(|finding| finding.severity);
+        let verdict = Verdict::new(&status, findings);
         if output.is_json() {
             output.json(&verdict)?;
         } else {
@@ -50,23 +57,27 @@ impl Inspect {
     }
 }
 
-/// Warns if a node that was not `inspected` answers at `endpoint`. Only the first endpoint to answer has named the members.
-async fn warn_if_outside(endpoint: SocketAddr, inspected: &ClusterStatus, around: &Surroundings) {
+/// Reports a node at `endpoint` that was not `inspected`. Only the first endpoint to answer has named the members.
+async fn check_endpoint(
+    endpoint: SocketAddr,
+    inspected: &ClusterStatus,
+    around: &Surroundings,
+) -> Option<Finding> {
     let address = written(endpoint);
     if inspected.nodes.iter().any(|node| node.address == address) {
-        return;
+        return None;
     }
-    let Ok(found) = ask(endpoint, ANSWER_MAX, around).await else { return };
-    let is_alias =
-        inspected.nodes.iter().filter_map(|node| node.status()).any(|status| status.run == found.run);
-    // Without the controllers, nothing says which shard nodes belong to the cluster.
-    let may_be_member = found.group != 0 && inspected.config_error.is_some();
-    if !is_alias && !may_be_member {
-        let role = line(&found.role);
-        note(&format!(
-            "warning: the node at {address} (role: {role}) is not a member of this cluster; inspect that endpoint alone"
-        ));
-    }
+    outsider(&address, &ask(endpoint, ANSWER_MAX, around).await.ok()?, inspected)
+}
+
+/// Reports the shard nodes that run with `--data-lost`.
+async fn check_data_lost(inspected: &ClusterStatus, around: &Surroundings) -> Option<Finding> {
+    let nodes = inspected.nodes.iter().filter(|node| node.group.is_some() && node.status().is_some());
+    let addresses = nodes.filter_map(|node| one_dialable(&node.address)).collect();
+    let answers = is_switched_on("data-lost", addresses, ANSWER_MAX, around).await;
+    let addresses =
+        answers.into_iter().filter(|(_, answer)| matches!(answer, Ok(true))).map(|(address, _)| address);
+    data_lost(&Vec::from_iter(addresses))
 }
 
 /// Formats a finding as indented text.

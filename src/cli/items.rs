@@ -14,6 +14,10 @@ use crate::client::{Error, Store};
 use crate::machine::txn::check_ttl;
 use eraft_ops::advice_if_unavailable;
 
+/// The advice after a write of unknown outcome that had no idempotency key.
+pub(super) const UNSAFE_TO_RETRY: &str = "a retry can apply it twice, even if a read does not show it yet; only `eraft txn \
+                                          --idempotency-key` is safe to retry";
+
 /// Parses a time to live.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration(text)?;
@@ -55,11 +59,16 @@ pub(super) fn failed(what: &str, error: &Error, retry: &str) -> Failure {
             Code::Unavailable,
             format!("{what}: not executed: {cause}; {}", advice_if_unavailable(Some(error.code()))),
         ),
-        _ => Failure::new(
-            Code::Unknown,
-            format!("{what}: outcome unknown: {cause}; it may have been executed, so {retry}"),
-        ),
+        _ => unknown(what, cause, retry),
     }
+}
+
+/// The failure of the request `what`, whose outcome is unknown.
+pub(super) fn unknown(what: &str, cause: &str, retry: &str) -> Failure {
+    Failure::new(
+        Code::Unknown,
+        format!("{what}: outcome unknown: {cause}; it may have been executed, so {retry}"),
+    )
 }
 
 /// Formats bytes for a column of plain output.

@@ -89,7 +89,7 @@ const EXAMPLES: &str = "Examples:
 
 Without an address, reads and single-key writes use the cluster of `eraft up` at 127.0.0.1:5001. Backups, bulk
 writes and changes to a cluster always need --endpoints.
-Every flag can also be set with the environment variable ERAFT_<FLAG>.
+Flags can also be set with the environment variable ERAFT_<FLAG>, except those that accept data loss, such as --force.
 Exit codes: 0 success, 1 refused or not found, 2 usage error, 3 unavailable (the request was not executed), 4
 outcome unknown (the request may have been executed), 5 unhealthy, 70 internal error.";
 
@@ -540,7 +540,11 @@ fn described(command: clap::Command) -> clap::Command {
     manual::with_whole_sentences(with_environment(command))
 }
 
-/// Lets every long flag of `command` and its subcommands come from `ERAFT_<FLAG>`.
+/// The flags that accept a loss of data. They count only on the command line, because a variable or a config file would also apply to
+/// later commands.
+const LOSS_FLAGS: [&str; 4] = ["force", "data-lost", "discard-restored-writes", "ignore-silent-groups"];
+
+/// Lets every long flag of `command` and its subcommands, except the [`LOSS_FLAGS`], come from `ERAFT_<FLAG>`.
 fn with_environment(command: clap::Command) -> clap::Command {
     let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
     let command = command.mut_args(with_variable);
@@ -550,7 +554,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
 /// Lets a long flag come from `ERAFT_<FLAG>`.
 fn with_variable(arg: clap::Arg) -> clap::Arg {
     let Some(long) = arg.get_long().map(str::to_owned) else { return arg };
-    if matches!(arg.get_action(), ArgAction::Help | ArgAction::Version) {
+    if matches!(arg.get_action(), ArgAction::Help | ArgAction::Version) || LOSS_FLAGS.contains(&long.as_str())
+    {
         return arg;
     }
     let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
@@ -566,7 +571,9 @@ mod tests {
         for arg in command.get_arguments().filter(|arg| arg.get_long().is_some()) {
             let long = arg.get_long().unwrap();
             let variable = arg.get_env().map(|name| name.to_string_lossy().into_owned());
-            if !["help", "version"].contains(&long) {
+            if LOSS_FLAGS.contains(&long) {
+                assert_eq!(variable, None, "{} --{long}", command.get_name());
+            } else if !["help", "version"].contains(&long) {
                 let expected = format!("ERAFT_{}", long.to_uppercase().replace('-', "_"));
                 assert_eq!(variable.as_deref(), Some(&expected[..]), "{} --{long}", command.get_name());
             }

@@ -25,7 +25,8 @@ pub(super) struct Recover {
     /// Print the node's last log entry and the members that still answer, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Recover even if another member still answers, or its host name cannot be resolved. That member's writes may be lost.
+    /// Recover even if another member still answers or its host name cannot be resolved, or if this node is fenced. The writes
+    /// that only that member has are lost. A fenced node supersedes the earlier recovery, whose writes are then no longer served.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::client::signals;
-use super::config::hidden_nodes;
+use super::config::check_no_node_is_hidden;
 use super::dashboard::of_node;
 use super::failure::{Code, Failure, from_node};
 use super::listening::{is_elsewhere_too, listen_address, out_of_reach};
@@ -134,8 +134,8 @@ pub(super) struct ServeShard {
     /// check, otherwise HIGH [default: 50ms..1s].
     #[arg(long, value_name = "LOW..HIGH", value_parser = range_ms)]
     shard_poll: Option<(u64, u64)>,
-    /// Declare this group's data permanently lost. Its shards restart from whatever copies other groups still hold. Set
-    /// this on all nodes of the group, and remove it once `eraft status` shows no shard in Pulling or BePulling.
+    /// Declare this group's data permanently lost. Its shards restart from whatever copies other groups still hold. Pass
+    /// this on the command line of all nodes of the group, and remove it once `eraft status` shows no shard in Pulling or BePulling.
     #[arg(long, default_value_t = false)]
     data_lost: bool,
 }
@@ -191,6 +191,11 @@ pub(super) struct NodeArgs {
     /// `eraft upgrade finish` ends it.
     #[arg(long, default_value_t = false)]
     hold_upgrade: bool,
+    /// Let `eraft` commands that were given no address write to this node, if it listens on their default address. `eraft up`
+    /// sets this.
+    #[arg(long, default_value_t = false)]
+    #[allow(dead_code, reason = "commands read it from the node's settings")]
+    default_cluster: bool,
     /// Configuration file. Flags and environment variables take precedence over it. `eraft config example` prints a
     /// template.
     #[arg(long, value_name = "FILE")]
@@ -368,6 +373,14 @@ impl NodeArgs {
         M: Served,
         N: Future<Output = Result<(), NodeError>> + Send + 'static,
     {
+        let kind = match service {
+            Service::Kv => "kv",
+            Service::Ctrler => "ctrler",
+            Service::Shard(_) => "shard",
+        };
+        if let Seat::Told { .. } = self.seat {
+            check_no_node_is_hidden(kind)?;
+        }
         let tls = self.tls.files()?;
         let builder = NodeBuilder::for_service(self.cluster_id.clone(), service, self.db.clone(), serve);
         let builder = builder.credentials(tls.load()?);
@@ -386,11 +399,6 @@ impl NodeArgs {
         let (directory, watch) = (node.directory.clone(), node.watch.clone());
         node.options.raft.mutants = planted(Some(id))?;
         name_node(id, service);
-        let kind = match service {
-            Service::Kv => "kv",
-            Service::Ctrler => "ctrler",
-            Service::Shard(_) => "shard",
-        };
         let live = Live::new(kind)?;
         if let Some(mut hangups) = hangups {
             let changed = live.clone();
@@ -407,11 +415,7 @@ impl NodeArgs {
         let pages = of_node(service, id, known, watch.clone()).merge(admin::debug_pages(tls.has_roles()));
         let warn = async {
             let elsewhere = if self.listen.is_none() { is_elsewhere_too(known, listen).await } else { None };
-            let warnings = [
-                out_of_reach(listen, &nodes),
-                elsewhere,
-                hidden_nodes(kind).filter(|_| matches!(self.seat, Seat::Told { .. })),
-            ];
+            let warnings = [out_of_reach(listen, &nodes), elsewhere];
             for warning in warnings.into_iter().flatten() {
                 tracing::warn!(target: "eraft::node", node = %id, "{warning}");
             }

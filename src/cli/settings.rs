@@ -1,5 +1,8 @@
 //! `config show` and `config set`: display and change node settings.
 
+use std::net::SocketAddr;
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::client::{Reach, surroundings};
@@ -11,6 +14,7 @@ use super::target::Fallback;
 use super::tls::TlsArgs;
 use super::values::Cluster;
 use crate::env::Surroundings;
+use crate::ops::rpc::Answer;
 use crate::proto::admin::{Setting, SettingsReply, SettingsRequest};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -58,6 +62,27 @@ pub(super) async fn show_running(node: &Cluster, tls: &TlsArgs, output: Output) 
         Some((_, Ok(SettingsReply { settings, .. }))) => show(settings, output),
         other => first_failure("config show", other.into_iter().collect()),
     }
+}
+
+/// Asks each of the `nodes` whether it runs with the flag `name`.
+pub(super) async fn is_switched_on(
+    name: &'static str,
+    nodes: Vec<SocketAddr>,
+    within: Duration,
+    around: &Surroundings,
+) -> Vec<Answer<bool>> {
+    ask_each(nodes, within, around, |mut node| {
+        Box::pin(async move {
+            let settings = node.settings(SettingsRequest::default()).await?.into_inner().settings;
+            let value =
+                settings.into_iter().find(|setting| setting.name == name).and_then(|setting| setting.value);
+            // A variable reports its own spelling.
+            Ok(value.is_some_and(|value| {
+                ["true", "t", "yes", "y", "on", "1"].contains(&value.to_lowercase().as_str())
+            }))
+        })
+    })
+    .await
 }
 
 impl Set {

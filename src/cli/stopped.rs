@@ -19,6 +19,9 @@ pub(super) enum Data {
 ACKNOWLEDGED WRITES THAT THIS NODE HAD NOT RECEIVED ARE LOST. If several members survive, run --dry-run on each. Recover the one
 whose log ends in the latest term, and among those the one with the most entries.
 
+A LOCK CAN HAVE TWO HOLDERS until the one whose lease was lost tries to renew it. IN A SHARDED CLUSTER, A RECENT TRANSACTION CAN BE
+LEFT PARTLY APPLIED, because the other groups keep their parts of it. To avoid that, restore a backup into a new cluster instead.
+
 The recovered group gets a later recovery epoch. Old members that reach it, or the controllers, are fenced and stop serving. Old
 members that can reach neither cannot be fenced, so keep them stopped.
 
@@ -79,7 +82,8 @@ Exit codes: 2 the directory does not exist, 3 the node is running, 5 the data is
 Prints one item per line. Keys are shown as stored. An application's key also has user_key and, if it expires, ttl_ms and
 expires_at_ms, lease_id, or all three. It is marked as outdated if the group does not serve that copy of its shard. All
 other keys are marked as internal. `eraft import` reads the JSON output.
-Exit codes are the same as for `eraft data verify`.")]
+The keys include the effect of every log entry, also of final ones that were never acknowledged.
+Exit codes: 1 the keys are incomplete, and otherwise the same as for `eraft data verify`.")]
     Dump(Dump),
 }
 

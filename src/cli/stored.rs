@@ -11,7 +11,12 @@ use super::failure::{Code, Failure, from_directory};
 use super::output::{Output, note};
 use super::stored_keys::{DETAILS, Records};
 use super::values::to_hex;
+use crate::machine::ctrler::{CtrlerLimits, CtrlerMachine};
+use crate::machine::kv::{KvLimits, KvMachine, LimitError};
+use crate::machine::shardkv::ShardMachine;
+use crate::mutants::Mutants;
 use crate::process::panics::exit_now;
+use crate::proto::fencing::ETCD_CLUSTER_PREFIX;
 use crate::proto::kv::command::Operation;
 use crate::proto::kv::mutation::Operation as Mutation;
 use crate::proto::raft::Identity;
@@ -22,7 +27,10 @@ use crate::service::node::{NodeError, inspect};
 use crate::storage::StorageError;
 use crate::storage::leveldb::LevelDbVolume;
 use crate::storage::leveldb::copy::Copy;
-use crate::types::NodeId;
+use crate::types::{GroupId, NodeId};
+
+/// The start of the commands that replicas propose for themselves. They write no key.
+const REPLICA_COMMAND: &[u8] = b"\0eraft: ";
 
 /// The data directory of a stopped node.
 #[derive(Clone, Debug, clap::Args)]
@@ -153,7 +161,7 @@ impl Stopped {
     }
 
     async fn dump(self, store: Option<&str>, output: Output) -> Result<(), Failure> {
-        let Opened { identity, found, copy } = self.open(store).await?;
+        let Opened { identity, mut found, copy } = self.open(store).await?;
         if let Some(store) = store.filter(|store| !found.replaced().iter().any(|it| it == store)) {
             let advice = match found.replaced() {
                 [] => "it has none, so omit --store".to_owned(),
@@ -194,6 +202,12 @@ impl Stopped {
         if !print(output, &lines)? {
             return Ok(());
         }
+        // The keys are worth rescuing even if they are incomplete, so this failure is reported after them.
+        let replayed = replay(&identity, &mut found).map_err(|Failure { code, message }| {
+            let message =
+                format!("data dump: {}: the keys are incomplete: {message}", self.directory.display());
+            Failure::new(code, self.in_place(&copy, &message))
+        });
         let (records, mut after) = (found.view().map(|view| Records::of(view, &identity.service)), None);
         while let Some(records) = &records {
             let pairs = found.pairs(after.as_deref()).map_err(|error| damaged(&error))?;
@@ -206,9 +220,57 @@ impl Stopped {
         }
         match &found.log {
             Err(error) => Err(damaged(error)),
-            Ok(_) if found.has_pairs() => Ok(()),
+            Ok(_) if found.has_pairs() => replayed,
             Ok(_) => Err(damaged(&"the state cannot be read; run `eraft data verify` for details")),
         }
+    }
+}
+
+/// Applies the log entries that the stored state lacks, as after a crash. They may hold acknowledged writes.
+fn replay(identity: &Identity, found: &mut Inspection) -> Result<(), Failure> {
+    let Some(commands) = found.unapplied() else {
+        let message = "the log does not continue the state; dump another member, or run `eraft data verify` for details";
+        return Err(Failure::new(Code::Refused, message));
+    };
+    let mut of_machine = commands.iter().filter(|(_, command)| !command.starts_with(REPLICA_COMMAND));
+    let is_etcd = identity.cluster_id.starts_with(ETCD_CLUSTER_PREFIX);
+    if of_machine.clone().next().is_none() {
+        return Ok(());
+    }
+    if is_etcd || !of_machine.all(|(_, command)| is_known(&identity.service, command)) {
+        let message = format!(
+            "the log has {} later commands that this program cannot apply; run `eraft data recover` on a copy of the directory, and \
+             start the node's own program on that copy at an unused address",
+            commands.len()
+        );
+        return Err(Failure::new(Code::Refused, message));
+    }
+    // Commands carry their own limits.
+    let (limits, mutants) = (KvLimits::default(), Mutants::default());
+    let invalid = |error: LimitError| Failure::new(Code::Internal, error.to_string());
+    let group = identity.service.strip_prefix("shard ").and_then(|group| group.parse().ok());
+    let replayed = match group {
+        Some(group) => {
+            found.replay(&ShardMachine::new(GroupId(group), limits, mutants).map_err(invalid)?, &commands)
+        }
+        None if identity.service == "ctrler" => {
+            found.replay(&CtrlerMachine::new(CtrlerLimits::default(), mutants), &commands)
+        }
+        None => found.replay(&KvMachine::new(limits, mutants).map_err(invalid)?, &commands),
+    };
+    replayed.map_err(|error| Failure::new(Code::Unhealthy, format!("cannot apply the log: {error}")))
+}
+
+/// Whether `command` is for this release's own state machine of `service`, and not for an application's.
+fn is_known(service: &str, command: &[u8]) -> bool {
+    if service.starts_with("shard") {
+        return shardkv::Command::decode(command).is_ok_and(|command| command.operation.is_some());
+    }
+    match kv::Command::decode(command).ok().and_then(|command| command.operation) {
+        Some(Operation::Execute(execute)) => {
+            !matches!(execute.mutation.and_then(|it| it.operation), None | Some(Mutation::Application(_)))
+        }
+        other => other.is_some(),
     }
 }
 

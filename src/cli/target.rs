@@ -1,8 +1,8 @@
 //! The flags that select a cluster: `--endpoints` (any nodes), `--ctrlers` (the controllers of a sharded cluster) and `--cluster`
 //! (the nodes of one group).
 //!
-//! A flag takes precedence over all variables, and `ERAFT_CTRLERS` and `ERAFT_CLUSTER` take precedence over `ERAFT_ENDPOINTS`.
-//! Two choices of the same rank are an error. Clap cannot express this, so the flags are parsed manually.
+//! A flag takes precedence over all variables, and `ERAFT_CTRLERS` and `ERAFT_CLUSTER` take precedence over `ERAFT_ENDPOINTS`,
+//! which must then lead to the same cluster. Two choices of the same rank are an error. Clap cannot express this, so the flags are parsed manually.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -10,12 +10,15 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use futures_util::future::try_join;
 
 use super::client::Reach;
 use super::failure::{Code, Failure};
 use super::output::note;
+use super::settings::is_switched_on;
 use super::values::Cluster;
 use crate::client::{Endpoints, Topology};
+use crate::env::names::written;
 use crate::ops::rpc::ANSWER_MAX;
 
 const ENDPOINTS: &str = "endpoints";
@@ -52,7 +55,7 @@ impl From<Topology> for Target {
 pub(super) enum Fallback {
     /// For commands that only read.
     Silent,
-    /// For writes to a single key. The command names the address on standard error.
+    /// For writes to a single key, which need a node with `--default-cluster`. The command names the address on standard error.
     Announced,
     /// For backups, bulk writes and changes to the cluster.
     Never,
@@ -68,8 +71,8 @@ enum Given {
 #[derive(Clone, Debug)]
 pub(super) struct TargetArgs<const HAS_CTRLERS: bool = true, const HAS_CLUSTER: bool = true> {
     given: Option<Given>,
-    /// The name of the flag whose variable overrides `ERAFT_ENDPOINTS`.
-    overriding: Option<&'static str>,
+    /// The name of the flag whose variable overrides `ERAFT_ENDPOINTS`, and the overridden endpoints.
+    overriding: Option<(&'static str, Endpoints)>,
 }
 
 impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> clap::Args for TargetArgs<HAS_CTRLERS, HAS_CLUSTER> {
@@ -123,7 +126,9 @@ impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> clap::FromArgMatches
                 "--{one} and --{other} cannot be used together: pass only one of them; --endpoints accepts any node \
                  of any cluster"
             )),
-            ([], [(name, given), (ENDPOINTS, _)]) => Ok(Self { given: Some(given.clone()), overriding: Some(*name) }),
+            ([], [(name, given), (_, Given::Endpoints(endpoints))]) => {
+                Ok(Self { given: Some(given.clone()), overriding: Some((*name, endpoints.clone())) })
+            }
             ([], _) => conflict(
                 "ERAFT_CTRLERS and ERAFT_CLUSTER are both set: unset one, or pass --endpoints, --ctrlers or --cluster"
                     .to_owned(),
@@ -158,11 +163,13 @@ impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> TargetArgs<HAS_CTRLERS, H
 
     /// Returns the nodes to connect to. Unless the flags list them, an endpoint is asked for them.
     pub(super) async fn resolve(&self, reach: &Reach, fallback: Fallback) -> Result<Target, Failure> {
-        if let Some(name) = self.overriding {
-            note(&format!("warning: ERAFT_ENDPOINTS is ignored because {} is set", variable(name)));
-        }
         match &self.given {
-            Some(Given::Target(target)) => Ok(target.clone()),
+            Some(Given::Target(target)) => {
+                if let Some((name, endpoints)) = &self.overriding {
+                    check_same_cluster(name, target, endpoints, reach).await?;
+                }
+                Ok(target.clone())
+            }
             Some(Given::Endpoints(endpoints)) => discover(endpoints, reach).await,
             None if fallback == Fallback::Never => {
                 Err(Self::missing("; this command never uses a default address"))
@@ -179,6 +186,17 @@ impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> TargetArgs<HAS_CTRLERS, H
             Self::missing(&format!("; no local cluster from `eraft up` was found ({})", error.message()))
         })?;
         if fallback == Fallback::Announced {
+            let answer = is_switched_on("default-cluster", vec![address], timeout, &around).await.pop();
+            if let Some((_, Err(error))) = &answer {
+                return Err(Self::missing(&format!(
+                    "; cannot read the settings of the node at {address}: {error}"
+                )));
+            }
+            if !matches!(answer, Some((_, Ok(true)))) {
+                return Err(Self::missing(&format!(
+                    "; the node at {address} was not started by `eraft up` or with --default-cluster, so writes must name it"
+                )));
+            }
             note(&format!(
                 "using the local cluster at {address}; set --endpoints or ERAFT_ENDPOINTS to choose one"
             ));
@@ -197,6 +215,45 @@ impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> TargetArgs<HAS_CTRLERS, H
             "no cluster address given: --endpoints <A,B> (or ERAFT_ENDPOINTS) is required, or {others}{detail}"
         ))
     }
+}
+
+/// Returns an error unless the variable of the flag `name`, which selects `target`, and `ERAFT_ENDPOINTS` lead to the same cluster.
+/// Either may be left over from other work.
+async fn check_same_cluster(
+    name: &str,
+    target: &Target,
+    endpoints: &Endpoints,
+    reach: &Reach,
+) -> Result<(), Failure> {
+    let (Target::Ctrlers(listed) | Target::Group(listed)) = target;
+    let listed: Vec<SocketAddr> = listed.nodes().into_values().collect();
+    if endpoints.dialable().iter().any(|endpoint| listed.contains(endpoint)) {
+        return Ok(());
+    }
+    let (name, around) = (variable(name), reach.surroundings()?);
+    let unverified = |error: crate::client::Error| {
+        let code = if error.is_retryable() { Code::Unavailable } else { Code::Refused };
+        let cause = error.message();
+        Failure::new(
+            code,
+            format!(
+                "cannot verify that {name} and ERAFT_ENDPOINTS lead to the same cluster: {cause}; unset one of them"
+            ),
+        )
+    };
+    let listed = Endpoints::parse(listed.into_iter().map(written)).map_err(unverified)?;
+    let found = try_join(
+        listed.find("", &around, reach.timeout, ANSWER_MAX),
+        endpoints.find("", &around, reach.timeout, ANSWER_MAX),
+    );
+    let (one, other) = found.await.map_err(unverified)?;
+    // A cluster has no ID before its first election.
+    if one.topology == other.topology || (one.id != 0 && one.id == other.id) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{name} and ERAFT_ENDPOINTS lead to different clusters: unset one, or pass --endpoints"
+    )))
 }
 
 async fn discover(endpoints: &Endpoints, reach: &Reach) -> Result<Target, Failure> {

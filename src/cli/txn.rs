@@ -199,7 +199,7 @@ impl Txn {
             Some(key) => {
                 (parsed.transaction().idempotency_key(key), "repeat it with the same --idempotency-key")
             }
-            None => (parsed.transaction(), "read the keys before trying again"),
+            None => (parsed.transaction(), super::items::UNSAFE_TO_RETRY),
         };
         let transact = async |store: &crate::client::Store| {
             store.transact(transaction).await.map_err(|error| failed("txn", &error, retry))

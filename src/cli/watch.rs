@@ -48,7 +48,7 @@ impl Watch {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
         // The first watch of a prefix makes the cluster keep its events, so this command is not only a read.
-        let store = Store::from(self.client.connect(Fallback::Announced).await?.client(None));
+        let store = Store::from(self.client.connect(Fallback::Silent).await?.client(None));
         // In its own task, a second signal ends the process also while standard output is blocked.
         let signal = tokio::spawn(signals()?.first());
         let mut cursor = self.cursor.clone();

@@ -118,6 +118,7 @@ fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
     assert!(is_there("node\t") && is_there("member\t") && is_there("entry\t"), "{said:?}");
     assert!(said.text().contains("\tindex="), "{said:?}");
     assert!(is_there("key\tkey=\"k/key7\"\tvalue=\"xxx"), "{said:?}");
+    assert_eq!(run(eraft().args(["data", "recover", "--dry-run"]).arg(group.data(3))).code, Some(0));
     assert_eq!(files(&group.data(3)), before, "nothing was changed");
 
     group.change_a_value(3);

@@ -30,22 +30,27 @@ fn a_node_takes_its_settings_from_a_file_unless_they_are_given() {
 /// Operators often have the variable set to one address. With that list, a node that lost its disk would found a group of its own.
 #[test]
 #[ignore = "slow"]
-fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
+fn serve_refuses_a_variable_that_hides_nodes_of_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let (file, port) = (directory.path().join("eraft.toml"), free_ports(2));
     std::fs::write(&file, format!("id = 1\ncluster = \"{}\"\n", addresses(port, 2))).unwrap();
-    let log_with = |variable: &str| {
+    let data = directory.path().join("data");
+    let serve = |variable: &str| {
         let mut serve = eraft();
-        serve.args(["serve", "kv", "--config"]).arg(&file).arg("--db").arg(directory.path().join(variable));
-        let (mut node, _) = Server::start(serve.env("ERAFT_CLUSTER", variable));
-        node.signal(libc::SIGTERM);
-        node.wait();
-        node.rest_of_stderr()
+        serve
+            .args(["serve", "kv", "--config"])
+            .arg(&file)
+            .arg("--db")
+            .arg(&data)
+            .env("ERAFT_CLUSTER", variable);
+        serve
     };
-    let log = log_with(&addresses(port, 1));
-    assert!(log.contains(&format!("ERAFT_CLUSTER={} overrides", addresses(port, 1))), "{log}");
-    let log = log_with(&format!("1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1));
-    assert!(!log.contains("ERAFT_CLUSTER"), "they are the same nodes: {log}");
+    let alone = addresses(port, 1);
+    run(&mut serve(&alone)).failed(2, &["second cluster", "unset ERAFT_CLUSTER", "--cluster"]);
+    assert!(!data.exists());
+    drop(Server::start(&mut serve(&format!("1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1))));
+    std::fs::remove_dir_all(&data).unwrap();
+    drop(Server::start(serve(&alone).args(["--cluster", &alone])));
 }
 
 /// Settings from a vault come through a pipe, which can be read only once.

@@ -243,6 +243,8 @@ fn data_dump_prints_a_replaced_state_and_names_those_that_exist() {
     // As after a repair of n3, whose state is now that of n1.
     let [sound, repaired] = ["restored/n1", "restored/n3"].map(|path| group.home.path().join(path));
     copy(&sound.join("stores/state.0"), &repaired.join("stores/state.1"));
+    std::fs::remove_dir_all(repaired.join("stores/log")).unwrap();
+    copy(&sound.join("stores/log"), &repaired.join("stores/log"));
     std::fs::write(repaired.join("state"), "state.1").unwrap();
     std::fs::write(repaired.join("replaced"), "state.0").unwrap();
     let dump = |flags: &[&str]| run(eraft().args(["data", "dump", "-o", "json"]).arg(&repaired).args(flags));

@@ -105,6 +105,9 @@ fn endpoints_find_a_sharded_cluster_through_any_node() {
     let by_cluster = ["member", "list", "-o", "json", "--cluster", &addresses(port, 1)];
     assert_eq!(listed(&run(eraft().args(by_cluster).env("ERAFT_GROUP", "x")), "members"), addresses(port, 1));
     through(&node, "member list --group 7").failed(1, &["--group 7", "no such group"]);
+    let mut both = eraft();
+    both.args(["get", "a"]).env("ERAFT_CTRLERS", addresses(port, 1));
+    run(both.env("ERAFT_ENDPOINTS", addresses(port + 4, 1))).printed("1");
     by_default(port, &format!("member list --group 100 --cluster {}", addresses(port, 1)))
         .failed(2, &["--group cannot be used with --cluster"]);
 }
@@ -139,16 +142,35 @@ fn an_endpoint_replaces_an_advertised_address_that_leads_elsewhere() {
 
 #[test]
 #[ignore = "slow"]
-fn a_flag_beats_the_variables_and_eraft_cluster_beats_eraft_endpoints() {
+fn a_flag_beats_the_variables_which_must_lead_to_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let node = Single::start(directory.path());
     let (live, dead) = (addresses(node.port, 1), addresses(free_ports(1), 1));
     run(eraft().args(["put", "a", "1"]).env("ERAFT_ENDPOINTS", &live)).printed("OK\n");
     run(eraft().args(["get", "a", "--endpoints", &live]).env("ERAFT_CLUSTER", &dead)).printed("1");
     run(eraft().args(["get", "a", "--cluster", &live]).env("ERAFT_ENDPOINTS", &dead)).printed("1");
-    let both = run(node.eraft(&["get", "a"]).env("ERAFT_ENDPOINTS", &dead));
-    assert_eq!(both.text(), "1");
-    assert!(both.err.contains("ERAFT_ENDPOINTS is ignored because ERAFT_CLUSTER is set"), "{both:?}");
+    let with = |endpoints: &str| {
+        run(node.eraft(&["put", "a", "2", "--timeout", "2s"]).env("ERAFT_ENDPOINTS", endpoints))
+    };
+    let other = Single::start(&directory.path().join("other"));
+    with(&addresses(other.port, 1))
+        .failed(2, &["ERAFT_CLUSTER and ERAFT_ENDPOINTS lead to different clusters"]);
+    with(&dead).failed(3, &["cannot verify", "unset one"]);
+    node.run(&["get", "a"]).printed("1");
+    with(&live).printed("OK\n");
+    with(&format!("localhost:{}", node.port)).printed("OK\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn writes_without_an_address_refuse_a_node_that_up_has_not_started() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    node.run(&["put", "a", "1"]).printed("OK\n");
+    for line in ["put a 2", "delete a", "txn delete a"] {
+        by_default(node.port, line).failed(2, &["--endpoints", "not started by `eraft up`"]);
+    }
+    by_default(node.port, "get a").printed("1");
 }
 
 #[test]
@@ -184,7 +206,7 @@ fn command_does_not_follow_a_member_address_to_another_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn inspect_warns_of_an_endpoint_outside_the_cluster() {
+fn inspect_fails_for_an_endpoint_outside_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_ports(2);
     let _clusters = [port, port + 1].map(|port| {
@@ -196,9 +218,26 @@ fn inspect_warns_of_an_endpoint_outside_the_cluster() {
     });
     through(&addresses(port, 1), "put a 1").printed("OK\n");
     through(&addresses(port + 1, 1), "put a 1").printed("OK\n");
-    let warnings = |endpoints: &str| through(endpoints, "inspect").err.matches("is not a member").count();
-    assert_eq!(warnings(&addresses(port, 2)), 1);
-    assert_eq!(warnings(&format!("127.0.0.1:{port},localhost:{port}")), 0);
+    let severities = |endpoints: &str| {
+        let said = through(endpoints, "inspect -o json");
+        let mut findings = said.json()["findings"].as_array().unwrap().clone();
+        findings.retain(|finding| finding["check"] == "endpoints");
+        (
+            said.code,
+            Vec::from_iter(findings.iter().map(|it| it["severity"].as_str().unwrap().to_owned())).join(" "),
+        )
+    };
+    assert_eq!(severities(&addresses(port, 2)), (Some(1), "critical".to_owned()));
+    let (healthy, found) = severities(&format!("127.0.0.1:{port},localhost:{port}"));
+    assert_eq!(found, "");
+    // This node waits for the other members of its list.
+    let unused = free_ports(3);
+    let _waiting = Server::start(&mut crate::support::serve(
+        1,
+        &addresses(unused, 3),
+        &directory.path().join("waiting"),
+    ));
+    assert_eq!(severities(&format!("127.0.0.1:{port},127.0.0.1:{unused}")), (healthy, "advice".to_owned()));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::common::status_at;
 use crate::support::{Ctrlers, Said, Server, addresses, eraft, free_ports, run, serve, serve_as, wait_until};
 
 fn recover(directory: &Path, arguments: &[&str]) -> Said {
@@ -119,4 +120,157 @@ fn controllers_are_recovered_under_the_name_that_their_groups_know() {
     let (_server, _) = Server::start(command.args(["--cluster-id", "eraft~2", "--log-level", "off"]));
     let said = run(eraft().args(["query", "--ctrlers", &alone, "--timeout", "30s"]));
     assert!(said.text().starts_with("config 0, the latest: 4 shards"), "{said:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn dump_includes_the_writes_that_are_only_in_the_log() {
+    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let [single, ctrler, shard] = [0, 1, 2].map(|offset| addresses(port + offset, 1));
+    let start = |service, address, flags: &[&str]| {
+        Server::start(serve_as(service, 1, address, db.path()).args(["--apply-flush", "1h"]).args(flags)).0
+    };
+    let nodes = [
+        start("kv", &single, &[]),
+        start("ctrler", &ctrler, &[]),
+        start("shard", &shard, &["--gid", "1", "--ctrlers", &ctrler]),
+    ];
+    let ask = |at: &str, line: &str| {
+        let said = run(eraft().args(line.split(' ')).args(["--endpoints", at, "--timeout", "30s"]));
+        assert_eq!(said.code, Some(0), "{line}: {said:?}");
+    };
+    ask(&ctrler, &format!("join 1={shard}"));
+    for at in [&single, &ctrler] {
+        for line in ["put kept one", "append kept two", "put gone x", "delete gone"] {
+            ask(at, line);
+        }
+    }
+    drop(nodes);
+    let keys = |directory: &str| {
+        let said = run(eraft().args(["data", "dump", "-o", "json"]).arg(db.path().join(directory)));
+        assert_eq!(said.code, Some(0), "{said:?}");
+        let lines = said.text().lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+        let keys = lines.filter(|line| line["user_key"].is_string());
+        Vec::from_iter(keys.map(|line| format!("{} {}", line["user_key"], line["value"]))).join(",")
+    };
+    assert_eq!(["n1", "g1/n1", "ctrler/n1"].map(keys), [r#""kept" "onetwo""#, r#""kept" "onetwo""#, ""]);
+}
+
+/// A controller at the first port, and groups of one node at the following ones.
+struct Sharded {
+    db: tempfile::TempDir,
+    port: u16,
+}
+
+impl Sharded {
+    fn new() -> Self {
+        Self { db: tempfile::tempdir().unwrap(), port: free_ports(3) }
+    }
+
+    fn at(&self, group: u16) -> String {
+        addresses(self.port + group, 1)
+    }
+
+    fn ctrler(&self, name: &str) -> Server {
+        Server::start(serve_as("ctrler", 1, &self.at(0), self.db.path()).args([
+            "--cluster-id",
+            name,
+            "--log-level=off",
+        ]))
+        .0
+    }
+
+    fn group(&self, group: u16, flags: &[&str]) -> Server {
+        let mut command = serve_as("shard", 1, &self.at(group), self.db.path());
+        command.args(["--gid", &group.to_string(), "--ctrlers", &self.at(0), "--log-level=off"]);
+        Server::start(command.args(flags)).0
+    }
+
+    fn ask(&self, line: &str) -> Said {
+        run(eraft().args(line.split(' ')).args(["--ctrlers", &self.at(0), "--timeout", "30s"]))
+    }
+
+    fn must(&self, line: &str) {
+        let said = self.ask(line);
+        assert_eq!(said.code, Some(0), "{line}: {said:?}");
+    }
+
+    fn shell(&self, script: &str) {
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-c", script])
+                .current_dir(&self.db)
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn recovered_controllers_refuse_a_change_while_a_group_is_silent() {
+    let cluster = Sharded::new();
+    let (ctrler, _first, second) = (cluster.ctrler("eraft"), cluster.group(1, &[]), cluster.group(2, &[]));
+    cluster.must(&format!("join 1={} 2={}", cluster.at(1), cluster.at(2)));
+    cluster.must("scan");
+    drop(second);
+    cluster.must("move 0 1");
+    drop(ctrler);
+    assert_eq!(recover(&cluster.db.path().join("ctrler/n1"), &["--new-cluster-id", "eraft~2"]).code, Some(0));
+    let _ctrler = cluster.ctrler("eraft~2");
+    cluster.ask("move 1 1").failed(1, &["group 2 does not answer", "--ignore-silent-groups"]);
+    cluster.must("move 1 1 --ignore-silent-groups");
+    cluster.must(&format!("update 2=localhost:{}", cluster.port + 2));
+    let _second = cluster.group(2, &[]);
+    cluster.must("move 2 1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn join_with_force_does_not_discard_the_writes_since_a_restore() {
+    let cluster = Sharded::new();
+    let start = || (cluster.ctrler("eraft"), cluster.group(1, &[]));
+    let old = start();
+    cluster.must(&format!("join 1={}", cluster.at(1)));
+    cluster.must("scan");
+    drop(old);
+    cluster.shell("mkdir snapshot && cp -a ctrler g1 snapshot");
+    let (old, _second, join) = (start(), cluster.group(2, &[]), format!("join 2={}", cluster.at(2)));
+    cluster.must(&join);
+    wait_until(|| {
+        let said = cluster.ask("status");
+        let is_moving = ["Pulling", "Leaving", "GCing"].iter().any(|state| said.text().contains(state));
+        let shards = &cluster.ask("status -o json").json()["nodes"][2]["shards"];
+        if !is_moving && shards.as_array().is_some_and(|shards| !shards.is_empty()) {
+            Ok(())
+        } else {
+            Err(said)
+        }
+    });
+    drop(old);
+    cluster.shell("rm -r ctrler g1 && mv snapshot/* .");
+    let _restored = start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    wait_until(|| {
+        let status = runtime.block_on(status_at(cluster.at(2).parse().unwrap())).unwrap_or_default();
+        if status.is_rolled_back() { Ok(()) } else { Err(status.role) }
+    });
+    cluster.ask(&format!("{join} --force")).failed(1, &["is fenced", "--discard-restored-writes"]);
+    cluster.must(&format!("{join} --discard-restored-writes"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn inspect_reports_data_lost_until_the_flag_is_removed() {
+    let cluster = Sharded::new();
+    let (_ctrler, node) = (cluster.ctrler("eraft"), cluster.group(1, &["--data-lost"]));
+    cluster.must(&format!("join 1={}", cluster.at(1)));
+    cluster.must("scan");
+    let said = cluster.ask("inspect");
+    assert!(said.code == Some(1) && said.text().contains("--data-lost is set"), "{said:?}");
+    drop(node);
+    let _node = cluster.group(1, &[]);
+    cluster.must("scan");
+    assert!(!cluster.ask("inspect").text().contains("--data-lost is set"));
 }

@@ -59,7 +59,8 @@ fn no_answer_to_a_mutation_is_exit_code_4() {
     let cluster = serve(&runtime);
     let said =
         |arguments: &[&str]| run(eraft().args(arguments).args(["--cluster", &cluster, "--timeout", "500ms"]));
-    said(&["put", "a", "1"]).failed(4, &["put \"a\"", "outcome unknown", "may have been executed"]);
+    said(&["put", "a", "1"])
+        .failed(4, &["put \"a\"", "outcome unknown", "may have been executed", "can apply it twice"]);
     said(&["cas", "a", "1", "2"]).failed(4, &["cas \"a\"", "outcome unknown"]);
     said(&["get", "a"]).failed(3, &["get \"a\"", "not executed"]);
     said(&["bench", "--seconds", "1", "--clients", "1", "--mix", "put=1"]).failed(4, &["outcome unknown"]);
@@ -73,7 +74,8 @@ fn no_answer_of_a_shards_group_is_exit_code_4() {
     let ctrlers = Ctrlers::start(directory.path());
     ctrlers.run(&["join", "--force", &format!("100={}", serve(&runtime))]).printed("OK: config 1\n");
     let said = |arguments: &[&str]| ctrlers.run(&[arguments, &["--timeout", "1s"]].concat());
-    said(&["put", "a", "1"]).failed(4, &["put \"a\"", "outcome unknown", "may have been executed"]);
+    said(&["put", "a", "1"])
+        .failed(4, &["put \"a\"", "outcome unknown", "may have been executed", "can apply it twice"]);
     said(&["append", "a", "1"]).failed(4, &["append \"a\"", "outcome unknown"]);
     said(&["get", "a"]).failed(3, &["get \"a\"", "not executed"]);
 }

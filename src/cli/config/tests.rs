@@ -15,6 +15,7 @@ fn values_are_written_as_people_write_them() {
     let expected = [("cluster", "a:1,b:1"), ("election-timeout", "300ms..600ms"), ("id", "2")];
     assert_eq!(values, expected.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
     assert_eq!(read("").unwrap(), Values::new());
+    assert!(read("data-lost = false").is_ok());
 }
 
 #[test]
@@ -27,6 +28,7 @@ fn what_is_wrong_is_told_with_its_line_and_a_remedy() {
         ("id = 1\ncluster = a:1 # mine", 2, "a string needs quotes: cluster = \"a:1\""),
         ("id = 1\ncluster = \"a:1", 2, "a string needs quotes: cluster = \"a:1\""),
         ("log-level = \"info\"\nlog_level = \"info\"", 2, "twice"),
+        ("gid = 1\ndata-lost = true", 2, "pass --data-lost for one start"),
         ("config = \"other.toml\"", 1, "there is no setting"),
     ] {
         let (at, message) = read(text).unwrap_err();

@@ -86,7 +86,7 @@ impl Actor {
                 };
                 let client = Client::new(self.at.reach.options(ctrlers.nodes()), self.around.clone(), None);
                 let change = Change::Move(Move { shard, group });
-                let config = make(&client, &format!("move {shard}"), change).await?;
+                let config = make(&client, &format!("move {shard}"), change, false).await?;
                 let connection = self.at.reach.connection(&self.at.target, self.around.clone());
                 let warnings = warnings_about(&connection, &client, config).await;
                 warnings.iter().for_each(|warning| note(warning));

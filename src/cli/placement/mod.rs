@@ -17,6 +17,7 @@ mod visit;
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
+use self::visit::VisitArgs;
 use super::client::CtrlersArgs;
 use super::failure::{Failure, outcome};
 use super::output::{Output, note};
@@ -104,11 +105,21 @@ pub(super) struct Join {
     /// Group IDs, each with its node addresses in node ID order.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Skip the check that the nodes at these addresses belong to the group.
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    visit: VisitArgs,
     #[command(flatten)]
     stops: StopArgs,
+    #[command(flatten)]
+    ctrlers: ChangeArgs,
+}
+
+/// The flags of every change of the config.
+#[derive(Clone, Debug, clap::Args)]
+struct ChangeArgs {
+    /// Make the change although the controllers were recovered and a group does not answer. If that group has a config that they
+    /// have lost, a shard can get two owners or none.
+    #[arg(long)]
+    ignore_silent_groups: bool,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
 }
@@ -127,7 +138,7 @@ pub(super) struct Leave {
     #[arg(value_name = "GID", required = true)]
     groups: Vec<u64>,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    ctrlers: ChangeArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -138,7 +149,7 @@ pub(super) struct MoveTo {
     #[arg(value_name = "GID")]
     group: u64,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    ctrlers: ChangeArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -146,7 +157,7 @@ pub(super) struct Unpin {
     /// Shard number, starting at 0.
     shard: u64,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    ctrlers: ChangeArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -154,11 +165,10 @@ pub(super) struct Update {
     /// Group IDs, each with its node addresses in node ID order.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Skip the check that the nodes at these addresses belong to the group.
-    #[arg(long)]
-    force: bool,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    visit: VisitArgs,
+    #[command(flatten)]
+    ctrlers: ChangeArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -168,7 +178,7 @@ pub(super) struct Rollback {
     #[command(flatten)]
     stops: StopArgs,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    ctrlers: ChangeArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -177,7 +187,7 @@ pub(super) struct CreateCluster {
     #[arg(long, value_name = "N")]
     shards: u64,
     #[command(flatten)]
-    ctrlers: CtrlersArgs,
+    ctrlers: ChangeArgs,
 }
 
 impl PlacementCommand {
@@ -185,10 +195,10 @@ impl PlacementCommand {
         // `to_visit` holds the command and the groups whose addresses are checked before the change.
         let mut to_visit = None;
         let mut overrides_stops = false;
-        let (what, change, ctrlers) = match self {
-            Self::Join(Join { groups, force, stops, ctrlers }) => {
+        let (what, change, ChangeArgs { ignore_silent_groups, ctrlers }) = match self {
+            Self::Join(Join { groups, visit, stops, ctrlers }) => {
                 overrides_stops = stops.ignore_pending_stop;
-                to_visit = (!force).then(|| ("join", groups.clone()));
+                to_visit = Some(("join", groups.clone(), visit));
                 (format!("join {}", groups::ids(&groups)), Change::Join(encode(&groups)), ctrlers)
             }
             Self::Leave(Leave { groups, ctrlers }) => {
@@ -201,8 +211,8 @@ impl PlacementCommand {
             Self::Unpin(Unpin { shard, ctrlers }) => {
                 (format!("unpin {shard}"), Change::Unpin(shard), ctrlers)
             }
-            Self::Update(Update { groups, force, ctrlers }) => {
-                to_visit = (!force).then(|| ("update", groups.clone()));
+            Self::Update(Update { groups, visit, ctrlers }) => {
+                to_visit = Some(("update", groups.clone(), visit));
                 (format!("update {}", groups::ids(&groups)), Change::Update(encode(&groups)), ctrlers)
             }
             Self::Rollback(Rollback { num, stops, ctrlers }) => {
@@ -217,7 +227,7 @@ impl PlacementCommand {
         };
         let ctrlers = ctrlers.resolve(Fallback::Never).await?;
         let mut notes = match to_visit {
-            Some((command, groups)) => visit::visit(command, &groups, &ctrlers).await?,
+            Some((command, groups, flags)) => visit::visit(command, &groups, flags, &ctrlers).await?,
             None => Vec::new(),
         };
         let may_remove_groups = matches!(change, Change::Leave(_) | Change::Rollback(_));
@@ -226,7 +236,7 @@ impl PlacementCommand {
         if overrides_stops {
             override_stops(&client, &change).await;
         }
-        let num = make(&client, &what, change).await?;
+        let num = make(&client, &what, change, ignore_silent_groups).await?;
         if may_remove_groups {
             notes.extend(warn_after_removal(&client, num).await);
         }
@@ -286,8 +296,13 @@ async fn warn_after_removal(client: &Client, num: ConfigNum) -> Option<String> {
 }
 
 /// Has the controllers make a config. `what` names the change for messages.
-pub(super) async fn make(client: &Client, what: &str, change: Change) -> Result<ConfigNum, Failure> {
-    let mut answer = client.change_after_asking_groups(change.clone()).await;
+pub(super) async fn make(
+    client: &Client,
+    what: &str,
+    change: Change,
+    ignores_silence: bool,
+) -> Result<ConfigNum, Failure> {
+    let mut answer = client.change_after_asking_groups(change.clone(), ignores_silence).await;
     if answer.code() == Some(ErrorCode::NoChange)
         && let Some(num) = relocation(client, &change).await
     {

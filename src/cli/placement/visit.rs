@@ -19,11 +19,24 @@ use crate::proto::admin::Status;
 use crate::replica::Service;
 use crate::types::GroupId;
 
+/// The flags that skip checks.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct VisitArgs {
+    /// Skip the check that the nodes at these addresses belong to the group.
+    #[arg(long)]
+    force: bool,
+    /// Accept a group that is fenced because the rest of the cluster was restored to a time before it joined. Its data replaces
+    /// all writes to its shards since the restore.
+    #[arg(long)]
+    discard_restored_writes: bool,
+}
+
 /// Returns an error if a node of another group or cluster is at one of the addresses. Otherwise returns a warning for each
 /// group of which no node answers. `command` names, for messages, the command that gives the groups their addresses.
 pub(super) async fn visit(
     command: &str,
     groups: &[GroupAt],
+    VisitArgs { force, discard_restored_writes }: VisitArgs,
     ctrlers: &Ctrlers,
 ) -> Result<Vec<String>, Failure> {
     let visitor = Visitor {
@@ -41,13 +54,19 @@ pub(super) async fn visit(
     let answering = groups.iter().zip(&asked).flat_map(|(at, asked)| {
         asked.iter().filter_map(move |(address, answer)| Some((at.group, *address, answer.as_ref().ok()?)))
     });
-    if let Some((group, address, _)) = answering.clone().find(|(.., status)| status.is_rolled_back()) {
+    if let Some((group, address, _)) = answering.clone().find(|(.., status)| status.is_rolled_back())
+        && !discard_restored_writes
+    {
         let message = format!(
-            "{command} {group}: refused: {} is fenced, because a restored group serves one of its shards again. With --force, its data \
-             replaces the writes to that shard since the restore; see \"Restoring a sharded cluster\" in docs/operate/RECOVERY.md",
+            "{command} {group}: refused: {} is fenced, because a restored group serves one of its shards again. With \
+             --discard-restored-writes, its data replaces the writes to that shard since the restore; see \"Restoring a sharded \
+             cluster\" in docs/operate/RECOVERY.md",
             written(address)
         );
         return Err(Failure::new(Code::Refused, message));
+    }
+    if force {
+        return Ok(Vec::new());
     }
     let others = join_all(answering.map(|(group, address, status)| async move {
         let other = match other_service(group, status) {

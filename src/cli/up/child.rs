@@ -124,7 +124,7 @@ impl Children {
             }
         });
         command.args(["--id", &name.id.0.to_string(), "--cluster", cluster]);
-        command.args(["--cluster-id", &self.cluster_id, "--db"]).arg(&self.data);
+        command.args(["--default-cluster", "--cluster-id", &self.cluster_id, "--db"]).arg(&self.data);
         if self.data_lost && matches!(name.service, Service::Shard(_)) {
             command.arg("--data-lost");
         }

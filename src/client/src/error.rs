@@ -13,7 +13,7 @@ use eraft_base::errors::for_display;
 ///     Ok(()) => println!("appended"),
 ///     Err(Error::NotExecuted { code: ErrorCode::ValueTooLarge, .. }) => println!("start a new key"),
 ///     Err(error @ Error::NotExecuted { .. }) => println!("safe to repeat: {error}"),
-///     Err(error) => println!("read the key before repeating the append: {error}"),
+///     Err(error) => println!("repeating the append could apply it twice: {error}"),
 /// }
 /// # }
 /// ```

@@ -114,7 +114,14 @@ async fn next_action(node: &Node) -> String {
 /// No crash or disk error may leave a directory that counts as corrupt. The error is fatal unless the disk has failed.
 async fn verify(node: &Node, directory: &str) -> Result<(), Error> {
     node.note(&command::run(&format!("data verify {directory}")).await?);
-    command::run(&format!("data dump {directory}")).await?;
+    // The dump of a node that waits for a snapshot is incomplete, and says so.
+    let is_rebuilding =
+        || std::fs::read(format!("{directory}/state")).is_ok_and(|it| it.ends_with(b" rebuilding"));
+    if let Err(error) = command::run(&format!("data dump {directory}")).await
+        && !(error.code == Some(1) && is_rebuilding())
+    {
+        return Err(error.into());
+    }
     reachable!("a stopped node is verified");
     Ok(())
 }

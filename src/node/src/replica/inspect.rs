@@ -1,5 +1,7 @@
 //! Inspects the stores of a stopped replica without repairing them.
 
+use bytes::Bytes;
+
 use super::driver::{is_ahead_of, lost_entries_error};
 use super::outcome::ReplicaError;
 use super::stores::findings;
@@ -8,9 +10,9 @@ use super::stores::pointer::{StatePointer, Trust};
 use super::stores::state::{State, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::Mutants;
-use eraft_machine::DRIVER_PREFIX;
 use eraft_machine::view::{KeyRange, PageLimit, Pair, View, ViewError};
-use eraft_raft::{HardState, Log, Membership, Position};
+use eraft_machine::{DRIVER_PREFIX, StateMachine};
+use eraft_raft::{HardState, Log, Membership, Payload, Position};
 use eraft_storage::Volume;
 use eraft_storage::names::STORES_DIRECTORY;
 
@@ -138,6 +140,62 @@ impl Inspection {
     fn data(&self) -> &Result<State, ReplicaError> {
         let damaged = self.damaged.as_ref().map(|(_, state)| state);
         self.selected.as_ref().or(damaged).unwrap_or(&self.state)
+    }
+
+    /// The commands in the log that the node's data lacks, or `None` if some of them are missing from the log. The log does not
+    /// belong to a [selected](Inspection::select) state.
+    #[doc(hidden)]
+    pub fn unapplied(&self) -> Option<Vec<(Position, Bytes)>> {
+        let (None, Ok(StoppedLog { log, .. }), Ok(state)) = (&self.selected, &self.log, self.data()) else {
+            return Some(Vec::new());
+        };
+        let applied = state.durable().base.position;
+        let has_lost_entries = is_ahead_of(log, applied) && state.is_from_log().unwrap_or(false);
+        if has_lost_entries || log.first_index() > applied.index.next() {
+            return None;
+        }
+        let entries = log.range(applied.index.next(), log.last().index).filter(|_| log.matches(applied));
+        let commands = entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => Some((entry.position(), command.clone())),
+            Payload::Noop | Payload::Membership(_) => None,
+        });
+        Some(commands.collect())
+    }
+
+    /// Applies the [unapplied](Inspection::unapplied) `commands` in memory, so that [`Inspection::pairs`] includes their writes.
+    #[doc(hidden)]
+    pub fn replay(
+        &mut self,
+        machine: &impl StateMachine,
+        commands: &[(Position, Bytes)],
+    ) -> Result<(), ViewError> {
+        let Ok(state) = self.damaged.as_mut().map_or(&mut self.state, |(_, state)| state) else {
+            return Ok(());
+        };
+        for (position, command) in commands {
+            let (batch, _) = machine.apply(state, *position, command)?;
+            state.write(batch);
+        }
+        Ok(())
+    }
+
+    /// The members and the last log entry from which a forced recovery would continue.
+    #[doc(hidden)]
+    pub fn end(&self) -> Result<(Membership, Position), ReplicaError> {
+        let stopped = self.log.as_ref().map_err(Clone::clone)?;
+        let state = self.data().as_ref().map_err(Clone::clone)?;
+        if self.trust != Trust::Whole {
+            state.verify()?;
+        }
+        let applied = &state.durable().base;
+        // A forced recovery accepts a log that has lost entries.
+        if let Some(reason) = fit(stopped, applied.position, false, self.trust).wrong {
+            return Err(ReplicaError::Inconsistent(reason));
+        }
+        Ok(match stopped.log.matches(applied.position) {
+            true => (stopped.log.membership().clone(), stopped.log.last()),
+            false => (applied.membership.clone(), applied.position),
+        })
     }
 
     /// Whether there is a state from which [`Inspection::pairs`] can read.

@@ -18,7 +18,7 @@ pub struct Recovered {
     pub last: Position,
 }
 
-fn no_data() -> ReplicaError {
+pub(crate) fn no_data() -> ReplicaError {
     ReplicaError::Inconsistent("the data directory holds no data to recover from".to_owned())
 }
 
@@ -27,12 +27,17 @@ async fn open(volume: &dyn Volume, id: NodeId, purpose: Purpose) -> Result<drive
     if volume.list().await?.is_empty() {
         return Err(no_data());
     }
-    driver::open_survivor(volume, Config::new(id), purpose).await.map_err(|error| match error {
+    driver::open_survivor(volume, Config::new(id), purpose).await.map_err(unmodified)
+}
+
+/// Adds the remaining option to the report of a survivor's corruption.
+pub(crate) fn unmodified(error: ReplicaError) -> ReplicaError {
+    match error {
         ReplicaError::Storage(damage @ StorageError::Corrupt { .. }) => ReplicaError::Inconsistent(format!(
             "{damage}; the data was not modified, and `eraft data dump` prints its readable part"
         )),
         other => other,
-    })
+    }
 }
 
 /// The members in the log of the stopped replica `id` in `volume`, and the last entry of that log.

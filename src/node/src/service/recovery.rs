@@ -49,8 +49,28 @@ impl Recovery {
 #[doc(hidden)]
 pub async fn stopped_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
     let identity = read_identity(volume).await?;
+    let end = recover::look(volume, NodeId(identity.node_id)).await?;
+    describe(volume, identity, end).await
+}
+
+/// Like [`stopped_node`], but repairs nothing, so `volume` may be a scratch copy that links to the original's files.
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub async fn copied_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
+    if volume.list().await?.is_empty() {
+        return Err(recover::no_data().into());
+    }
+    let (identity, found) = super::directory::inspect(volume).await?;
+    describe(volume, identity, found.end().map_err(recover::unmodified)?).await
+}
+
+#[cfg(not(madsim))]
+async fn describe(
+    volume: &dyn Volume,
+    identity: eraft_proto::raft::Identity,
+    (members, last): (Membership, Position),
+) -> Result<Recovery, NodeError> {
     let id = NodeId(identity.node_id);
-    let (members, last) = recover::look(volume, id).await?;
     let is_interrupted = identity.alone_from > last.index.0;
     let (cluster_id, service) = (identity.cluster_id, identity.service);
     let record = group_file::read(volume).await?;

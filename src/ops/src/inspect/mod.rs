@@ -12,6 +12,7 @@ mod latency;
 mod leaders;
 mod machines;
 mod members;
+mod outsiders;
 mod settings;
 mod shards;
 mod space;
@@ -32,6 +33,10 @@ pub use self::finding::{Finding, Severity};
 use self::groups::RaftGroup;
 #[doc(hidden)] // shared with the dashboard
 pub use self::heat::requests;
+#[doc(hidden)] // shared with the command line
+pub use self::outsiders::outsider;
+#[doc(hidden)] // shared with the command line
+pub use self::settings::data_lost;
 #[doc(hidden)] // shared with the command line
 pub use self::upgrade::{UpgradeState, hold_notice, upgrade_state};
 use crate::Connection;

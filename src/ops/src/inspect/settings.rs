@@ -45,6 +45,16 @@ fn group_addresses(found: &ClusterStatus, group: &RaftGroup<'_>) -> Option<Findi
     })
 }
 
+/// Reports the nodes at `addresses`, which run with `--data-lost`.
+pub fn data_lost(addresses: &[String]) -> Option<Finding> {
+    (!addresses.is_empty()).then(|| {
+        let what = format!("--data-lost is set on {}", listed(addresses));
+        let why = "if these nodes start on empty disks again, for example unmounted ones, the group gives up its keys";
+        let remedy = "restart them without the flag once `eraft status` shows no shard in Pulling or BePulling";
+        Finding::new(Warning, "data_lost", what, why, remedy)
+    })
+}
+
 fn ctrler_addresses(group: &RaftGroup<'_>) -> Option<Finding> {
     let ids: Vec<u64> =
         group.answers().filter(|(_, status)| status.has_outdated_ctrlers).map(|(node, _)| node.id).collect();

@@ -138,7 +138,8 @@ async fn update(
         return Ok(ControllerUpdate::NotNeeded);
     }
     let update = pb::Group { group: gid.0, addresses: now.as_slice().to_vec() };
-    let made = client.change_after_asking_groups(Change::Update(pb::Groups { groups: vec![update] })).await;
+    let made =
+        client.change_after_asking_groups(Change::Update(pb::Groups { groups: vec![update] }), false).await;
     if !matches!(made, Outcome::Unknown(_)) {
         client.close().await; // repeated changes must not fill the session table
     }

@@ -10,12 +10,14 @@ use std::path::Path;
 
 use eraft_base::types::NodeId;
 use eraft_env::Surroundings;
-use eraft_node::replica::{RECOVERED, Service, cluster_name};
+use eraft_node::replica::{RECOVERED, ReplicaError, Service, cluster_name};
 use eraft_node::service::node::{IDENTITY_FILE, NO_NODE, NodeError};
-use eraft_node::service::recovery::{self, Recovery, force_new_group, stopped_node};
+use eraft_node::service::recovery::{self, Recovery, copied_node, force_new_group, stopped_node};
 pub use eraft_node::service::recovery::{UnfenceError, UnfenceOptions};
 use eraft_proto::raft::GroupIdentity;
 use eraft_raft::Position;
+use eraft_storage::StorageError;
+use eraft_storage::leveldb::copy::Copy as ScratchCopy;
 use eraft_storage::leveldb::{LevelDbVolume, OtherOwner};
 use rustix::process::geteuid;
 
@@ -73,9 +75,11 @@ pub struct Survivor {
 }
 
 /// Reads the data directory of a stopped node, and probes the other members of its group.
+///
+/// The directory is not modified. Its small files are temporarily copied to `TMPDIR`.
 pub async fn examine(directory: &Path, surroundings: &Surroundings) -> Result<Survivor, RecoveryError> {
-    let volume = open(directory)?;
-    let node = stopped_node(&volume).await?;
+    check_directory(directory)?;
+    let node = read_copy(directory).await?;
     Ok(Survivor {
         possibly_alive: members::possibly_alive(&node, surroundings).await,
         id: node.id,
@@ -85,6 +89,25 @@ pub async fn examine(directory: &Path, surroundings: &Surroundings) -> Result<Su
         members: node.members.members().into_iter().collect(),
         cluster_id: node.cluster_id,
     })
+}
+
+/// Reads `directory` through a scratch copy, because opening a store writes to it.
+async fn read_copy(directory: &Path) -> Result<Recovery, RecoveryError> {
+    let copy = ScratchCopy::of(directory).map_err(|error| match error {
+        StorageError::InUse { .. } => RecoveryError::Node(error.into()),
+        error => RecoveryError::from(Error::invalid_input(format!(
+            "{}: cannot create a scratch copy: {error}; set TMPDIR to a writable directory with enough free space",
+            directory.display()
+        ))),
+    })?;
+    let volume = LevelDbVolume::open(copy.path()).map_err(NodeError::from)?;
+    Ok(copied_node(&volume).await.map_err(|error| match error {
+        NodeError::Replica(ReplicaError::Inconsistent(reason)) => {
+            let reason = reason.replace(&copy.path().display().to_string(), &directory.display().to_string());
+            ReplicaError::Inconsistent(reason).into()
+        }
+        other => other,
+    })?)
 }
 
 /// The options of [`recover`].
@@ -200,6 +223,12 @@ async fn check_is_last(node: &Recovery, surroundings: &Surroundings) -> Result<(
 /// Opens the data directory of a stopped node for a change.
 #[doc(hidden)] // shared with the command line
 pub fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
+    check_directory(directory)?;
+    LevelDbVolume::open(directory).map_err(|error| RecoveryError::Node(error.into()))
+}
+
+/// Returns an error unless `directory` is a data directory of the current user.
+fn check_directory(directory: &Path) -> Result<(), RecoveryError> {
     if !directory.is_dir() {
         return Err(
             Error::invalid_input(format!("{}: there is no such directory", directory.display())).into()
@@ -209,8 +238,7 @@ pub fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
     if !directory.join(IDENTITY_FILE).exists() {
         return Err(Error::invalid_input(format!("{}: {NO_NODE}", directory.display())).into());
     }
-    check_owner(directory, geteuid().as_raw())?;
-    LevelDbVolume::open(directory).map_err(|error| RecoveryError::Node(error.into()))
+    Ok(check_owner(directory, geteuid().as_raw())?)
 }
 
 /// Rejects a directory that does not belong to `user`, because its node could not open the files that this command creates.

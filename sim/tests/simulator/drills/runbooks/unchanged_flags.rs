@@ -237,7 +237,7 @@ pub(super) async fn old_ctrlers(sandbox: &Sandbox) -> Checked {
     let operator = cluster.ctrlers.connect()?.client(None);
     for (index, is_allowed) in [(2, false), (1, false), (0, true), (2, false), (1, true), (2, true)] {
         let change = Change::Move(Move { shard: shards[index], group: 101 });
-        let made = operator.change_after_asking_groups(change).await.into_result();
+        let made = operator.change_after_asking_groups(change, false).await.into_result();
         same(&format!("the success of move {index} ({made:?})"), made.is_ok(), is_allowed)?;
     }
     cluster.settle().await?;

@@ -64,7 +64,7 @@ impl Opened {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::replica) enum Purpose {
     Start,
-    /// A dry run of a forced recovery. The result must not be written to.
+    /// The checks before a forced recovery. The result must not be written to.
     #[cfg_attr(madsim, allow(dead_code))]
     Look,
     /// A forced recovery, which accepts a log that has lost entries.
