@@ -132,7 +132,7 @@ async fn a_write_that_stops_halfway_closes_the_store_and_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_full_device_is_called_full() {
+async fn store_names_a_quota_when_a_write_finds_no_space_on_a_free_disk() {
     if !Path::new("/dev/full").exists() {
         return crate::missing::skip("/dev/full", "run the test on Linux");
     }
@@ -148,7 +148,9 @@ async fn a_full_device_is_called_full() {
     // Larger values would go to a value file.
     let value_bytes = 50_000;
     let (completed, failure) = write_until_failure(&store, value_bytes).await;
-    assert!(matches!(failure, StorageError::Full { .. }), "a full device: {failure:?}");
+    // The directory's own file system has space, so the failure looks like that of a quota.
+    assert!(matches!(failure, StorageError::Quota { .. }), "{failure:?}");
+    assert!(failure.to_string().contains("no space left on the device"), "{failure}");
     assert!(completed * 2 * value_bytes >= WRITE_BUFFER_BYTES, "the first log was not full yet");
     assert_closed(&store, &failure, completed, value_bytes).await;
     drop((store, volume));

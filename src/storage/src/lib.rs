@@ -42,6 +42,17 @@ pub enum StorageError {
         /// The action that failed, with the path.
         action: String,
     },
+    /// A file system quota is used up, although the disk may have space. No part of the batch is guaranteed to be durable.
+    #[error(
+        "{action}: {reason}; raise the file system quota (of the user, the group, the project or the btrfs qgroup) or free space \
+         within it, and restart the node; --disk-reserve does not see such quotas"
+    )]
+    Quota {
+        /// The action that failed, with the path.
+        action: String,
+        /// The evidence of a quota.
+        reason: String,
+    },
     /// Another process has locked the directory. This does not indicate a problem with the data.
     #[error("{path} is in use by another process")]
     InUse {

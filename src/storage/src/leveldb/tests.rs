@@ -135,12 +135,28 @@ async fn a_dropped_store_has_written_what_was_queued() {
 #[test]
 fn leveldbs_words_become_types() {
     let of = |message| error::from_leveldb("writing to", Path::new("/d"), message);
-    assert!(matches!(of("IO error: /d/5.log: No space left on device"), StorageError::Full { .. }));
+    assert!(
+        of("IO error: /d/5.log: No space left on device").to_string().contains("no space left on the device")
+    );
+    assert!(matches!(of("IO error: /d/5.log: Disk quota exceeded"), StorageError::Quota { .. }));
     assert!(matches!(of("Corruption: bad block"), StorageError::Corrupt { .. }));
     let other = of("IO error: /d/5.log: Input/output error");
     assert_eq!(other.to_string(), "writing to /d: IO error: /d/5.log: Input/output error");
     let gone = of("NotFound: /d/000005.ldb: No such file or directory");
     assert_eq!(gone.to_string(), "/d/000005.ldb: corrupt at byte 0: the file is missing");
+}
+
+#[test]
+fn no_space_names_a_quota_only_if_the_file_system_reports_free_bytes_and_inodes() {
+    let mut disk = rustix::fs::statvfs(".").expect("there is a disk");
+    disk.f_frsize = 1 << 20;
+    for (free_mib, files, free_files, is_quota) in
+        [(1_800, 0, 0, true), (1_800, 9, 1, true), (1_800, 9, 0, false), (1, 9, 1, false)]
+    {
+        (disk.f_bavail, disk.f_files, disk.f_favail) = (free_mib, files, free_files);
+        let error = error::no_space_on("writing".to_owned(), Some(&disk));
+        assert_eq!(error.to_string().contains("quota"), is_quota, "{error}");
+    }
 }
 
 /// Only a lock that is taken means that another process uses the directory.
@@ -149,7 +165,9 @@ fn an_error_on_a_lock_file_is_named_as_what_it_is() {
     let of = |message: &str| error::from_leveldb("opening", Path::new("/d"), message);
     let locked = of("IO error: lock /d/LOCK: Resource temporarily unavailable");
     assert_eq!(locked, StorageError::InUse { path: "/d/LOCK".to_string() });
-    assert!(matches!(of("IO error: /d/LOCK: No space left on device"), StorageError::Full { .. }));
+    assert!(
+        of("IO error: /d/LOCK: No space left on device").to_string().contains("no space left on the device")
+    );
     for reason in ["Permission denied", "Read-only file system", "Too many open files"] {
         let message = format!("IO error: /d/LOCK: {reason}");
         assert_eq!(of(&message).to_string(), format!("opening /d: {message}"));
