@@ -19,12 +19,12 @@ use serde_json::json;
 use self::groups::{GroupAt, encode};
 use self::visit::VisitArgs;
 use super::client::CtrlersArgs;
-use super::failure::{Failure, outcome};
+use super::failure::{Code, Failure, outcome};
 use super::output::{Output, note};
 use super::target::Fallback;
 use crate::client::{Client, Outcome, Which};
 use crate::errors::ErrorCode;
-use crate::ops::space::warnings_about;
+use crate::ops::space::{freezes_shard, warnings_about};
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
 use crate::types::{ConfigNum, GroupId};
@@ -233,6 +233,9 @@ impl PlacementCommand {
         let may_remove_groups = matches!(change, Change::Leave(_) | Change::Rollback(_));
         let client = ctrlers.client()?;
         let connection = ctrlers.connection()?;
+        if let Some(why) = freezes_shard(&connection, &client, &change).await {
+            return Err(Failure::new(Code::Refused, format!("{what}: refused: {why}")));
+        }
         if overrides_stops {
             override_stops(&client, &change).await;
         }

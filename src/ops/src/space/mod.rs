@@ -5,6 +5,7 @@
 
 mod capacity;
 mod forecast;
+mod freeze;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::pin::pin;
 
 pub(crate) use self::capacity::{Demand, Growth, capacities, sharing_disk};
 pub use self::forecast::{Forecast, Shortage};
+pub use self::freeze::freezes_shard;
 use crate::Connection;
 use crate::rpc::ANSWER_MAX;
 use crate::status::gather_promptly;

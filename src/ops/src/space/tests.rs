@@ -5,7 +5,8 @@ use crate::status::Node;
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_machine::ctrler::{Change, Config};
 use eraft_node::replica::Service;
-use eraft_proto::admin::{Process, ShardStatus, Status};
+use eraft_proto::admin::notice::Cause;
+use eraft_proto::admin::{Notice, Process, ShardStatus, Status};
 
 /// The size of every shard.
 const SHARD: u64 = 100;
@@ -146,4 +147,34 @@ fn forecast_is_silent_about_groups_that_do_not_respond() {
         assert_eq!(found.shortages, []);
         assert_eq!([group, 3 - group].map(|id| found.group_bytes(&before, GroupId(id))), [Some(200), None]);
     }
+}
+
+#[test]
+fn frozen_shard_is_found_only_at_the_third_reassignment_of_a_move_that_waits() {
+    let moved = |config: &Config, group| {
+        Change::Move { shard: ShardId(0), group: GroupId(group) }.apply(config).unwrap()
+    };
+    let start = joined(4);
+    let old_owner = start.shards[0].owner.unwrap().0;
+    let [small, second, third] = [1, 2, 3].map(|step| (old_owner + step - 1) % 4 + 1);
+    let once = moved(&start, small);
+    let twice = moved(&once, second);
+    let refusal = |before: &Config, to, is_waiting: bool| {
+        let node = |group, state, epoch, notices| {
+            let shards = vec![ShardStatus { epoch, ..copy(0, state, SHARD) }];
+            let status = Status { group, shards, notices, ..Status::default() };
+            Node::new(Service::Shard(GroupId(group)), NodeId(1), ([127, 0, 0, 1], 1).into(), Ok(status), 0)
+        };
+        let notice =
+            is_waiting.then(|| Notice { cause: Cause::Migration.into(), text: "no space".to_owned() });
+        let nodes = [
+            node(old_owner, "Leaving", start.num.0, Vec::new()),
+            node(small, "Pulling", once.num.0, Vec::from_iter(notice)),
+        ];
+        super::freeze::frozen_shard(before, &moved(before, to), &nodes)
+    };
+    assert!(refusal(&twice, third, true).is_some_and(|why| why.ends_with("`eraft rollback 1`")));
+    assert_eq!(refusal(&twice, third, false), None, "the shard is about to arrive");
+    assert_eq!(refusal(&twice, old_owner, true), None, "it returns to the group that serves it");
+    assert_eq!(refusal(&once, second, true), None, "clients still find that group");
 }
