@@ -79,7 +79,7 @@ impl Group {
         self.start_program_with(id, program, variables);
     }
 
-    fn shut_down(&mut self, id: u16) {
+    pub fn shut_down(&mut self, id: u16) {
         self.running[&id].signal(libc::SIGTERM);
         self.running.get_mut(&id).unwrap().wait();
     }

@@ -277,3 +277,24 @@ fn hold_survives_restarts_and_ends_only_with_the_command() {
     (1..=2).for_each(|id| group.start_program_with(id, CURRENT.as_ref(), HOLD));
     assert_eq!(state(), "none");
 }
+
+#[test]
+#[ignore = "slow"]
+fn hold_outlasts_the_only_member_that_was_started_with_it() {
+    let db = tempfile::tempdir().unwrap();
+    let port = free_ports(3);
+    let mut group = Group::new("kv", (port, 3), db.path(), &[]);
+    (1..=3).for_each(|id| group.start_program_with(id, CURRENT.as_ref(), if id == 3 { HOLD } else { &[] }));
+    let cluster = &addresses(port, 2);
+    ask(&["put", "a", "1"], "--cluster", cluster).printed("OK\n");
+    assert_eq!(ask(&["member", "remove", "3"], "--cluster", cluster).code, Some(0));
+    group.shut_down(3);
+    (1..=2).for_each(|id| group.restart_as(id, CURRENT.as_ref(), &[]));
+    ask(&["put", "a", "2"], "--cluster", cluster).printed("OK\n");
+    let status = ask(&["status"], "--cluster", cluster).err;
+    assert!(
+        status.contains("is held, with 2 of 2 nodes upgraded") && !status.contains("missing"),
+        "{status}"
+    );
+    assert_eq!(ask(&["upgrade", "finish", "-o", "json"], "--cluster", cluster).json()["groups"], 1);
+}

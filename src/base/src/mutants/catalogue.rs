@@ -492,9 +492,12 @@ catalogue! {
     RoomMoveUnchecked = "room"."move_unchecked", caught by "resource.space" at [Simulation],
         "A group pulls shards until its disks reach their reserve, so that its own shards become unwritable.",
         seen in "this project, up to release ae153d3e";
-    RoomExhaustedMemberFed = "room"."exhausted_member_fed", caught by "resource.space" at [Unit],
+    RoomExhaustedMemberFed = "room"."exhausted_member_fed", caught by "resource.space" at [Simulation],
         "A member that is almost out of disk space keeps leading or receiving entries, until it exits.",
         seen in "this project, up to release ae153d3e";
+    RoomHandoverPaused = "room"."handover_paused", caught by "resource.space" at [Simulation],
+        "A leader that is almost out of disk space obeys the pause after its last handover, so it keeps leading until it exits.",
+        seen in "this project, up to release 355b9a68";
     RoomFrozenBeforeCheck = "room"."frozen_before_check", caught by "resource.space" at [Simulation],
         "A group has a shard frozen before it knows whether the shard fits, so that nobody serves a shard that does not.",
         seen in "no public report known";
@@ -527,6 +530,9 @@ catalogue! {
     UpgradeHoldNotDurable = "upgrade"."hold_not_durable", caught by "raft.state_machine_safety" at [Unit],
         "The hold of an upgrade is not persisted, so a restart without the flag finishes the upgrade.",
         seen in "no public report known";
+    UpgradeHoldNotShared = "upgrade"."hold_not_shared", caught by "raft.state_machine_safety" at [Unit],
+        "Only the member that was started with the hold stores it, so the upgrade finishes once that member or its disk is gone.",
+        seen in "this project, up to release 355b9a68";
     UpgradeHeldAfterFinish = "upgrade"."held_after_finish", caught by "sim.liveness" at [Unit],
         "A node that is restarted with the flag holds an upgrade that its group has already finished.",
         seen in "no public report known";

@@ -363,6 +363,9 @@ pub struct Condition {
     /// a shard config that the group has reached; absent: the sender is not confirmed
     #[prost(uint64, optional, tag = "30")]
     pub confirmed_config: ::core::option::Option<u64>,
+    /// as in Hello, for a hold that the sender has learned of after the stream began; 0: none is in force
+    #[prost(uint32, tag = "24")]
+    pub held_version: u32,
 }
 /// A member's commit index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

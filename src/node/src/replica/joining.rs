@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::driver::Opened;
 use super::event::Event;
-use super::membership::core::inputs::{DiscoveryReply, IdentitiesStored, MembersChanged, TryBootstrap};
+use super::membership::core::inputs::{DiscoveryReply, MembersChanged, RecordStored, TryBootstrap};
 use super::membership::core::{NewGroup, Reply};
 use super::membership::fencing::{adopt, file};
 use super::membership::membership_state::MembershipState;
@@ -161,8 +161,9 @@ impl JoiningNode {
             }
         };
         // The identity is written first, so that no member exists without it.
-        file::write(&*self.setup.volume, self.membership_state.record_with(identities)).await?;
-        self.membership_state.step(IdentitiesStored(identities));
+        let record = self.membership_state.record_with(identities);
+        file::write(&*self.setup.volume, record).await?;
+        self.membership_state.step(RecordStored(record));
         self.opened.join(place).await?;
         self.membership_state.step(MembersChanged::of(&self.opened.raft));
         Ok(true)

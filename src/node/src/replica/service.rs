@@ -156,7 +156,7 @@ impl<M> Handle<M> {
 impl Handle {
     /// Receives a peer's messages until its stream ends. An error is the reason for rejecting the peer.
     pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
-        let hello = hello(&mut frames).await?;
+        let mut hello = hello(&mut frames).await?;
         let membership_state = &self.context.membership_state;
         membership_state.step(Contact(&hello));
         let sender = self.context.identity.service.node_name(NodeId(hello.from));
@@ -205,8 +205,12 @@ impl Handle {
             let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
             let messages = messages.map_err(|error| error.to_string())?;
             close_notice.note(&messages);
-            // Waiting here is the back-pressure, because the stream is not read meanwhile.
             let condition = batch.condition.unwrap_or_default();
+            if condition.held_version > hello.held_version {
+                hello.held_version = condition.held_version;
+                self.admit(&hello).await?;
+            }
+            // Waiting here is the back-pressure, because the stream is not read meanwhile.
             let event = Event::Messages { from, store, condition, messages };
             self.events.send(event).await.map_err(|_| "the node is stopping")?;
         }

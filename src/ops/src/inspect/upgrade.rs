@@ -77,8 +77,8 @@ pub(super) fn check(groups: &[RaftGroup<'_>]) -> Vec<Finding> {
     let unheld: Vec<_> = ahead.iter().filter(|(_, status)| !status.holds_upgrade).collect();
     if !unheld.is_empty() {
         let what = format!("the hold is missing on {}", listed(unheld.iter().map(|(node, _)| node.name())));
-        let why =
-            "a group in which no member holds the upgrade finishes it with the restart of its last member";
+        let why = "these nodes have not learned of a hold from their group, and a group without one finishes the upgrade with the \
+                   restart of its last member";
         all.push(Finding::new(
             Warning,
             "upgrade",

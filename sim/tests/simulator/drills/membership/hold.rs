@@ -20,7 +20,7 @@ const BATCHES: u32 = 5;
 pub(super) enum Holder {
     /// The real node.
     Leader,
-    /// The scripted peer n2.
+    /// The scripted peer n2, which later forgets the hold, as if it had been replaced.
     Follower,
 }
 
@@ -97,7 +97,7 @@ async fn check_rollback(group: &Group, version: u32, is_admitted: bool) -> Check
 }
 
 /// The log version of this release.
-fn current_version() -> u32 {
+pub(super) fn current_version() -> u32 {
     let identity =
         Identity { cluster_id: String::new(), service: Service::Kv, id: ID, nodes: Default::default() };
     identity.hello(ID).log_version
@@ -111,10 +111,11 @@ pub(super) async fn run(rig: Rig, holder: Holder) -> Checked {
     if holder == Holder::Follower {
         group.peer(2).script().hello.held_version = current;
     }
-    let held = Version::unfinished(old, has_flag);
+    let held = Version::unfinished(old, true);
     restart(&mut group, has_flag).await?;
     run_version(&group, 3, current, true);
     check_version(&group, "after the last member's upgrade", held).await?;
+    group.peer(2).script().hello.held_version = 0;
     restart(&mut group, false).await?;
     check_version(&group, "after a restart without the flag", held).await?;
 

@@ -64,12 +64,14 @@ drills! {
 
 #[test]
 fn hold_drill_catches_a_hold_that_is_ignored_lost_or_never_ends() {
-    for (mutant, when) in [
-        (MutantId::UpgradeHoldIgnored, "after the last member's upgrade"),
-        (MutantId::UpgradeHoldNotDurable, "after a restart without the flag"),
-        (MutantId::UpgradeHeldAfterFinish, "after the finish"),
+    use hold::Holder::{Follower, Leader};
+    for (mutant, holder, when) in [
+        (MutantId::UpgradeHoldIgnored, Leader, "after the last member's upgrade"),
+        (MutantId::UpgradeHoldNotDurable, Leader, "after a restart without the flag"),
+        (MutantId::UpgradeHoldNotShared, Follower, "after a restart without the flag"),
+        (MutantId::UpgradeHeldAfterFinish, Leader, "after the finish"),
     ] {
-        let drill = |lab| Rig::run(lab, |rig| hold::run(rig, hold::Holder::Leader));
+        let drill = move |lab| Rig::run(lab, move |rig| hold::run(rig, holder));
         let result = super::harness::run(0, Mutants::with(mutant), &drill);
         assert!(result.as_ref().is_err_and(|why| why.contains(when)), "{mutant:?}: {result:?}");
     }

@@ -33,6 +33,7 @@ impl Driver {
             match event {
                 Event::Identities(learned) => {
                     fence::learn_identities(learned, self.members.state(), &self.context).await?;
+                    self.announce_hold(true);
                 }
                 Event::SnapshotTooLarge { shortage, obsolete_stores, reply } => {
                     self.propose_queued();

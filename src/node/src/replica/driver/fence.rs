@@ -1,14 +1,14 @@
 //! Writes the identity file for fencing. The driver is the only task of a running node that writes this file.
 
 use super::context::Context;
-use crate::replica::membership::core::inputs::IdentitiesStored;
+use crate::replica::membership::core::inputs::RecordStored;
 use crate::replica::membership::fencing::file;
 use crate::replica::membership::membership_state::MembershipState;
 use eraft_base::mutants::mutate;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 use eraft_storage::{StorageError, Volume};
 
-/// Durably merges `learned` into this node's identities.
+/// Durably merges `learned` into this node's identities, and stores a hold that the node has learned of.
 pub(super) async fn learn_identities(
     learned: Identities,
     state: &MembershipState,
@@ -16,9 +16,10 @@ pub(super) async fn learn_identities(
 ) -> Result<(), StorageError> {
     let own = state.stored_identities();
     let merged = own.merged(learned);
-    if merged != own {
-        file::write(&*context.volume, state.record_with(merged)).await?;
-        state.step(IdentitiesStored(merged));
+    if merged != own || state.has_unstored_hold() {
+        let record = state.record_with(merged);
+        file::write(&*context.volume, record).await?;
+        state.step(RecordStored(record));
     }
     Ok(())
 }

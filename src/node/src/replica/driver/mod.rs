@@ -27,6 +27,7 @@ mod events;
 mod failover;
 mod fence;
 mod gauge;
+mod hold;
 mod in_flight;
 mod inbox;
 mod latencies;
@@ -145,6 +146,7 @@ pub(super) struct Driver {
     failover: Failover,
     latencies: Latencies,
     handover_pause: Pause,
+    next_hold_announcement: Moment,
     snapshot_receiver: SnapshotReceiver,
     snapshot_sender: SnapshotSender,
 
@@ -192,6 +194,7 @@ impl Driver {
             failover: Failover::new(),
             latencies: Latencies::default(),
             handover_pause: Pause::default(),
+            next_hold_announcement: Moment::default(),
             snapshot_receiver: SnapshotReceiver::default(),
             snapshot_sender: SnapshotSender::new(travelled),
             consistency: ConsistencyCheck::new(condition.clone(), opened.is_upgraded),
@@ -316,6 +319,7 @@ impl Driver {
             }
             self.fire_timers().await?;
             self.watch_latencies();
+            self.announce_hold(false);
             self.release_requests();
             self.propose_queued();
             self.watch_disk_space();

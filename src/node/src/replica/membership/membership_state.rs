@@ -162,6 +162,8 @@ impl MembershipState {
         fn may_upgrade_to(log_version: LogVersion) -> bool;
         fn members_without(log_version: LogVersion) -> Vec<NodeId>;
         fn holds_upgrade() -> bool;
+        fn hold() -> Option<LogVersion>;
+        fn has_unstored_hold() -> bool;
         fn knows_member_below(log_version: LogVersion) -> bool;
 
         fn list_notice() -> Option<String>;

@@ -1,6 +1,6 @@
 //! Decides whether a peer's messages may reach the Raft core.
 
-use super::{Admission, Known, MembershipCore, PeerVersions, Phase, Rejection};
+use super::{Admission, Known, MembershipCore, Phase, Rejection};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_proto::fencing::Relation;
@@ -53,9 +53,10 @@ impl MembershipCore {
             self.heard.insert(from, store);
         }
         self.addresses.note(hello, record, is_listed);
-        self.log_versions.insert(from, PeerVersions::of(hello));
-        let news = hello.identities.filter(|theirs| self.identities.merged(*theirs) != self.identities);
-        Ok(Admission::Admit { news })
+        self.note_versions(hello);
+        let theirs = hello.identities.unwrap_or_default();
+        let has_news = self.identities.merged(theirs) != self.identities || self.has_unstored_hold();
+        Ok(Admission::Admit { news: has_news.then_some(theirs) })
     }
 
     /// A fenced node helps no peer to join or to run a group.

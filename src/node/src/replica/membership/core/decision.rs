@@ -12,7 +12,7 @@ use eraft_proto::raft::{GroupIdentity, Identities};
 /// The decision on a node that wants to send Raft messages or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// The peer belongs to this node's group. `news` are its identities, if they add to what this node has stored.
+    /// The peer belongs to this node's group. `news` are its identities, if they or its hold add to what this node has stored.
     Admit {
         news: Option<Identities>,
     },

@@ -7,10 +7,11 @@ use std::time::Duration;
 use super::decision::{Admission, Answers, Ask, Effect, Exit, Fence, Probed, Rejection, StreamEnd};
 use super::discovery::{LeaveOutError, NewGroup, Reply};
 use super::{Known, MembershipCore, Phase, Step};
+use crate::replica::log_version::LogVersion;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
 use eraft_proto::admin::Status;
-use eraft_proto::raft::{GroupIdentity, Hello, Identities};
+use eraft_proto::raft::{GroupIdentity, GroupRecord, Hello};
 use eraft_raft::Raft;
 use eraft_raft::founding::{Newcomer, Place, Standing};
 
@@ -79,14 +80,15 @@ impl Input for MembersChanged {
     }
 }
 
-/// These identities are now on disk.
-pub(crate) struct IdentitiesStored(pub Identities);
+/// The identities and the hold in this record are now on disk.
+pub(crate) struct RecordStored(pub GroupRecord);
 
-impl Input for IdentitiesStored {
+impl Input for RecordStored {
     type Decision = ();
 
     fn apply(self, core: &mut MembershipCore, _: Step) {
-        core.identities = self.0;
+        core.identities = self.0.identities.unwrap_or_default();
+        core.stored_hold = LogVersion(self.0.held_version);
     }
 }
 

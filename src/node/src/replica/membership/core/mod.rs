@@ -41,7 +41,6 @@ use eraft_raft::{Log, Membership, Raft};
 use inputs::Input;
 pub(crate) use records::Records;
 use strangers::Strangers;
-use versions::PeerVersions;
 
 /// What a node has stored and heard about its group.
 #[cfg_attr(test, derive(Clone, PartialEq, Eq, Hash))]
@@ -57,8 +56,10 @@ pub(crate) struct MembershipCore {
     identities: pb::Identities,
     /// The encoded [`Fence`].
     fenced_by: Option<pb::GroupIdentity>,
-    /// The log version whose upgrade this node holds or has held, or 0. It does not change while the process runs.
+    /// The log version whose upgrade this node holds or has held, or 0.
     held_version: LogVersion,
+    /// The held version that is on disk.
+    stored_hold: LogVersion,
     phase: Phase,
     addresses: AddressBook,
 
@@ -67,7 +68,8 @@ pub(crate) struct MembershipCore {
     /// The data directories that other nodes named, as long as the group has no record of them.
     heard: BTreeMap<NodeId, StoreId>,
     strangers: Strangers,
-    log_versions: BTreeMap<NodeId, PeerVersions>,
+    /// The latest version that each peer can apply, according to its last hello.
+    log_versions: BTreeMap<NodeId, LogVersion>,
     /// The members that a second process has claimed to be, and when each original process last responded.
     originals_answered: BTreeMap<NodeId, Moment>,
     /// Rejections by peers that see a second process on a copy of this data directory.
@@ -135,6 +137,7 @@ impl MembershipCore {
             identities: pb::Identities::default(),
             fenced_by: None,
             held_version: LogVersion::default(),
+            stored_hold: LogVersion::default(),
             phase,
             addresses,
             found: Membership::default(),
@@ -163,6 +166,7 @@ impl MembershipCore {
             identities: record.identities.unwrap_or_default(),
             fenced_by: record.fenced_by,
             held_version: LogVersion(record.held_version),
+            stored_hold: LogVersion(record.held_version),
             ..self
         }
     }

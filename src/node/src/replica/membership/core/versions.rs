@@ -1,4 +1,8 @@
-//! Tracks which log versions the members can apply, and whether one of them holds the upgrade.
+//! Tracks which log versions the members can apply, and whether the group's upgrade is held.
+//!
+//! A hold belongs to the group. A node that hears of one from a peer holds the upgrade too, and stores that before it handles the peer's
+//! messages. The hold therefore outlasts the member that was started with it. It is not in the log, because the leader may run the
+//! previous release.
 
 use super::{MembershipCore, Phase, Rejection};
 use crate::replica::log_version::LogVersion;
@@ -6,21 +10,6 @@ use eraft_base::mutants::mutate;
 use eraft_base::types::NodeId;
 use eraft_proto::raft::Hello;
 use eraft_raft::Membership;
-
-/// The log versions in a peer's last hello.
-#[cfg_attr(test, derive(Clone, PartialEq, Eq, Hash))]
-pub(super) struct PeerVersions {
-    /// The latest version that the peer can apply.
-    latest: LogVersion,
-    /// The version whose upgrade the peer holds, or 0.
-    held: LogVersion,
-}
-
-impl PeerVersions {
-    pub fn of(hello: &Hello) -> Self {
-        Self { latest: LogVersion(hello.log_version), held: LogVersion(hello.held_version) }
-    }
-}
 
 impl MembershipCore {
     /// Rejects a peer that cannot apply this node's log, whichever group the peer belongs to.
@@ -46,15 +35,14 @@ impl MembershipCore {
 
     /// Whether the group may start to use this log version without an operator.
     pub fn may_upgrade_to(&self, log_version: LogVersion) -> bool {
-        self.members().is_some_and(|members| !self.is_held_by_any(members))
-            && self.members_without(log_version).is_empty()
+        self.is_initialized() && !self.is_held() && self.members_without(log_version).is_empty()
     }
 
     /// The other members that are not known to apply this log version. A member that has not contacted this node since
     /// startup may run any version from the one that the group has recorded.
     pub fn members_without(&self, log_version: LogVersion) -> Vec<NodeId> {
         let applies = |node: &NodeId| {
-            *node == self.id() || self.log_versions.get(node).is_some_and(|peer| peer.latest >= log_version)
+            *node == self.id() || self.log_versions.get(node).is_some_and(|latest| *latest >= log_version)
         };
         self.members().into_iter().flat_map(Membership::members).filter(|node| !applies(node)).collect()
     }
@@ -62,27 +50,40 @@ impl MembershipCore {
     /// Whether some member has contacted this node with a version that cannot apply entries of this log version.
     pub fn knows_member_below(&self, log_version: LogVersion) -> bool {
         let is_below =
-            |node: &NodeId| self.log_versions.get(node).is_some_and(|peer| peer.latest < log_version);
+            |node: &NodeId| self.log_versions.get(node).is_some_and(|latest| *latest < log_version);
         self.members().is_some_and(|members| members.members().iter().any(is_below))
     }
 
-    /// Whether this node holds the upgrade of its group.
+    /// Whether this node holds the upgrade of its group. A hold ends when the group records the held version, which never decreases, so
+    /// no restart can hold a finished upgrade again. A later release may have left a hold beyond this one's version.
     pub fn holds_upgrade(&self) -> bool {
-        self.is_in_force(self.held_version)
+        mutate!(self.mutants, self.recorded_version() < self.held_version.min(LogVersion::CURRENT),
+            UpgradeHeldAfterFinish => self.held_version != LogVersion::default())
     }
 
-    /// Whether this node or one of `members` holds the upgrade. One is enough, because no upgrade ends before the leader has heard from all.
-    fn is_held_by_any(&self, members: &Membership) -> bool {
-        let holds =
-            |node: &NodeId| self.log_versions.get(node).is_some_and(|peer| self.is_in_force(peer.held));
-        mutate!(self.mutants, self.holds_upgrade() || members.members().iter().any(holds), UpgradeHoldIgnored => false)
+    /// The version whose upgrade this node holds, if it does.
+    pub fn hold(&self) -> Option<LogVersion> {
+        self.holds_upgrade().then_some(self.held_version)
     }
 
-    /// Whether a hold of the upgrade to the version `held` has an effect. It ends when the group records that version, which never
-    /// decreases, so no restart can hold a finished upgrade again. A later release may have left a hold beyond this one's version.
-    fn is_in_force(&self, held: LogVersion) -> bool {
-        mutate!(self.mutants, self.recorded_version() < held.min(LogVersion::CURRENT),
-            UpgradeHeldAfterFinish => held != LogVersion::default())
+    /// Whether the group must stay at its version. A leader knows of every member's hold, because no upgrade ends before it has heard
+    /// from all.
+    fn is_held(&self) -> bool {
+        mutate!(self.mutants, self.holds_upgrade(), UpgradeHoldIgnored => false)
+    }
+
+    /// Whether this node has learned of a hold that is not in its data directory yet.
+    pub fn has_unstored_hold(&self) -> bool {
+        mutate!(self.mutants, self.stored_hold < self.held_version, UpgradeHoldNotShared => false)
+    }
+
+    /// Notes the versions of a peer of this group. A hold of a later release's upgrade is kept for that release.
+    pub(super) fn note_versions(&mut self, hello: &Hello) {
+        self.log_versions.insert(NodeId(hello.from), LogVersion(hello.log_version));
+        let held = LogVersion(hello.held_version);
+        if held > self.recorded_version() {
+            self.held_version = self.held_version.max(held);
+        }
     }
 
     fn recorded_version(&self) -> LogVersion {
@@ -91,17 +92,19 @@ impl MembershipCore {
 
     /// Notes the version of a node with which this one may bootstrap a group.
     pub(super) fn note_bootstrap_version(&mut self, hello: &Hello) {
-        if matches!(self.phase, Phase::Discovering(_)) {
-            self.log_versions.insert(NodeId(hello.from), PeerVersions::of(hello));
+        if matches!(self.phase, Phase::Discovering(_))
+            && self.identity.nodes.contains_key(&NodeId(hello.from))
+        {
+            self.note_versions(hello);
         }
     }
 
     /// The log version of a group of `members` that this node bootstraps. Returns `None` until each of
     /// them has contacted this process; their agreement alone may date from before its restart.
     pub(super) fn common_log_version(&self, members: &Membership) -> Option<LogVersion> {
-        let limit = if self.is_held_by_any(members) { LogVersion::PREVIOUS } else { LogVersion::CURRENT };
+        let limit = if self.is_held() { LogVersion::PREVIOUS } else { LogVersion::CURRENT };
         let mut others = members.members().into_iter().filter(|node| *node != self.id());
-        others.try_fold(limit, |common, node| Some(common.min(self.log_versions.get(&node)?.latest)))
+        others.try_fold(limit, |common, node| Some(common.min(*self.log_versions.get(&node)?)))
     }
 }
 
@@ -129,6 +132,21 @@ mod tests {
         let common = |held_version| sole_member(LogVersion(0), held_version).common_log_version(&members);
         assert_eq!(common(0), Some(LogVersion::CURRENT));
         assert_eq!(common(LogVersion::CURRENT.0), Some(LogVersion::PREVIOUS));
+    }
+
+    #[test]
+    fn hold_of_a_peer_is_stored_and_passed_on_unless_its_upgrade_is_finished() {
+        for (recorded, is_held) in [(LogVersion::PREVIOUS, true), (LogVersion::CURRENT, false)] {
+            let mut core = sole_member(recorded, 0);
+            let holder = Hello { from: 3, held_version: LogVersion::CURRENT.0, ..Hello::default() };
+            core.note_versions(&holder);
+            core.note_versions(&Hello { held_version: 0, ..holder });
+            assert_eq!(core.has_unstored_hold(), is_held);
+            let restarted = second_of(&[2], &[]).restored(core.record_with(core.stored_identities()));
+            assert!(!restarted.has_unstored_hold());
+            assert_eq!(restarted.may_upgrade_to(LogVersion::CURRENT), !is_held);
+            assert_eq!(restarted.hello(NodeId(1)).held_version != 0, is_held);
+        }
     }
 
     #[test]

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::super::inputs::{
-    Claim, Dial, DiscoveryHello, DiscoveryReply, DiscoveryRequest, IdentitiesStored, MembersChanged,
-    PeerHello, ProbingInput, Silence, Start, StreamEnded, TryBootstrap, Unreachable, WithAnswers,
+    Claim, Dial, DiscoveryHello, DiscoveryReply, DiscoveryRequest, MembersChanged, PeerHello, ProbingInput,
+    RecordStored, Silence, Start, StreamEnded, TryBootstrap, Unreachable, WithAnswers,
 };
 use super::super::*;
 pub(super) use controllers::Controllers;
@@ -659,7 +659,10 @@ impl World {
 
     fn join(&mut self, machine: Machine, members: &Membership, identities: pb::Identities) {
         self.host(machine).directory.identities = identities;
-        self.step(machine, IdentitiesStored(identities));
+        self.step(
+            machine,
+            RecordStored(pb::GroupRecord { identities: Some(identities), ..Default::default() }),
+        );
         self.set_members(machine, members);
     }
 
