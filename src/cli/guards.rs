@@ -14,7 +14,7 @@ pub(super) struct Guards {
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     quota: Option<usize>,
     /// Minimum free disk space, such as 1GiB or 5%. Unless a majority of voters has this much, all writes except
-    /// deletes are rejected [default: 256MiB, or less on disks below 2.5GiB].
+    /// deletes are rejected. The default is smaller on disks below 2.5GiB, and larger if --write-buffer needs it [default: 256MiB].
     #[arg(long, value_name = "BYTES|PERCENT")]
     disk_reserve: Option<Reserve>,
     /// Interval between background consistency checks of all replicas. A replica that differs from the majority is

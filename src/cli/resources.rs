@@ -52,8 +52,8 @@ pub(super) struct ResourceArgs {
     /// LevelDB block cache size for each of the node's two stores [default: 8MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     block_cache: Option<usize>,
-    /// LevelDB write buffer (memtable) size for each store. Up to this much data is replayed at startup [default:
-    /// 16MiB].
+    /// LevelDB write buffer (memtable) size for each store. Up to this much data is replayed at startup. It needs a
+    /// --disk-reserve of 14 times its size plus 32MiB, and the default shrinks to fit a smaller one [default: 16MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     write_buffer: Option<usize>,
     /// Compression of the values that are written to the state store from now on: none or lz4 [default: none].

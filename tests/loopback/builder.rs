@@ -22,6 +22,7 @@ use eraft::proto::kv::{self as pb, RefusedReason, reply, request};
 use eraft::replica::{FORMAT_VERSION, ReplicaError};
 use eraft::service::node::NodeError;
 use eraft::storage::StorageError;
+use eraft::storage::leveldb::Sizes;
 use eraft::types::NodeId;
 use prost::Message as _;
 use tempfile::tempdir;
@@ -292,10 +293,15 @@ async fn builder_start_returns_typed_errors() {
         new().join(Vec::<String>::new()),
         new().member(1, [address]).listen(([127, 0, 0, 1], 0).into()),
         new().member(1, [address]).heartbeat(Duration::MAX),
+        new()
+            .member(1, [address])
+            .store_sizes(Sizes { write_buffer_bytes: 64 << 20, ..Sizes::default() })
+            .disk_reserve(Reserve::Bytes(256 << 20)),
     ] {
         let error = fails(invalid).await;
         assert!(matches!(error, StartError::InvalidOptions(_)), "{error}");
     }
+    assert!(!directory.path().join("n1").exists(), "invalid settings leave no data");
     let error = fails(new().member(1, [address]).mutual_tls("no.crt", "no.key", "no-ca.crt")).await;
     assert!(matches!(error, StartError::Tls(_)), "{error}");
 

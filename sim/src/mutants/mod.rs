@@ -83,6 +83,8 @@ const SITUATIONS: &[(&str, &str)] = &[
     ("room.snapshot_unchecked", "../dense/small_disks"),
     ("room.state_never_discarded", "../dense/small_disks"),
     ("room.majority_assumed", "../dense/small_disks"),
+    ("room.exhausted_member_fed", "../dense/small_leader"),
+    ("room.handover_paused", "../dense/small_leader"),
     ("room.move_unchecked", "../dense/small_receiver"),
     ("room.frozen_before_check", "../dense/small_receiver"),
     ("founding.claim_ignored", "../dense/growth"),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use eraft::proto::shardkv::Tenure;
 use eraft::proto::shardkv::tenure::Stage;
+use eraft::replica::disk_margin;
 use eraft::types::{ConfigNum, GroupId, Index, NodeId, ShardId};
 use eraft_sim_cluster::world::{World, lock};
 use eraft_sim_pure::diagnosis::{Breach, Statement};
@@ -17,6 +18,7 @@ use madsim::time::sleep;
 
 use super::Run;
 use crate::invariants::shards::DataKey;
+use crate::observer::DiskLevels;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::RESOURCE_SPACE;
 use crate::scenario::places::Place;
@@ -104,6 +106,7 @@ impl Run {
         for node in std::mem::take(&mut lock(&self.small_disks).disks).into_keys() {
             world.disk.set_capacity(node, None);
         }
+        world.watcher.disks_measured(DiskLevels::default());
     }
 
     async fn await_progress(&self) {
@@ -148,10 +151,29 @@ impl SmallDisks {
                 report(world, "a snapshot fills a disk", message);
             }
         }
+        world.watcher.disks_measured(self.levels(world));
         if world.is_sharded() && !self.disks.is_empty() {
             self.check_reserves(world);
             self.note_frozen_shards(world);
         }
+    }
+
+    /// Classifies the disks. Other faults than transient ones give members reasons not to lead, so no disk counts as exhausted after them.
+    fn levels(&self, world: &World) -> DiskLevels {
+        let mut levels = DiskLevels::default();
+        if self.disks.is_empty() || world.has_hit(|kind| !is_transient(kind)) {
+            return levels;
+        }
+        levels.pause = world.election_timeout_ms().1.div_ceil(world.plan.configuration.cluster.heartbeat_ms);
+        let views = world.watcher.views();
+        for (node, disk) in &self.disks {
+            let free = disk.capacity.saturating_sub(world.disk.bytes_used(*node));
+            // A node counts the entries that it has yet to write to its log and to its state.
+            let unwritten = views.get(node).map_or(0, |view| 2 * view.log_bytes as u64);
+            levels.exhausted.extend((free < disk_margin(disk.reserve)).then_some(*node));
+            levels.tight.extend((free < 2 * disk.reserve + unwritten).then_some(*node));
+        }
+        levels
     }
 
     /// The most that clients have added to any state since a disk last got its capacity.

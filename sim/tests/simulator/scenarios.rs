@@ -160,6 +160,7 @@ fn small_disks_report_each_broken_rule_in_a_run_that_otherwise_passes() {
     for (file, mutant, words) in [
         ("small_disks.toml", "room.snapshot_unchecked", "fills its disk"),
         ("small_disks.toml", "room.state_never_discarded", "could hold a snapshot"),
+        ("small_leader.toml", "room.handover_paused", "keeps leading"),
         ("small_receiver.toml", "room.move_unchecked", "migrations grow the state"),
         ("small_receiver.toml", "room.frozen_before_check", "nobody serves shard"),
     ] {

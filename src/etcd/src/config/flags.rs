@@ -75,7 +75,7 @@ const USED: &[(&str, &str, &str)] = &[
     (
         "disk-reserve",
         "",
-        "Minimum free disk space, such as 1GiB or 5%; etcd has no such flag [default: 10%, at most 256MiB]",
+        "Minimum free disk space, such as 1GiB or 5%; etcd has no such flag [default: 10%, from 46MiB to 256MiB]",
     ),
     ("auto-compaction-mode", "periodic", "periodic or revision"),
     (

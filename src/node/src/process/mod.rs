@@ -6,6 +6,7 @@ pub mod admin;
 #[doc(hidden)]
 pub mod allocator;
 mod builder;
+mod disk_plan;
 mod drain_state;
 mod in_memory;
 pub mod logging;

@@ -1,7 +1,7 @@
 //! Tells a replica the reserve for its disk's current size, and when the disk runs out of inodes. The replica measures the free
 //! bytes itself, because only it knows what it has yet to write.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const FILES_RESERVE_MAX: u64 = 256;
 /// The disk space that a node keeps free, so that its log, its store and deletes can still make progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reserve {
-    /// 10% of the disk, and 256 MiB at most, because LevelDB needs up to 150 MiB for a compaction.
+    /// 10% of the disk and 256 MiB at most, or else the space that a compaction needs with the node's write buffer, if that is more.
     Usual,
     /// This many bytes.
     Bytes(u64),
@@ -30,7 +30,7 @@ pub enum Reserve {
 }
 
 impl Reserve {
-    /// The reserve on a disk of this size.
+    /// The reserve on a disk of this size, without regard to the write buffer.
     pub fn of(self, disk_bytes: u64) -> u64 {
         match self {
             Reserve::Usual => (disk_bytes / 10).min(256 << 20),
@@ -55,33 +55,48 @@ impl FromStr for Reserve {
     }
 }
 
+/// The size of the disk that holds `directory` or will hold it. A disk that does not report one counts as unlimited.
+pub(super) fn disk_bytes(directory: &Path) -> u64 {
+    // The last ancestor of a relative path is empty.
+    let disk = directory.ancestors().find_map(|path| statvfs(Path::new(".").join(path)).ok());
+    disk.filter(|disk| disk.f_blocks > 0).map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize))
+}
+
+/// The inodes that stay free on `disk`. A file system that makes inodes as it needs them has none at all.
+fn files_reserve(disk: &StatVfs) -> u64 {
+    (disk.f_files / 100).min(FILES_RESERVE_MAX)
+}
+
 /// Describes the free inodes of `disk`, if they are fewer than its reserve.
 fn shortage(disk: &StatVfs, was_short: bool) -> Option<String> {
-    // A file system that makes inodes as it needs them has none at all.
-    let files = (disk.f_files / 100).min(FILES_RESERVE_MAX);
+    let files = files_reserve(disk);
     is_low(disk.f_favail, files, was_short)
         .then(|| format!("fewer than {files} files (inodes) free on its disk"))
 }
 
 /// The disk that holds a node's data directory.
 #[derive(Clone, Debug)]
-pub struct Disk {
+pub(super) struct Disk {
     /// The data directory.
     pub directory: PathBuf,
     /// The minimum free space on the disk.
     pub reserve: Reserve,
+    /// The space that compactions need, below which the reserve never falls.
+    pub compaction_bytes: u64,
 }
 
 impl Disk {
     /// Monitors the disk for the replica behind `handle`. Runs until it is dropped.
     pub async fn watch<M: StateMachine>(self, handle: Handle<M>) {
-        let Self { directory, reserve } = self;
+        let Self { directory, reserve, compaction_bytes } = self;
         let mut told = None;
         loop {
             // A disk whose free space cannot be queried is not treated as low on space; the next write reveals any
             // problem.
             if let Ok(disk) = statvfs(&directory) {
-                handle.set_disk_reserve(reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize)));
+                let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+                handle.set_disk_reserve(reserve.of(disk_bytes).max(compaction_bytes));
+                handle.set_disk_needs(compaction_bytes, disk.f_favail < files_reserve(&disk) / 2);
                 let why = shortage(&disk, told.is_some());
                 if why != told {
                     told.clone_from(&why);

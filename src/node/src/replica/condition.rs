@@ -1,11 +1,11 @@
 //! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::round_trips::RoundTrips;
-use super::space::{Shortage, SpareSpace};
+use super::space::{Shortage, SpareSpace, margin};
 use eraft_base::types::NodeId;
 use eraft_env::timers::Moment;
 use eraft_machine::shardkv::{HandoverGate, Wait};
@@ -69,6 +69,10 @@ pub(super) struct Condition {
     traffic: Mutex<BTreeMap<NodeId, PeerTraffic>>,
     /// The free space that the node keeps on its disk, if its process monitors that.
     disk_reserve: Mutex<Option<u64>>,
+    /// The part of the reserve that a compaction of the stores may need.
+    pub compaction_bytes: AtomicU64,
+    /// Whether the disk has used half of its reserve of inodes.
+    pub lacks_inodes: AtomicBool,
     low_space: Mutex<LowSpace>,
     /// The group's disk space for migrating shards, as of the last time that this replica led.
     spare_space: Mutex<Option<SpareSpace>>,
@@ -109,6 +113,11 @@ impl Condition {
 
     pub fn disk_reserve(&self) -> MutexGuard<'_, Option<u64>> {
         lock(&self.disk_reserve)
+    }
+
+    /// The free space that neither a snapshot nor the log may take. It exceeds the usual [`margin`] if a large write buffer needs that.
+    pub fn disk_margin(&self) -> u64 {
+        margin(self.disk_reserve().unwrap_or(0)).max(self.compaction_bytes.load(Ordering::Relaxed) / 2)
     }
 
     /// Changes the reasons why the node is low on disk space, and reports one of them to the peers.

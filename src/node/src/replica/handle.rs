@@ -355,6 +355,14 @@ impl<M> Handle<M> {
         *self.context.condition.disk_reserve() = Some(bytes);
     }
 
+    /// Sets the part of the disk reserve that a compaction may need, and whether half of the reserve of inodes is used.
+    #[cfg(not(madsim))]
+    pub(crate) fn set_disk_needs(&self, compaction_bytes: u64, lacks_inodes: bool) {
+        use std::sync::atomic::Ordering::Relaxed;
+        self.context.condition.compaction_bytes.store(compaction_bytes, Relaxed);
+        self.context.condition.lacks_inodes.store(lacks_inodes, Relaxed);
+    }
+
     /// Reports whether clients can no longer connect to this node. If so, other nodes are preferred as targets of a
     /// leadership transfer.
     pub fn set_closed(&self, is_closed: bool) {

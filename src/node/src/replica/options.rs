@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The default of [`Options::log_bytes_max`].
+const LOG_BYTES_MAX: usize = 64 << 20;
+
 /// The timeouts and limits of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -16,6 +19,9 @@ pub struct Options {
     pub apply_overlay_bytes_max: usize,
     /// Above this many bytes the log in memory is compacted.
     pub log_bytes_max: usize,
+    /// The limit that [`Self::tuned`] sets in place of the default `log_bytes_max`, which is too large for a small disk.
+    #[doc(hidden)]
+    pub default_log_bytes_max: usize,
     /// The capacity of the driver's event queue.
     pub inbox_capacity: usize,
     /// The maximum number of events that the driver processes before it checks its disk and timers again.
@@ -53,7 +59,8 @@ impl Default for Options {
             election_timeout_ms: (300, 600),
             apply_flush_ms: 200,
             apply_overlay_bytes_max: 4 << 20,
-            log_bytes_max: 64 << 20,
+            log_bytes_max: LOG_BYTES_MAX,
+            default_log_bytes_max: LOG_BYTES_MAX,
             inbox_capacity: 4096,
             inbox_batch_max: 512,
             reads_max: 16 << 10,
@@ -91,6 +98,8 @@ impl Options {
     /// The same options with another tuning.
     pub fn tuned(&self, tuning: Tuning) -> Self {
         let Tuning { heartbeat_ms, election_timeout_ms, apply_flush_ms, log_bytes_max } = tuning;
+        let log_bytes_max =
+            if log_bytes_max == LOG_BYTES_MAX { self.default_log_bytes_max } else { log_bytes_max };
         Self { heartbeat_ms, election_timeout_ms, apply_flush_ms, log_bytes_max, ..self.clone() }
     }
 

@@ -55,6 +55,21 @@ impl Density {
     }
 }
 
+/// The most that a table adds to a pair: its lengths, its sequence number and its part of the bloom filter.
+const PAIR_OVERHEAD_BYTES: u64 = 13;
+
+/// The least disk space for `pairs` of `bytes` in total, if a state of `content_bytes` takes `disk_bytes`.
+///
+/// Pairs of a few bytes take much more than their size, which a [`Density`] ignores. Any excess beyond the tables' overhead is garbage.
+pub(super) fn with_overhead(pairs: u64, bytes: u64, disk_bytes: u64, content_bytes: u64) -> u64 {
+    if disk_bytes <= content_bytes {
+        return 0;
+    }
+    Density { disk_bytes, content_bytes }
+        .of(bytes)
+        .min(bytes.saturating_add(pairs.saturating_mul(PAIR_OVERHEAD_BYTES)))
+}
+
 /// The voter of a group that has the least disk space for migrating shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SpareSpace {
@@ -173,6 +188,13 @@ impl Shortage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn with_overhead_counts_the_tables_of_tiny_pairs_but_no_garbage() {
+        assert_eq!(with_overhead(200, 2_000, 1_800, 1_000), 3_600, "pairs of ten bytes");
+        assert_eq!(with_overhead(2, 2_000, 1_800, 1_000), 2_026, "large values and garbage");
+        assert_eq!(with_overhead(200, 2_000, 500, 1_000), 0, "the sample shows the compression");
+    }
 
     #[test]
     fn low_disk_needs_a_little_more_than_the_reserve_to_recover() {

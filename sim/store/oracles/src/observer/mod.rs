@@ -66,7 +66,7 @@ use crate::trace::Recorder;
 use group::Group;
 use health::Health;
 #[doc(hidden)]
-pub use health::{Access, TimedCall, Via, applies_to};
+pub use health::{Access, DiskLevels, TimedCall, Via, applies_to};
 pub use ledger::Fate;
 use ledger::Ledger;
 #[doc(hidden)]

@@ -97,7 +97,7 @@ async fn check_rollback(group: &Group, version: u32, is_admitted: bool) -> Check
 }
 
 /// The log version of this release.
-pub(super) fn current_version() -> u32 {
+fn current_version() -> u32 {
     let identity =
         Identity { cluster_id: String::new(), service: Service::Kv, id: ID, nodes: Default::default() };
     identity.hello(ID).log_version

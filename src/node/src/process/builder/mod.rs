@@ -256,7 +256,9 @@ impl<M: Served> NodeBuilder<M> {
         self
     }
 
-    /// Sets the minimum free disk space. The default is 256 MiB, or less on disks below 2.5 GiB.
+    /// Sets the minimum free disk space. The default is 256 MiB, less on disks below 2.5 GiB, and more if the
+    /// [write buffer](Self::store_sizes) needs it: a compaction takes up to 14 buffers and 32 MiB. The default write buffer shrinks to fit
+    /// the reserve. [`start`](Self::start) refuses another write buffer that the reserve is too small for.
     ///
     /// A node with less logs a warning and reports it in its status. Unless a majority of the voters has enough space, a
     /// key-value store rejects all writes except deletes. The commands of a custom application are never rejected, because
@@ -274,7 +276,8 @@ impl<M: Served> NodeBuilder<M> {
         self
     }
 
-    /// Sets the block cache and write buffer sizes of each of the node's two LevelDB stores.
+    /// Sets the block cache and write buffer sizes of each of the node's two LevelDB stores. A larger write buffer needs a larger
+    /// [disk reserve](Self::disk_reserve).
     pub fn store_sizes(mut self, sizes: Sizes) -> Self {
         self.sizes = sizes;
         self

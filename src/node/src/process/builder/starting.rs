@@ -1,11 +1,12 @@
 //! The steps that start a node. They form two stages, because `eraft serve` needs the node's ID for its own setup.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use bytesize::ByteSize;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
 
@@ -14,8 +15,9 @@ use super::running::{Addresses, RunningNode, Supervisor};
 use super::volume::ClosableVolume;
 use super::{Group, NodeBuilder, StartError};
 use crate::process::admin::{self, Metrics, Watch};
+use crate::process::disk_plan::{self, DiskPlan, DiskSettings};
 use crate::process::logging::{LogObserver, SlowAfter};
-use crate::process::room::Disk;
+use crate::process::room::{Disk, Reserve, disk_bytes};
 use crate::process::tls::{NodeCredentials, Refused, Server};
 use crate::process::{lead_while_open, surroundings};
 use crate::replica::Handle;
@@ -31,6 +33,7 @@ use eraft_env::observe::{Both, Observer};
 use eraft_env::{BoxFuture, Surroundings};
 use eraft_storage::Volume;
 use eraft_storage::leveldb::{Compression, LevelDbVolume};
+use eraft_storage::names::STORES_DIRECTORY;
 
 /// The node's certificates are checked this often, even if no connection comes in.
 const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
@@ -80,6 +83,7 @@ pub struct StartingNode<M: Served> {
     /// Whether the process exits when the node stops, so that there is no need to wait for its port and its directory lock.
     pub exits_afterwards: bool,
     builder: NodeBuilder<M>,
+    disk: Disk,
     surroundings: Surroundings,
     credentials: NodeCredentials,
 }
@@ -142,6 +146,7 @@ impl<M: Served> NodeBuilder<M> {
         };
         check_exposure(listen, Some((service.node_name(id), written(advertised))))?;
         let directory = self.base_directory.join(service.node_name(id));
+        let disk = self.fit_to_disk(&directory).map_err(invalid)?;
         if is_new && let Err(error) = join::remember(&directory, &joined) {
             return Err(StartError::SaveAddress { directory, error });
         }
@@ -159,9 +164,45 @@ impl<M: Served> NodeBuilder<M> {
             controls: None,
             exits_afterwards: false,
             builder: self,
+            disk,
             surroundings: around,
             credentials,
         })
+    }
+
+    /// Lowers the write buffer and the log limit to what the disk of `directory` and its reserve allow. An error is the conflict.
+    fn fit_to_disk(&mut self, directory: &Path) -> Result<Disk, String> {
+        let asked = DiskSettings {
+            reserve: self.reserve,
+            write_buffer_bytes: self.sizes.write_buffer_bytes as u64,
+            log_bytes_max: self.replica.log_bytes_max as u64,
+        };
+        let disk_bytes = disk_bytes(directory);
+        let DiskPlan { write_buffer_bytes, compaction_bytes, default_log_bytes_max } =
+            asked.plan(disk_bytes, !directory.join(STORES_DIRECTORY).exists())?;
+        self.sizes.write_buffer_bytes = write_buffer_bytes as usize;
+        self.replica.default_log_bytes_max = default_log_bytes_max as usize;
+        self.replica = self.replica.tuned(self.replica.tuning());
+
+        let log_bytes_max = self.replica.log_bytes_max as u64;
+        let reserve = ByteSize(self.reserve.of(disk_bytes).max(compaction_bytes));
+        if write_buffer_bytes < asked.write_buffer_bytes || log_bytes_max < asked.log_bytes_max {
+            tracing::info!(
+                target: "eraft::node",
+                "running with a --write-buffer of {} and a --log-bytes-max of {}, to fit a disk of {} with a --disk-reserve of {reserve}",
+                ByteSize(write_buffer_bytes), ByteSize(log_bytes_max), ByteSize(disk_bytes)
+            );
+        }
+        let needed = disk_plan::compaction_bytes(write_buffer_bytes);
+        if self.reserve != Reserve::Usual && compaction_bytes < needed {
+            tracing::warn!(
+                target: "eraft::node",
+                "a compaction can need {}, which is more than the --disk-reserve of {reserve}, so this node may exit when its disk is \
+                 almost full; remove or raise --disk-reserve",
+                ByteSize(needed)
+            );
+        }
+        Ok(Disk { directory: directory.to_owned(), reserve: self.reserve, compaction_bytes })
     }
 }
 
@@ -173,7 +214,7 @@ impl<M: Served> StartingNode<M> {
         pages: Router,
         before_serving: impl Future<Output = ()>,
     ) -> Result<RunningNode<M>, StartError> {
-        let Self { options, advertised, listen, directory, watch, builder, credentials, .. } = self;
+        let Self { options, advertised, listen, directory, watch, builder, disk, credentials, .. } = self;
         let Identity { id, service, .. } = options.identity;
         let aborted = |error: JoinError| StartError::Aborted(error.to_string());
         // Dropping the set aborts its tasks, so a failed or canceled start leaves nothing behind.
@@ -245,7 +286,7 @@ impl<M: Served> StartingNode<M> {
         if let Err(error) = join::update(&directory, &listed) {
             tracing::warn!(target: "eraft::node", "cannot save this node's address in {}: {error}", directory.display());
         }
-        tasks.spawn(Disk { directory: directory.clone(), reserve: builder.reserve }.watch(handle.clone()));
+        tasks.spawn(disk.watch(handle.clone()));
         if let Some(tls) = tls {
             tasks.spawn(lead_while_open(handle.clone(), move || tls.is_open()));
         }

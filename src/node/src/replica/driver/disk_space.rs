@@ -5,7 +5,9 @@
 //! fast writer therefore cannot use up the reserve between two measurements. Below the reserve, the margin takes that place: a node that
 //! has used it hands over the leadership, and gets no entries while the group can do without it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytesize::ByteSize;
 
@@ -16,6 +18,7 @@ use crate::replica::options::ms;
 use crate::replica::space::{is_low, margin, recovery_level};
 use crate::replica::stores::state::State;
 use eraft_base::mutants::mutate;
+use eraft_base::types::{NodeId, Term};
 use eraft_env::timers::Moment;
 use eraft_raft::{Body, Entry, Log, Message, Raft};
 
@@ -42,6 +45,33 @@ pub(super) struct DiskSpace {
     is_exhausted: bool,
     /// Whether the last request with entries did not fit.
     is_dropping: bool,
+    attempts: Attempts,
+}
+
+/// A leader's attempts to hand over for lack of space. It rejects writes during each, so it pauses once all successors have failed.
+///
+/// Nothing from an earlier term delays an attempt. The leadership cannot circulate, because every successor has space above its reserve.
+#[derive(Default)]
+struct Attempts {
+    term: Term,
+    tried: BTreeSet<NodeId>,
+    /// The end of the pause, if one has begun.
+    paused_until: Option<Moment>,
+}
+
+impl Attempts {
+    /// Chooses among `successors`, which are in the order of preference.
+    fn next(&mut self, term: Term, successors: &[NodeId], context: &Context) -> Option<NodeId> {
+        let now = context.now();
+        if self.term != term || self.paused_until.is_some_and(|until| now >= until) {
+            *self = Self { term, ..Self::default() };
+        }
+        let next = successors.iter().copied().find(|node| self.tried.insert(*node));
+        if next.is_none() && !successors.is_empty() {
+            self.paused_until.get_or_insert(now.after(context.election_timeouts(1)));
+        }
+        next
+    }
 }
 
 impl DiskSpace {
@@ -56,6 +86,7 @@ impl DiskSpace {
             is_low: false,
             is_exhausted: false,
             is_dropping: false,
+            attempts: Attempts::default(),
         }
     }
 
@@ -125,8 +156,9 @@ impl DiskSpace {
         self.left_bytes = free.map(|free| free.saturating_sub(bytes_from(raft.durable().next())));
         let reserve = self.condition.disk_reserve().unwrap_or(0);
         self.spare_bytes = free.map(|free| free.saturating_sub(reserve));
-        self.margin_bytes = margin(reserve);
-        self.is_exhausted = free.is_some_and(|free| free < margin(reserve));
+        self.margin_bytes = self.condition.disk_margin();
+        self.is_exhausted = free.is_some_and(|free| free < self.margin_bytes)
+            || self.condition.lacks_inodes.load(Ordering::Relaxed);
         self.set_low(free.is_some_and(|free| is_low(free, reserve, self.is_low)), reserve);
         // Unlike the free space, this limit stays true for a leader whose state is ahead of this one.
         let limit =
@@ -161,16 +193,22 @@ impl Driver {
     /// Transfers the leadership if this node has used its margin, because a leader has to store every entry.
     pub(super) fn hand_over_if_exhausted(&mut self) {
         mutate!(self.context.mutants, (), RoomExhaustedMemberFed => return);
-        let now = self.context.now();
-        if !self.disk_space.is_exhausted || !self.raft.is_leader() || self.handover_pause.is_active(now) {
+        let is_paused = mutate!(self.context.mutants, false,
+            RoomHandoverPaused => self.handover_pause.is_active(self.context.now()));
+        if !self.disk_space.is_exhausted || !self.raft.is_leader() || is_paused {
             return;
         }
         let own = self.context.id;
         let voters = self.raft.membership().voters.iter().copied();
         let is_reachable = |node| self.members.liveness().is_reachable(node, &self.context);
-        let successors = voters.filter(|node| *node != own && is_reachable(*node) && self.can_lead(*node));
-        let Some(to) = successors.min_by_key(|node| self.is_named_slow(own, *node)) else { return };
+        let mut successors: Vec<NodeId> =
+            voters.filter(|node| *node != own && is_reachable(*node) && self.can_lead(*node)).collect();
+        successors.sort_by_key(|node| self.is_named_slow(own, *node));
+        let term = self.raft.hard().term;
+        let Some(to) = self.disk_space.attempts.next(term, &successors, &self.context) else { return };
         tracing::warn!(target: "eraft::node", node = %own, %to, "transferring the leadership, because this node's disk is almost full");
-        self.hand_over(to, false);
+        mutate!(self.context.mutants, (),
+            RoomHandoverPaused => self.handover_pause.start(self.context.now(), false));
+        self.hand_over(to);
     }
 }

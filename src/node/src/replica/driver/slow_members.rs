@@ -78,7 +78,7 @@ impl Reports<'_> {
     }
 }
 
-/// The pause after this replica's last attempt to hand over.
+/// The pause after this replica's last attempt to hand over because it was slow.
 #[derive(Default)]
 pub(super) struct Pause {
     last: Option<(Moment, Duration)>,

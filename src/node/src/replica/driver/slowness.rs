@@ -57,13 +57,13 @@ impl Driver {
                 node = %self.context.id, %to, log_write_ms = own.disk_ms, round_trip_ms = own.link_ms,
                 "transferring the leadership, because this node is much slower than a majority of its group"
             );
-            self.hand_over(to, blames_link);
+            self.handover_pause.start(now, blames_link);
+            self.hand_over(to);
         }
     }
 
-    /// Starts a leadership transfer that nobody waits for, and the pause before the next one.
-    pub(super) fn hand_over(&mut self, to: NodeId, blames_link: bool) {
-        self.handover_pause.start(self.context.now(), blames_link);
+    /// Starts a leadership transfer that nobody waits for.
+    pub(super) fn hand_over(&mut self, to: NodeId) {
         let id = self.request_ids.allocate();
         self.step(Input::Transfer { id, to });
     }

@@ -443,3 +443,63 @@ async fn leader_hands_over_once_its_disk_is_exhausted_but_only_to_a_member_with_
         );
     }
 }
+
+/// Returns a leader with `free` kB on its disk and a reserve of 1,000 kB, whose followers both have space.
+async fn leader_with_successors(free: u64) -> Driver {
+    let replica = follower(&SmallDisk::new(free * KB, 1)).await;
+    replica.handle().set_disk_reserve(1_000 * KB);
+    let mut driver = leader(replica).await;
+    for node in [2, 3].map(NodeId) {
+        deliver_from(&mut driver, node, pb::Condition::default(), reply(Body::VoteReply { granted: true }))
+            .await;
+    }
+    driver
+}
+
+/// Measures the disk, and returns the target of the transfer that is then in progress.
+fn successor(driver: &mut Driver) -> Option<u64> {
+    driver.disk_space.measure(&driver.raft, driver.applier.state(), &driver.context);
+    driver.hand_over_if_exhausted();
+    let Role::Leader(leading) = driver.raft.role() else { panic!("it still leads") };
+    leading.transfer.map(|transfer| transfer.to.0)
+}
+
+/// Regression: after a handover for a slow link, the leader kept leading for ten minutes, and exited.
+#[tokio::test]
+async fn exhausted_leader_hands_over_during_the_pause_of_a_slow_one() {
+    let mut driver = leader_with_successors(400).await;
+    driver.handover_pause.start(driver.context.now(), true);
+    assert_eq!(successor(&mut driver), Some(2));
+}
+
+#[tokio::test]
+async fn exhausted_leader_tries_each_successor_and_then_pauses_for_one_election_timeout() {
+    let mut driver = leader_with_successors(400).await;
+    for expected in [2, 3] {
+        assert_eq!(successor(&mut driver), Some(expected));
+        for node in [2, 3].map(NodeId) {
+            let heard = reply(Body::HeartbeatReply { round: 0, lacks_state: false });
+            deliver_from(&mut driver, node, pb::Condition::default(), heard).await;
+        }
+        driver.step(Input::Timeout(Timer::Election));
+    }
+    driver.context.options.election_timeout_ms = (500, 1_000);
+    assert_eq!(successor(&mut driver), None, "it accepts writes for a while");
+    tokio::time::sleep(driver.context.election_timeouts(1)).await;
+    deliver_from(&mut driver, NodeId(2), pb::Condition::default(), reply(Body::VoteReply { granted: true }))
+        .await;
+    assert_eq!(successor(&mut driver), Some(2));
+}
+
+#[tokio::test]
+async fn leader_hands_over_for_lack_of_inodes_and_of_the_space_for_a_large_compaction() {
+    for (compaction, lacks_inodes, expected) in
+        [(1_000, false, None), (1_000, true, Some(2)), (1_400, false, Some(2))]
+    {
+        let mut driver = leader_with_successors(600).await;
+        let condition = driver.peers.own_condition();
+        condition.compaction_bytes.store(compaction * KB, Ordering::Relaxed);
+        condition.lacks_inodes.store(lacks_inodes, Ordering::Relaxed);
+        assert_eq!(successor(&mut driver), expected, "{compaction} kB, {lacks_inodes}");
+    }
+}

@@ -11,7 +11,7 @@ use crate::replica::context::Context;
 use crate::replica::event::StateStore;
 use crate::replica::membership::status::ask_status;
 use crate::replica::options::ms;
-use crate::replica::space::{Density, Shortage, margin};
+use crate::replica::space::{Density, Shortage, with_overhead};
 use crate::replica::stores::state::Summary;
 use crate::replica::stores::{findings, pointer};
 use eraft_base::mutants::mutate;
@@ -45,8 +45,7 @@ impl<'a> Budget<'a> {
 
     /// The space that stays free. Even without a reserve, the store needs some to turn its write-ahead log into tables.
     fn margin_bytes(&self) -> u64 {
-        let reserve = self.context.condition.disk_reserve().unwrap_or(0);
-        margin(reserve).max(sample_bytes(self.summary))
+        self.context.condition.disk_margin().max(sample_bytes(self.summary))
     }
 
     /// The space that the snapshot may still take; `None` if the volume does not report its free space.
@@ -113,13 +112,16 @@ impl<'a> Budget<'a> {
         obsolete.retain(|name| !replaced.contains(name));
         let replaced_bytes = join_all(replaced.iter().map(|name| self.store_bytes(name))).await;
         let obsolete_bytes = join_all(obsolete.iter().map(|name| self.store_bytes(name))).await;
+        let (content, state_bytes) = (&self.summary.content, self.state_bytes().await);
+        // The state must not be deleted for a snapshot that only seems to fit.
+        let least = with_overhead(content.keys, content.bytes, state_bytes, self.current.content_bytes);
         let mut shortage = Shortage {
-            content_bytes: self.summary.content.bytes,
-            snapshot_bytes,
+            content_bytes: content.bytes,
+            snapshot_bytes: snapshot_bytes.max(least),
             margin_bytes: self.margin_bytes(),
             obsolete_bytes: obsolete_bytes.iter().sum(),
             replaced_bytes: replaced_bytes.iter().sum(),
-            state_bytes: self.state_bytes().await,
+            state_bytes,
             is_state_different: false, // Only the driver knows.
             free_bytes: volume.free_bytes().unwrap_or(u64::MAX),
             index: self.summary.base.position.index,

@@ -11,6 +11,7 @@ mod disturbances;
 mod driver;
 mod failover;
 mod flow_control;
+mod full_leaders;
 mod handover;
 mod impact;
 mod leadership;
@@ -52,6 +53,9 @@ use disturbances::{Disturbances, Subject};
 use driver::Drivers;
 use failover::{Exit, Failovers};
 use flow_control::FlowControl;
+#[doc(hidden)]
+pub use full_leaders::DiskLevels;
+use full_leaders::FullLeaders;
 use handover::Handovers;
 #[doc(hidden)]
 pub use impact::applies_to;
@@ -76,6 +80,7 @@ pub(super) struct Health {
     handovers: Handovers,
     retries: Retries,
     discards: Discards,
+    full_leaders: FullLeaders,
     /// `None` if the run does not check its oracle.
     drivers: Option<Drivers>,
     /// Each of these three is `None` if a fault of the plan invalidates its oracle.
@@ -103,6 +108,7 @@ impl Health {
             handovers: Handovers::new(impact::handovers_undisturbed_until(plan), &Bounds::new(configuration)),
             retries: Retries::new(plan),
             discards: Discards::default(),
+            full_leaders: FullLeaders::default(),
             drivers: configuration.checks.iter().any(|id| id == DRIVER_PREMISES).then(|| Drivers::new(plan)),
             reserves: Reserves::new(plan),
             compaction: applies_to(plan, RESOURCE_LOG).then(|| Compaction::new(configuration)),
@@ -127,6 +133,7 @@ impl Health {
         let usage = self.usage.entry(node).or_default();
         usage.observe(event);
         self.discards.observe(node, event);
+        enabled(self.full_leaders.observe(node, event))?;
         if let Some(compaction) = &mut self.compaction {
             enabled(compaction.observe(node, event, usage))?;
         }
@@ -213,7 +220,7 @@ impl Health {
             (RESOURCE_FLOW_CONTROL, self.flow_control.judged, None),
             (RESOURCE_LOG, self.compaction.as_ref().map_or(0, |compaction| compaction.judged), None),
             (RESOURCE_RESERVE, self.reserves.as_ref().map_or(0, |reserves| reserves.judged), None),
-            (RESOURCE_SPACE, self.discards.judged, None),
+            (RESOURCE_SPACE, self.discards.judged + self.full_leaders.judged, None),
             (RESOURCE_RETRIES, self.retries.judged, None),
             (DRIVER_PREMISES, self.drivers.as_ref().map_or(0, |drivers| drivers.judged), None),
             (RESOURCE_SESSIONS, self.sessions.as_ref().map_or(0, |sessions| sessions.judged), None),
@@ -296,6 +303,12 @@ impl Watcher {
     #[doc(hidden)]
     pub fn disk_is_low(&self, node: NodeId, is_low: bool) {
         self.with_health(|health, _| health.reserves.iter_mut().for_each(|it| it.set_low(node, is_low)));
+    }
+
+    /// Records the free space on the disks.
+    #[doc(hidden)]
+    pub fn disks_measured(&self, levels: DiskLevels) {
+        self.with_health(|health, _| health.full_leaders.levels = levels);
     }
 
     /// Checks a `frame` that `from` has sent on a client's connection `at` that time, against resource.retries.
