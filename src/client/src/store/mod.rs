@@ -171,6 +171,17 @@ impl Store {
         self.0.client.context.options.mutants
     }
 
+    /// The ID of the cluster, or 0 if it is not known yet.
+    pub fn cluster_id(&self) -> u64 {
+        self.0.client.context.cluster.id()
+    }
+
+    /// If the client runs in a node, returns that node's advertised address, and those of the only group or the controllers.
+    pub fn host_and_members(&self) -> Option<(String, Vec<String>)> {
+        let host = self.0.client.context.cluster.host.as_ref()?;
+        Some((written(host.address()), host.members()))
+    }
+
     /// The buggify points of the client.
     pub fn buggify(&self) -> &eraft_env::buggify::Buggify {
         &self.0.client.context.surroundings.buggify

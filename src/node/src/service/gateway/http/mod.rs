@@ -3,6 +3,7 @@
 //! | file | responsibility |
 //! |---|---|
 //! | `browser.rs` | rejects requests that web pages make |
+//! | `cluster.rs` | tells clients the cluster's ID and addresses, and rejects requests for another cluster |
 //! | `keys.rs`, `scan.rs`, `prefixes.rs` | the handlers for one key, for pages of keys, and for the deletion by prefix |
 //! | `versions.rs` | turns a write with a version, a time to live or a lease into a transaction |
 //! | `coordination.rs` | the handlers for transactions, leases and prefix watches |
@@ -11,6 +12,7 @@
 
 mod body;
 mod browser;
+mod cluster;
 mod coordination;
 mod headers;
 mod json;
@@ -40,6 +42,7 @@ pub(crate) use body::{BodyRead, LINGER_MAX};
 pub use browser::allowed_host;
 pub(crate) use browser::{Hosts, check_origin, is_from_browser};
 use eraft_base::errors::ErrorCode;
+use eraft_client::Store;
 use eraft_client::store::CallOptions;
 use eraft_env::BoxFuture;
 use eraft_env::caller::{Caller, Role};
@@ -63,6 +66,7 @@ pub(crate) type Readiness = Arc<dyn Fn() -> BoxFuture<Result<(), String>> + Send
 pub(crate) struct HttpApi {
     router: Router,
     hosts: Hosts,
+    store: Option<Store>,
 }
 
 /// The state of the handlers.
@@ -75,7 +79,7 @@ impl HttpApi {
     /// Creates the API of a server that others reach under the host name `advertised`, if it has one.
     pub fn new(gateway: Gateway, clock: Clock, advertised: Option<&str>, readiness: Readiness) -> Self {
         let hosts = Hosts::new(gateway.options().allowed_hosts.iter().map(String::as_str).chain(advertised));
-        let is_healthy = readiness.clone();
+        let (is_healthy, store) = (readiness.clone(), Some(gateway.store().clone()));
         let key = get(keys::get).put(keys::put).delete(keys::delete);
         // A wildcard does not match the empty key.
         let router = Router::new()
@@ -97,7 +101,7 @@ impl HttpApi {
             .method_not_allowed_fallback(async |method: Method| Rejection::wrong_method(&method))
             .fallback(async || Rejection::unknown_route())
             .with_state(Arc::new(Api { gateway, clock }));
-        Self { router, hosts }
+        Self { router, hosts, store }
     }
 
     /// Handles a request from `caller`. `admit` counts the connection against the limit for clients.
@@ -110,9 +114,18 @@ impl HttpApi {
         if let Err(problem) = self.authorize(&request, &caller, admit) {
             return Either::Left(ready(finish(problem.into_response())));
         }
+        let (store, headers) = (self.store.as_ref(), request.headers());
+        if let Err(rejection) = cluster::check(headers, || store.map_or(0, Store::cluster_id)) {
+            return Either::Left(ready(finish(rejection.into_response())));
+        }
+        let described = store.filter(|_| headers.contains_key(cluster::DISCOVER)).cloned();
         request.extensions_mut().insert(caller);
         // A router is a reference-counted handle, and is always ready.
-        Either::Right(self.router.clone().call(request).map(|Ok(response)| finish(response)))
+        Either::Right(self.router.clone().call(request).map(move |Ok(mut response)| {
+            // A new cluster may have got its ID while the request was waiting.
+            response.headers_mut().extend(described.iter().flat_map(cluster::describe));
+            finish(response)
+        }))
     }
 
     fn authorize(
