@@ -4,14 +4,10 @@
 package eraft
 
 import (
+	"context"
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
-	"net"
-	"net/http"
-	"net/url"
-	"os"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -19,51 +15,81 @@ import (
 
 // Client sends requests to a cluster.
 type Client struct {
-	nodes     []*node
-	transport *http.Transport
-	retryTime time.Duration
-	recorder  *recorder
-	// turn is the position in nodes, modulo their number, at which the next request starts.
-	turn atomic.Int64
+	*state
 }
 
-type node struct {
-	address  string
-	failedAt atomic.Pointer[time.Time]
-	// hasAnswered is true once the node has accepted the client's TLS settings.
-	hasAnswered atomic.Bool
+type state struct {
+	cluster   cluster
+	tls       func() *tls.Config
+	retryTime time.Duration
+	recorder  *recorder
+	deadlines deadlines
+	period    atomic.Pointer[period]
+}
+
+// period is the time until the next call of Close.
+type period struct {
+	ctx context.Context
+	end context.CancelFunc
 }
 
 // Option is a setting of a [Client].
 type Option func(*Client) error
 
 // New returns a client for the comma-separated HOST:PORT of several nodes, or for that of a load balancer. It connects on demand.
+// A client that reaches a node at its advertised address also learns the other members' addresses.
 func New(addresses string, options ...Option) (*Client, error) {
-	c := &Client{retryTime: time.Minute, transport: &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: attemptTimeMax}).DialContext,
-		TLSHandshakeTimeout: attemptTimeMax,
-		IdleConnTimeout:     time.Minute,
-		MaxIdleConnsPerHost: 64,
-		DisableCompression:  true,
-	}}
+	c := &Client{&state{retryTime: time.Minute}}
+	c.beginPeriod()
 	for _, address := range strings.Split(addresses, ",") {
-		address = strings.TrimSpace(address)
-		if parsed, err := url.Parse("//" + address); err != nil || parsed.Hostname() == "" || parsed.Host != address {
+		if address = strings.TrimSpace(address); !isAddress(address) {
 			return nil, fmt.Errorf("eraft: %q is not a valid address; expected HOST:PORT, such as 127.0.0.1:5001", address)
 		}
-		c.nodes = append(c.nodes, &node{address: address})
+		c.cluster.given = append(c.cluster.given, c.newNode(address, false))
 	}
+	c.cluster.current.Store(c.cluster.given[0])
 	for _, option := range options {
 		if err := option(c); err != nil {
 			return nil, err
 		}
 	}
-	return c, nil
+	// The goroutine that follows the members holds only the state, and ends once the handle is unreachable.
+	handle := &Client{c.state}
+	runtime.SetFinalizer(handle, func(c *Client) { c.cluster.isAbandoned.Store(true) })
+	return handle, nil
 }
 
-// Close closes the idle connections. The client stays usable.
+// Addresses returns the given addresses, and then the learned ones.
+func (c *Client) Addresses() (addresses []string) {
+	for _, n := range c.cluster.nodes() {
+		addresses = append(addresses, n.address)
+	}
+	return addresses
+}
+
+// Close ends all waits, watches, mirrors and waiters for locks as if their contexts were canceled, and closes the idle connections.
+// Held leases and locks last until they are released. The client stays usable.
 func (c *Client) Close() {
-	c.transport.CloseIdleConnections()
+	c.beginPeriod().end()
+	for _, n := range c.cluster.nodes() {
+		n.transport.CloseIdleConnections()
+	}
+}
+
+// beginPeriod returns the previous period.
+func (s *state) beginPeriod() *period {
+	ctx, end := context.WithCancel(context.Background())
+	return s.period.Swap(&period{ctx, end})
+}
+
+// untilClosed returns a context that Close also cancels.
+func (s *state) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(s.period.Load().ctx, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // WithRetryTime sets the time for which a call is retried, unless its context ends earlier. The default is a minute.
@@ -71,40 +97,6 @@ func WithRetryTime(limit time.Duration) Option {
 	return func(c *Client) error {
 		c.retryTime = limit
 		return nil
-	}
-}
-
-// WithTLS connects with TLS.
-func WithTLS(config *tls.Config) Option {
-	return func(c *Client) error {
-		if config == nil {
-			return errors.New("eraft: the TLS configuration is nil; leave out WithTLS to connect without TLS")
-		}
-		c.transport.TLSClientConfig = config.Clone()
-		return nil
-	}
-}
-
-// WithTLSFiles connects with TLS, given the PEM files of the cluster's CA, and of the client's certificate and key. The last two
-// may be empty.
-func WithTLSFiles(ca, cert, key string) Option {
-	return func(c *Client) error {
-		authorities, err := os.ReadFile(ca)
-		if err != nil {
-			return fmt.Errorf("eraft: reading the CA: %w", err)
-		}
-		config := &tls.Config{RootCAs: x509.NewCertPool()}
-		if !config.RootCAs.AppendCertsFromPEM(authorities) {
-			return fmt.Errorf("eraft: %s contains no PEM certificate", ca)
-		}
-		if cert != "" || key != "" {
-			pair, err := tls.LoadX509KeyPair(cert, key)
-			if err != nil {
-				return fmt.Errorf("eraft: reading the certificate %q with the key %q: %w", cert, key, err)
-			}
-			config.Certificates = []tls.Certificate{pair}
-		}
-		return WithTLS(config)(c)
 	}
 }
 

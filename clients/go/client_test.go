@@ -1,7 +1,7 @@
 // Tests against real nodes, which tests/cli/clients.rs starts. tests/clients/test_client.py has the same cases.
 //
 // NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
-// The checker must reject each history HISTORY.wrong-*.
+// PROGRAM is eraft, and FREE_ADDRESSES are three addresses for further nodes. The checker must reject each history HISTORY.wrong-*.
 package eraft_test
 
 import (
@@ -56,10 +56,14 @@ func recording(addresses string, options ...eraft.Option) *eraft.Client {
 	return must(eraft.New(addresses, append(options, eraft.WithHistory(os.Getenv("HISTORY")))...))
 }
 
-func setUp(t *testing.T) (*eraft.Client, string) {
+func needNodes(t *testing.T) {
 	if node == "" {
 		t.Skip("these tests need nodes; run `cargo test --test cli clients:: -- --include-ignored`")
 	}
+}
+
+func setUp(t *testing.T) (*eraft.Client, string) {
+	needNodes(t)
 	t.Parallel()
 	return recording(node), "go/" + t.Name()
 }
@@ -68,6 +72,8 @@ func setUp(t *testing.T) (*eraft.Client, string) {
 type relay struct {
 	address      string
 	hangs, drops atomic.Bool
+	// generation is raised to silence the existing connections.
+	generation atomic.Int64
 }
 
 func newRelay() *relay {
@@ -85,7 +91,7 @@ func newRelay() *relay {
 
 func (r *relay) copy(source, target net.Conn, isWrite *atomic.Bool, isReply bool) {
 	defer target.Close()
-	for buffer := make([]byte, 1<<16); ; {
+	for buffer, generation := make([]byte, 1<<16), r.generation.Load(); ; {
 		size, err := source.Read(buffer)
 		if r.drops.Load() && bytes.Contains(buffer[:size], []byte("idempotency-key")) {
 			isWrite.Store(true)
@@ -93,7 +99,7 @@ func (r *relay) copy(source, target net.Conn, isWrite *atomic.Bool, isReply bool
 		if err != nil || isReply && isWrite.Load() {
 			return
 		}
-		if !r.hangs.Load() {
+		if !r.hangs.Load() && generation == r.generation.Load() {
 			_, _ = target.Write(buffer[:size])
 		}
 	}
@@ -145,7 +151,10 @@ func TestUpdateHasOneEffectHoweverOftenItsFirstErrorIsRetried(t *testing.T) {
 func TestUpdateKeepsTheExpiryUnlessGivenOne(t *testing.T) {
 	db, key := setUp(t)
 	lock := must(db.Lock(ctx, key, nil, time.Hour))
-	must(db.Update(ctx, key, appendZ))
+	for _, options := range [][]eraft.WriteOption{nil, {eraft.WithTTL(time.Hour)}, {eraft.WithLease(must(db.Lease(ctx, time.Hour)).ID)}} {
+		hasCode(t, only(db.Update(ctx, key, appendZ, options...)), "condition_failed")
+	}
+	equal(t, string(must(db.Update(ctx, key, appendZ, eraft.WithLease(lock.ID)))), "z")
 	equal(t, must(db.GetItem(ctx, key)).Lease, lock.ID)
 	lock.Release()
 	must(db.Update(ctx, key, appendZ, eraft.WithTTL(time.Hour)))
@@ -155,11 +164,11 @@ func TestUpdateKeepsTheExpiryUnlessGivenOne(t *testing.T) {
 
 func TestUpdateFailsOnceTheKeyHasLostItsLease(t *testing.T) {
 	db, key := setUp(t)
+	var lease *eraft.Lease
 	updateAfter := func(rival func() error) ([]byte, error) {
 		once := sync.OnceValue(rival)
-		return db.Update(ctx, key, func(old []byte) ([]byte, error) { return append(old, 'z'), once() })
+		return db.Update(ctx, key, func(old []byte) ([]byte, error) { return append(old, 'z'), once() }, eraft.WithLease(lease.ID))
 	}
-	var lease *eraft.Lease
 	rival := []byte("rival")
 	for _, step := range []struct {
 		lose  func() error
@@ -176,6 +185,7 @@ func TestUpdateFailsOnceTheKeyHasLostItsLease(t *testing.T) {
 		equal(t, must(db.Get(ctx, key)), step.value)
 	}
 	// A conflict under the same lease is no loss.
+	equal(t, db.Put(ctx, key, rival, eraft.WithLease(lease.ID)), nil)
 	equal(t, string(must(updateAfter(func() error { return db.Append(ctx, key, []byte("y")) }))), "rivalyz")
 }
 
@@ -420,7 +430,7 @@ func TestRejectionsHaveTheirCodes(t *testing.T) {
 	var unknown *eraft.UnknownError
 	equal(t, errors.As(must(eraft.New(deadAddress()+","+node)).Put(ctx, key, nil, eraft.WithLease("none")), &unknown), true)
 	hasCode(t, only(must(eraft.New(deadAddress()+","+node)).Lease(ctx, 0)), "invalid_request")
-	for _, address := range []string{"", "http://a:1", "a:port", "a:1 b:2", "a:1,"} {
+	for _, address := range []string{"", "http://a:1", "a:port", "a:1 b:2", "a:1,", "a", "a:", "a:0", "a:65536", "[::1]"} {
 		equal(t, only(eraft.New(address)) != nil, true)
 	}
 	equal(t, only(eraft.OpenHistory(os.Getenv("HISTORY"), "bank", nil)) != nil, true)

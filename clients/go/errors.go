@@ -4,10 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // ErrLost is the cause of the context of a [Lease] that may have expired, or of a [Lock] that may have another holder.
 var ErrLost = errors.New("eraft: the lease or lock is lost")
+
+// ErrStale marks the one error that does not end a mirror: the cluster is unreachable, so the last values may be out of date.
+var ErrStale = errors.New("eraft: the mirror is stale")
+
+var errTooOld = errors.New("the write is too old to be repeated safely")
 
 // Error proves that a call changed nothing.
 type Error struct {
@@ -46,6 +52,11 @@ func (e *UnknownError) Retry(ctx context.Context) (Result, error) {
 		return Result{}, e
 	}
 	return e.repeat(ctx)
+}
+
+func hasCode(err error, codes ...string) bool {
+	var rejection *Error
+	return errors.As(err, &rejection) && slices.Contains(codes, rejection.Code)
 }
 
 // isFinal reports whether repeating a call cannot help. The code curable is an exception.

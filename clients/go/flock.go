@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-// lockFile excludes other processes until the file is closed.
-func lockFile(file *os.File) error {
-	for {
-		if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX); err != syscall.EINTR {
-			return err
-		}
+// tryLock excludes other processes until the file is closed. It returns false if another process has the lock.
+func tryLock(file *os.File) (bool, error) {
+	err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	if err == syscall.EWOULDBLOCK || err == syscall.EINTR {
+		return false, nil
 	}
+	return err == nil, err
 }

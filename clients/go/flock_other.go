@@ -4,7 +4,7 @@ package eraft
 
 import "os"
 
-// lockFile does nothing, because this system has no flock. Each process needs its own history file.
-func lockFile(*os.File) error {
-	return nil
+// tryLock does nothing, because this system has no flock. Each process needs its own history file.
+func tryLock(*os.File) (bool, error) {
+	return true, nil
 }

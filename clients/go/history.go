@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,14 +17,22 @@ import (
 	"unicode/utf8"
 )
 
+const (
+	// A process that holds the file's lock for this long is probably paused, so the others append without the lock.
+	lockTime = 500 * time.Millisecond
+	// An incomplete line that does not grow for this long is not being written.
+	tornTime = 50 * time.Millisecond
+)
+
 // Fields are the fields of a line of a history. A []byte is recorded as a key or value, and as null if it is nil.
 type Fields map[string]any
 
 // History is a file for eraft-check. Any number of goroutines and processes on one machine can share it.
 type History struct {
-	path  string
-	mutex sync.Mutex
-	idle  []int64
+	path      string
+	mutex     sync.Mutex
+	idle      []int64
+	lacksLock bool
 }
 
 // OpenHistory creates or continues a history. header holds further fields of its first line, such as a bank's "accounts".
@@ -40,7 +49,7 @@ func OpenHistory(path, model string, header Fields) (*History, error) {
 	return h, h.locked(func(file *os.File) error {
 		first, err := bufio.NewReader(file).ReadBytes('\n')
 		if len(first) == 0 && err == io.EOF {
-			return appendLine(file, wanted)
+			return writeHeader(path, wanted)
 		}
 		var found, own any
 		if err != nil || json.Unmarshal(first, &found) != nil || json.Unmarshal(wanted, &own) != nil || !reflect.DeepEqual(found, own) {
@@ -48,6 +57,16 @@ func OpenHistory(path, model string, header Fields) (*History, error) {
 		}
 		return nil
 	})
+}
+
+// writeHeader does not append, so a paused process that resumes here only overwrites the header with its equal.
+func writeHeader(path string, header []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err == nil {
+		defer file.Close()
+		_, err = file.Write(header)
+	}
+	return err
 }
 
 // Operation records run as one operation named f, with the results that it returns. After an error, its outcome is unknown.
@@ -67,9 +86,11 @@ func (h *History) Operation(f string, arguments Fields, run func() (Fields, erro
 
 func (h *History) invoke(fields ...Fields) (process int64, err error) {
 	err = h.locked(func(file *os.File) error {
-		// A line's offset is a process number that no other writer of the file can choose.
+		// A line's offset is a process number that no other holder of the lock can choose.
 		if last := len(h.idle) - 1; last >= 0 {
 			process, h.idle = h.idle[last], h.idle[:last]
+		} else if h.lacksLock {
+			process = 1<<52 | rand.Int64N(1<<52)
 		} else if process, err = endOfLines(file); err != nil {
 			return err
 		}
@@ -98,7 +119,7 @@ func (h *History) locked(use func(*os.File) error) error {
 	file, err := os.OpenFile(h.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err == nil {
 		defer file.Close()
-		if err = lockFile(file); err == nil {
+		if err = h.lock(file); err == nil {
 			err = use(file)
 		}
 	}
@@ -106,6 +127,16 @@ func (h *History) locked(use func(*os.File) error) error {
 		return &Error{Code: "rejected", Detail: "cannot record the history: " + err.Error(), cause: err}
 	}
 	return nil
+}
+
+// lock may give up. Appends are atomic, so the lines are then still whole and in the order of the events.
+func (h *History) lock(file *os.File) error {
+	for began, lackedLock := time.Now(), h.lacksLock; ; time.Sleep(time.Millisecond) {
+		isLocked, err := tryLock(file)
+		if h.lacksLock = !isLocked; isLocked || err != nil || lackedLock || time.Since(began) >= lockTime {
+			return err
+		}
+	}
 }
 
 func writeEvent(file *os.File, process int64, fields []Fields) error {
@@ -118,13 +149,13 @@ func writeEvent(file *os.File, process int64, fields []Fields) error {
 
 // appendLine appends a whole line or nothing.
 func appendLine(file *os.File, text []byte) error {
-	end, err := endOfLines(file)
+	_, err := endOfLines(file)
 	if err != nil {
 		return err
 	}
 	if _, err = file.Write(text); err != nil {
 		// If this fails too, the next writer removes the rest.
-		_ = file.Truncate(end)
+		_, _ = endOfLines(file)
 	}
 	return err
 }
@@ -139,6 +170,11 @@ func endOfLines(file *os.File) (int64, error) {
 		}
 	}
 	if err == nil && end < size {
+		// A writer without the lock may be in the middle of its line.
+		time.Sleep(tornTime)
+		if later, _ := file.Seek(0, io.SeekEnd); later != size {
+			return endOfLines(file)
+		}
 		err = file.Truncate(end)
 	}
 	return end, err

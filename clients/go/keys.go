@@ -14,14 +14,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
 )
 
-// The cluster remembers an idempotency key for 10 minutes. The rest is a margin for requests in flight.
-const repeatTime = 8 * time.Minute
+// The cluster remembers an idempotency key for 10 minutes. A pause between the last check of a write's age and its sending lasts at most
+// 2 minutes, after which a node closes the idle connection. One more minute is for the write's execution.
+const repeatTime = 7 * time.Minute
 
 // Up to this size, a put with the caller's idempotency key is sent as a transaction, whose version tells a recorder whether the write
 // is new. The request must be the same without a recorder, because any process may repeat it.
@@ -35,6 +35,8 @@ type WriteOption func(*writeSettings)
 type writeSettings struct {
 	idempotencyKey, lease *string
 	ttl                   *time.Duration
+	// With keepsTTL, the server keeps the key's deadline, and ttl only tells the recorder that the value expires.
+	keepsTTL bool
 }
 
 func settingsOf(options []WriteOption) (settings writeSettings) {
@@ -111,102 +113,6 @@ func swap(key string, expected, value []byte) (request, Txn) {
 	return request{method: "PUT", path: keyPath("kv", key), body: value, header: condition}, equivalent
 }
 
-// Update atomically replaces the value with change(value), and returns the new one. change runs again after a conflict. The key
-// keeps its lease or about its remaining time to live, unless WithTTL or WithLease is given. The error has the code
-// "condition_failed" if the key loses that lease during the call. To change a lock's value, use a transaction with its Guard.
-func (c *Client) Update(ctx context.Context, key string, change func(old []byte) ([]byte, error), options ...WriteOption) ([]byte, error) {
-	u := &update{client: c, key: key, change: change, settings: settingsOf(options)}
-	if u.settings.idempotencyKey != nil {
-		return nil, invalid("Update accepts no idempotency key, because it may send several writes; use CompareAndSet")
-	}
-	result, err := u.run(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return result.Items[0].Value, nil
-}
-
-// update is the progress of one Update. All its errors continue from here, so a new write starts only once the last one had no effect.
-type update struct {
-	client   *Client
-	key      string
-	change   func([]byte) ([]byte, error)
-	settings writeSettings
-	mutex    sync.Mutex
-	write    func(context.Context) (Result, error)
-	value    []byte
-	isDone   bool
-	// keptLease is the key's own lease, once a read has shown one.
-	keptLease string
-}
-
-func (u *update) run(ctx context.Context) (Result, error) {
-	u.mutex.Lock()
-	defer u.mutex.Unlock()
-	for !u.isDone {
-		if u.write == nil {
-			if err := u.prepare(ctx); err != nil {
-				return Result{}, err
-			}
-		}
-		result, err := u.write(ctx)
-		var unknown *UnknownError
-		if errors.As(err, &unknown) {
-			if unknown.CanRetry() {
-				unknown.repeat = u.run
-			}
-			return Result{}, err
-		}
-		u.write, u.isDone = nil, result.Succeeded
-		var rejection *Error
-		if errors.As(err, &rejection) && rejection.Code == "lease_not_found" && u.keptLease != "" {
-			return Result{}, u.leaseLost()
-		}
-		if err != nil {
-			return Result{}, err
-		}
-	}
-	return Result{true, []*Item{{Key: u.key, Value: u.value}}}, nil
-}
-
-func (u *update) leaseLost() error {
-	detail := fmt.Sprintf("cannot update %q: the key no longer has its lease %s; acquire or register it again", u.key, u.keptLease)
-	return &Error{Code: "condition_failed", Detail: detail}
-}
-
-func (u *update) prepare(ctx context.Context) error {
-	old, err := u.client.GetItem(ctx, u.key)
-	if err != nil {
-		return err
-	}
-	if old == nil {
-		old = &Item{}
-	}
-	if u.keptLease != "" && old.Lease != u.keptLease {
-		return u.leaseLost()
-	}
-	// The time counts from the reply, so that the key expires late rather than early.
-	readAt, settings := time.Now(), u.settings
-	if u.value, err = u.change(bytes.Clone(old.Value)); err != nil {
-		return err
-	}
-	switch remaining := max(time.Millisecond, (old.TTL - time.Since(readAt)).Round(time.Millisecond)); {
-	case settings.ttl != nil || settings.lease != nil:
-	case old.Lease != "":
-		settings.lease, u.keptLease = &old.Lease, old.Lease
-	case old.TTL != 0:
-		settings.ttl = &remaining
-	}
-	r, equivalent := swap(u.key, old.Value, u.value)
-	if old.Value != nil {
-		// An equal value may belong to another holder's lease, so the version is compared too.
-		r.addParameter("if_version", strconv.FormatUint(old.Version, 10))
-		equivalent.If = append(equivalent.If, HasVersion(u.key, old.Version))
-	}
-	u.write, err = u.client.prepare(ctx, r, equivalent, settings)
-	return err
-}
-
 // Transact executes txn atomically.
 func (c *Client) Transact(ctx context.Context, txn Txn, options ...WriteOption) (Result, error) {
 	body, err := json.Marshal(txn)
@@ -247,18 +153,15 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 			r.header = http.Header{}
 		}
 		r.header.Set("Idempotency-Key", key)
+		began := now()
+		r.began = &began
 	}
 	// The caller may reuse its buffer before a retry.
 	r.body = bytes.Clone(r.body)
-	began := time.Now()
-	// The monotonic clock stops while the machine is suspended, so the wall clock must agree.
-	timeLeft := func() time.Duration { return repeatTime - max(time.Since(began), time.Since(began.Round(0))) }
 	var wasSent atomic.Bool
 	var send func(context.Context) (Result, error)
 	send = func(ctx context.Context) (Result, error) {
 		isRepetition := wasSent.Swap(true)
-		ctx, cancel := context.WithTimeout(ctx, timeLeft())
-		defer cancel()
 		answer, err := c.send(ctx, r)
 		var result Result
 		if err == nil {
@@ -281,7 +184,7 @@ func (c *Client) prepare(ctx context.Context, r request, txn Txn, settings write
 			err = withContext(ctx, errors.New(rejection.Error()))
 		}
 		unknown := &UnknownError{IdempotencyKey: key, cause: err}
-		if timeLeft() > 0 {
+		if !r.isTooOld() {
 			unknown.repeat = send
 		}
 		return Result{}, unknown
@@ -298,7 +201,11 @@ func (s writeSettings) apply(r *request, txn *Txn) error {
 		return invalid("only Put, CompareAndSet and Update accept a TTL or a lease; in a transaction, use Op.WithTTL or Op.WithLease")
 	}
 	if s.ttl != nil {
-		r.addParameter("ttl", milliseconds(*s.ttl))
+		if s.keepsTTL {
+			r.addParameter("keep_ttl", "true")
+		} else {
+			r.addParameter("ttl", milliseconds(*s.ttl))
+		}
 		txn.Then[0] = txn.Then[0].WithTTL(*s.ttl)
 	}
 	if s.lease != nil {

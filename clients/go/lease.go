@@ -2,11 +2,13 @@ package eraft
 
 import (
 	"context"
-	"errors"
 	"net/url"
 	"sync/atomic"
 	"time"
 )
+
+// A lease's goroutine notices a suspension of the machine within this time.
+const wakeTime = 250 * time.Millisecond
 
 // Lease is renewed in the background until it is released or lost.
 type Lease struct {
@@ -16,14 +18,25 @@ type Lease struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	// turn is the address of the last renewal that succeeded.
-	turn       atomic.Int64
-	validUntil atomic.Pointer[time.Time]
-	held       atomic.Pointer[Item]
+	turn atomic.Pointer[node]
+	// renewedAt is the time at which that renewal was sent.
+	renewedAt atomic.Pointer[moment]
+	held      atomic.Pointer[Item]
 }
 
 // Lease grants a lease that ends once it has not been renewed for ttl. ctx limits only the grant.
 func (c *Client) Lease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	return c.grant(ctx, ttl, url.Values{})
+}
+
+// Renew renews any lease once. The error has the code "lease_not_found" if the lease has ended.
+func (c *Client) Renew(ctx context.Context, id string) error {
+	_, err := c.send(ctx, renewalOf(id))
+	return err
+}
+
+func renewalOf(id string) request {
+	return request{method: "POST", path: keyPath("leases", id) + "/renew"}
 }
 
 // Revoke ends any lease and deletes its keys.
@@ -44,21 +57,24 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, query url.Values)
 	}
 	l := &Lease{ID: granted.Lease, client: c, ttl: ttl.Truncate(time.Millisecond)}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	l.turn.Store(c.turn.Load())
-	l.extend(answer.sent)
-	go l.keep(answer.sent)
+	l.turn.Store(c.cluster.current.Load())
+	l.renewedAt.Store(&answer.sent)
+	go l.keep()
 	return l, nil
 }
 
 // Context is canceled before the lease can expire, with the cause ErrLost, and by Release. A pause of this process can outdate
 // its state at any moment.
 func (l *Lease) Context() context.Context {
+	if l.timeLeft() <= 0 {
+		l.cancel(ErrLost)
+	}
 	return l.ctx
 }
 
 // Release ends the lease and deletes its keys. If the cluster is unreachable, it gives up when the lease expires anyway.
 func (l *Lease) Release() {
-	l.release(max(time.Until(*l.validUntil.Load()), firstAttemptTime))
+	l.release(max(l.timeLeft(), firstAttemptTime))
 }
 
 func (l *Lease) release(timeout time.Duration) {
@@ -69,50 +85,54 @@ func (l *Lease) release(timeout time.Duration) {
 	_, _ = l.client.sendFrom(ctx, &turn, request{method: "DELETE", path: keyPath("leases", l.ID)})
 }
 
-// extend trusts a request that was sent at the given time. A tenth of the time to live is a margin for clock drift.
-func (l *Lease) extend(sent time.Time) {
-	validUntil := sent.Add(l.ttl / 10 * 9)
-	l.validUntil.Store(&validUntil)
+// timeLeft returns the time for which the lease is still trusted. A tenth of the time to live is a margin for clock drift.
+func (l *Lease) timeLeft() time.Duration {
+	return l.ttl/10*9 - l.renewedAt.Load().age()
 }
 
 type renewal struct {
-	turn int64
-	sent time.Time
+	turn *node
+	sent moment
 }
 
 // keep renews the lease. A renewal that is late stays in flight while the next address is tried, so neither a hung node nor a slow
 // one uses up the time to live.
-func (l *Lease) keep(latest time.Time) {
+func (l *Lease) keep() {
 	renewed := make(chan renewal)
-	turn, due := l.turn.Load(), latest.Add(l.ttl/5)
-	for {
-		validUntil := *l.validUntil.Load()
+	// late is the node of the latest renewal, unless that has succeeded.
+	var late *node
+	for from, pause := *l.renewedAt.Load(), l.ttl/5; ; {
 		var done renewal
 		select {
 		case <-l.ctx.Done():
 			return
 		case done = <-renewed:
-		case <-time.After(min(time.Until(due), time.Until(validUntil))):
+		// A timer does not count the time for which the machine is suspended.
+		case <-time.After(min(pause-from.age(), l.timeLeft(), wakeTime)):
 		}
-		switch now := time.Now(); {
-		case !now.Before(validUntil):
+		switch {
+		case l.timeLeft() <= 0:
 			l.cancel(ErrLost)
-		case done.sent.After(latest):
-			turn, latest, due = done.turn, done.sent, done.sent.Add(l.ttl/5)
-			l.turn.Store(turn)
-			l.extend(latest)
-		case !now.Before(due):
+		case done.sent.time.After(l.renewedAt.Load().time):
+			from, pause, late = done.sent, l.ttl/5, nil
+			l.turn.Store(done.turn)
+			l.renewedAt.Store(&done.sent)
+		case from.age() >= pause:
+			turn := l.turn.Load()
+			if late != nil {
+				// The idle connections may be as dead as that of the late renewal.
+				late.transport.CloseIdleConnections()
+				turn = l.client.cluster.afterFailure(late)
+			}
 			go l.renew(turn, renewed)
-			turn, due = turn+1, now.Add(min(l.ttl/20, firstAttemptTime))
+			from, pause, late = now(), min(l.ttl/20, firstAttemptTime), turn
 		}
 	}
 }
 
-func (l *Lease) renew(turn int64, renewed chan<- renewal) {
-	node := l.client.node(turn)
-	answer, err := l.client.attempt(l.ctx, node, attemptTimeMax, request{method: "POST", path: keyPath("leases", l.ID) + "/renew"})
-	var rejection *Error
-	if errors.As(err, &rejection) && rejection.Code == "lease_not_found" {
+func (l *Lease) renew(turn *node, renewed chan<- renewal) {
+	answer, err := l.client.attempt(l.ctx, turn, attemptTimeMax, renewalOf(l.ID))
+	if hasCode(err, "lease_not_found") {
 		l.cancel(ErrLost)
 	}
 	if err != nil {
@@ -124,7 +144,7 @@ func (l *Lease) renew(turn int64, renewed chan<- renewal) {
 	}
 	// A lock's key can be deleted while its lease lives.
 	if held := l.held.Load(); held != nil {
-		if answer, err := l.client.attempt(l.ctx, node, attemptTimeMax, readItem(held.Key)); err == nil {
+		if answer, err := l.client.attempt(l.ctx, turn, attemptTimeMax, readItem(held.Key)); err == nil {
 			if item := answer.item(held.Key); item == nil || item.Created != held.Created {
 				l.cancel(ErrLost)
 			}

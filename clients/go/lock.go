@@ -19,6 +19,8 @@ type Lock struct {
 // Lock waits in the queue of key, through any outage, and then holds the key with value. ctx limits only the wait. Use a ttl of
 // at least 10 s.
 func (c *Client) Lock(ctx context.Context, key string, value []byte, ttl time.Duration) (*Lock, error) {
+	ctx, cancel := c.untilClosed(ctx)
+	defer cancel()
 	for {
 		lease, err := c.grant(ctx, ttl, url.Values{"key": {key}})
 		if err == nil {
@@ -56,7 +58,7 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 	}
 	defer recorded.endUnknown()
 	// The first request does not wait, so that a hung node is left as early as by any other call.
-	for turn, wait := c.turn.Load(), time.Duration(0); ; wait = c.pollTime() {
+	for turn, wait := c.cluster.current.Load(), time.Duration(0); ; wait = c.pollTime() {
 		query := url.Values{"lease": {lease.ID}, "wait": {milliseconds(wait)}}
 		r := request{method: "POST", path: keyPath("locks", key) + "?" + query.Encode(), body: value, wait: wait, beforeRepetition: recordRepetition}
 		answer, err := c.sendFrom(ctx, &turn, r)
@@ -67,13 +69,13 @@ func (c *Client) acquire(ctx context.Context, key string, value []byte, lease *L
 		switch {
 		case err != nil:
 			return 0, err
-		case lease.ctx.Err() != nil || time.Now().After(*lease.validUntil.Load()):
+		case lease.Context().Err() != nil:
 			return 0, ErrLost
 		case state.Token != 0:
 			recorded.end(Result{true, []*Item{nil}})
 			return state.Token, nil
 		case wait > 0:
-			turn = c.passTurn(turn)
+			turn = c.cluster.afterPoll(turn)
 		}
 	}
 }

@@ -11,15 +11,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
 const (
-	// A node that hangs is left after this time. Each timeout doubles the next attempt's, in case the cluster is only slow.
+	// A node that is silent is left after this time. Each timeout doubles the next attempt's, in case the cluster is only slow.
 	firstAttemptTime = 2 * time.Second
 	// Longer than a node's own request timeout, so that the node can report the outcome.
 	attemptTimeMax = 15 * time.Second
@@ -27,10 +26,10 @@ const (
 	pollTime = 30 * time.Second
 	// With several addresses, short polls take turns instead, so that a hung or partitioned node delays an event only briefly.
 	turnTime = 3 * time.Second
-	// Polls leave out an address for this long after it has failed.
-	avoidTime = 30 * time.Second
 	// A node rejects a longer path while the client is still sending it, and net/http can then lose the reply.
 	pathBytesMax = 65534
+	// Even a node without a cluster answers a request for this path, so the reply must not decide the client's cluster.
+	probePath = "/v1/"
 )
 
 type request struct {
@@ -41,13 +40,23 @@ type request struct {
 	wait time.Duration
 	// beforeRepetition runs before each attempt that follows one with an unknown outcome.
 	beforeRepetition func() error
+	// began is the time at which a write was created.
+	began *moment
+}
+
+func (r request) isTooOld() bool {
+	return r.began != nil && r.began.age() >= repeatTime
 }
 
 type reply struct {
 	status int
 	header http.Header
 	body   []byte
-	sent   time.Time
+	sent   moment
+}
+
+func (r reply) isSuccess() bool {
+	return r.status == http.StatusOK || r.status == http.StatusNoContent || r.status == http.StatusNotModified
 }
 
 func (r reply) decode(into any) error {
@@ -65,88 +74,74 @@ func milliseconds(duration time.Duration) string {
 	return fmt.Sprintf("%dms", duration.Milliseconds())
 }
 
-func (c *Client) node(turn int64) *node {
-	return c.nodes[turn%int64(len(c.nodes))]
-}
-
 func (c *Client) pollTime() time.Duration {
-	if len(c.nodes) == 1 {
+	if len(c.cluster.given) == 1 {
 		return pollTime
 	}
 	return turnTime
 }
 
-// passTurn returns the next address that has not failed recently. A poll without a result may come from a partitioned node.
-func (c *Client) passTurn(turn int64) int64 {
-	for next := turn + 1; next < turn+int64(len(c.nodes)); next++ {
-		if failedAt := c.node(next).failedAt.Load(); failedAt == nil || time.Since(*failedAt) > avoidTime {
-			return next
-		}
-	}
-	return turn
-}
-
 // send is sendFrom with the client's current address.
 func (c *Client) send(ctx context.Context, r request) (reply, error) {
-	turn := c.turn.Load()
+	turn := c.cluster.current.Load()
 	return c.sendFrom(ctx, &turn, r)
 }
 
-// leave makes later requests start at next, if they would start at from.
-func (c *Client) leave(from *node, next int64) {
-	if current := c.turn.Load(); c.node(current) == from {
-		c.turn.CompareAndSwap(current, next)
-	}
-}
-
 // sendFrom tries one address after the other. An *Error means that the request changed nothing, or is safe to repeat as it is.
-func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, error) {
+func (c *Client) sendFrom(ctx context.Context, turn **node, r request) (reply, error) {
 	deadline, timeout, pause := time.Now().Add(c.retryTime+r.wait), firstAttemptTime, 20*time.Millisecond
-	if len(c.nodes) == 1 && c.retryTime <= firstAttemptTime {
-		timeout = attemptTimeMax
+	// A proxy may buffer a whole upload, whose progress the client then cannot see.
+	timeoutMax := attemptTimeMax + time.Duration(len(r.body)/pieceBytes)*time.Second
+	if len(c.cluster.given) == 1 && c.retryTime <= firstAttemptTime {
+		timeout = timeoutMax
 	}
 	rejected := map[*node]bool{}
 	var last, unknown, handshake error
 	for ctx.Err() == nil {
+		if r.isTooOld() {
+			if last == nil || unknown != nil {
+				return reply{}, errTooOld
+			}
+			break
+		}
 		if last != nil && last == unknown && r.beforeRepetition != nil {
 			if err := r.beforeRepetition(); err != nil {
 				return reply{}, err
 			}
 		}
-		node := c.node(*turn)
-		answer, err := c.attempt(ctx, node, timeout, r)
+		to := *turn
+		answer, err := c.attempt(ctx, to, timeout, r)
 		if err == nil {
 			return answer, nil
 		}
 		if r.wait > 0 && last == nil && ctx.Err() != nil {
 			// The caller has ended a poll. The node is probably well, but if it hangs, the next poll must not go there.
-			c.leave(node, c.passTurn(*turn))
+			c.cluster.current.CompareAndSwap(to, c.cluster.afterPoll(to))
 			break
 		}
 		last = err
 		var rejection *Error
 		if !errors.As(err, &rejection) {
 			unknown = err
-		} else if rejection.Code == "tls_failed" {
-			// One node may have a bad certificate. If all fail, the client's settings are wrong.
-			rejected[node], handshake = true, err
-			rejection.Temporary = len(rejected) < len(c.nodes)
+		} else if !rejection.Temporary && hasCode(err, "tls_failed", "wrong_cluster") {
+			// One address may have a bad certificate or a foreign node. If all fail, the client's settings are wrong.
+			rejected[to], handshake = true, err
+			rejection.Temporary = slices.ContainsFunc(c.cluster.nodes(), func(n *node) bool { return !rejected[n] })
 		}
 		if isFinal(err, "") {
 			break
 		}
 		// A node is also left if the caller's deadline has ended the attempt, or calls with short deadlines would never fail over.
-		now := time.Now()
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			node.failedAt.Store(&now)
-			*turn++
-			c.leave(node, *turn)
+			to.fail()
+			*turn = c.cluster.afterFailure(to)
+			c.cluster.current.CompareAndSwap(to, *turn)
 		}
-		if now.After(deadline) {
+		if time.Now().After(deadline) {
 			break
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
-			timeout = max(firstAttemptTime, min(2*timeout, attemptTimeMax, deadline.Sub(now)))
+			timeout = max(firstAttemptTime, min(2*timeout, timeoutMax, time.Until(deadline)))
 		}
 		sleep(ctx, pause/2+rand.N(pause/2))
 		pause = min(2*pause, 500*time.Millisecond)
@@ -158,7 +153,7 @@ func (c *Client) sendFrom(ctx context.Context, turn *int64, r request) (reply, e
 	if last == nil && r.wait > 0 {
 		return reply{}, ctx.Err()
 	}
-	// A node that is down must not hide the TLS error of the others.
+	// A node that is down must not hide the rejection of the others.
 	var rejection *Error
 	if handshake != nil && errors.As(last, &rejection) && rejection.Code == "unavailable" && rejection.cause != nil {
 		last = handshake
@@ -186,22 +181,17 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	if len(r.path) > pathBytesMax {
 		return reply{}, &Error{Code: "request_too_large", Detail: fmt.Sprintf("the key is too long: its URL has %d bytes", len(r.path))}
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout+r.wait)
-	defer cancel()
-	scheme := "http://"
-	if c.transport.TLSClientConfig != nil {
-		scheme = "https://"
-		// In TLS 1.3, a server rejects a certificate after the client's handshake, and net/http can lose the alert while it writes.
-		// A read finds that out without an unknown outcome. Any reply will do.
-		if r.header.Get("Idempotency-Key") != "" && !to.hasAnswered.Load() {
-			if _, err := c.attempt(ctx, to, timeout, request{method: "GET", path: "/v1/"}); err != nil && !to.hasAnswered.Load() {
-				return reply{}, notSent(err)
-			}
+	// In TLS 1.3, a server rejects a certificate after the client's handshake, and net/http can lose the alert while it writes.
+	// A read finds that out without an unknown outcome. Any reply will do.
+	if c.tls != nil && r.began != nil && !to.hasAnswered.Load() {
+		if _, err := c.attempt(ctx, to, timeout, request{method: "GET", path: probePath}); err != nil && !to.hasAnswered.Load() {
+			return reply{}, notSent(err)
 		}
 	}
-	var isConnected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }})
-	message, err := http.NewRequestWithContext(ctx, r.method, scheme+to.address+r.path, bytes.NewReader(r.body))
+	ctx, transfer, end := beginTransfer(ctx, r, timeout)
+	defer end()
+	// The dialer adds TLS.
+	message, err := http.NewRequestWithContext(ctx, r.method, "http://"+to.address+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return reply{}, &Error{Code: "invalid_request", Detail: err.Error(), cause: err}
 	}
@@ -209,23 +199,36 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 		// With the canonical name Idempotency-Key, net/http would repeat a write by itself, and hide its unknown outcome.
 		message.Header[strings.ToLower(name)] = values
 	}
-	answer := reply{sent: time.Now()}
-	response, err := c.transport.RoundTrip(message)
+	if r.path != probePath {
+		c.cluster.addHeaders(message.Header)
+	}
+	answer := reply{sent: now()}
+	response, err := to.transport.RoundTrip(message)
 	if err == nil {
 		defer response.Body.Close()
 		to.hasAnswered.Store(true)
 		answer.status, answer.header = response.StatusCode, response.Header
 		answer.body, err = io.ReadAll(response.Body)
 	}
+	peer, cause := transfer.peer(), context.Cause(ctx)
+	if err == nil {
+		c.learn(to, peer, answer)
+	} else if cause == nil || cause == errSilent || r.wait == 0 && ctx.Err() == context.DeadlineExceeded {
+		// The cause, such as a firewall that has lost its state, has probably hit the idle connections too.
+		to.transport.CloseIdleConnections()
+	}
+	if err != nil && cause == errSilent {
+		err = errSilent
+	}
 	switch {
 	case isTLSRejection(err):
 		to.hasAnswered.Store(false)
 		return reply{}, &Error{Code: "tls_failed", Detail: to.address + ": " + err.Error(), cause: err}
-	case err != nil && !isConnected.Load():
+	case err != nil && peer == "":
 		return reply{}, &Error{Code: "unavailable", Detail: to.address + ": " + err.Error(), Temporary: true, cause: err}
 	case err != nil:
 		return reply{}, fmt.Errorf("%s: %w", to.address, err)
-	case answer.status == http.StatusOK || answer.status == http.StatusNoContent || answer.status == http.StatusNotModified:
+	case answer.isSuccess():
 		return answer, nil
 	case answer.status == http.StatusRequestURITooLong || answer.status == http.StatusRequestHeaderFieldsTooLarge:
 		// An HTTP server sends these before it has parsed the request.
@@ -245,7 +248,9 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 		return reply{}, fmt.Errorf("%s: %s", to.address, problem.Detail)
 	}
 	temporary := answer.status == http.StatusRequestTimeout || answer.status == http.StatusTooManyRequests || answer.status == http.StatusServiceUnavailable
-	return reply{}, &Error{Code: problem.Code, Detail: problem.Detail, Temporary: temporary}
+	// Update has a fallback, and need not wait for the end of an upgrade.
+	hasFallback := problem.Code == "upgrade_required" && message.URL.Query().Has("keep_ttl")
+	return reply{}, &Error{Code: problem.Code, Detail: problem.Detail, Temporary: temporary && !hasFallback}
 }
 
 // notSent returns the error of a write that was not sent because of err.

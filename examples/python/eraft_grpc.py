@@ -14,7 +14,7 @@ from typing import Any
 import api_pb2 as api
 import api_pb2_grpc
 import grpc
-from eraft_retry import NotExecuted, Unknown, retry
+from eraft_retry import Moment, NotExecuted, Unknown, retry
 from eraft_types import Compare, Item, Key, Op, Result, fields, to_bytes
 
 # Longer than a node's own request timeout, so that the node can report the outcome.
@@ -82,8 +82,8 @@ class Client:
         return self._call(method, request)
 
     def _call(self, method: str, request: Any) -> Any:
-        is_write = hasattr(request, "idempotency_key")
-        return retry(lambda: self.attempt(method, request), self.retry_seconds, is_write)
+        began = Moment.now() if hasattr(request, "idempotency_key") else None
+        return retry(lambda: self.attempt(method, request), self.retry_seconds, began)
 
     def attempt(self, method: str, request: Any) -> Any:
         """Sends a request once. Returns the response, or None if the request's condition did not hold."""

@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import secrets
 import sys
 import threading
 import time
@@ -18,6 +19,10 @@ if sys.platform != "win32":
 Fields = dict[str, Any]
 # The cluster remembers an idempotency key for longer than this.
 _REMEMBERED_SECONDS = 8 * 60
+# A process that holds the file's lock for this long is probably paused, so the others append without the lock.
+_LOCK_SECONDS = 0.5
+# An incomplete line that does not grow for this long is not being written.
+_TORN_SECONDS = 0.05
 
 
 class History:
@@ -27,11 +32,13 @@ class History:
         self._path = os.path.abspath(path)
         self._pid, self._mutex = os.getpid(), threading.Lock()
         self._idle: list[int] = []
+        self._lacks_lock = False
         header = {"format": "eraft-history", "version": 1, "model": model, **header}
-        with self._locked() as file, open(self._path, "rb") as reader:
-            first = reader.readline()
+        with self._locked(), open(self._path, "r+b") as file:
+            first = file.readline()
             if not first:
-                _append(file, header)
+                # This is no append, so a paused process that resumes here only overwrites the header with its equal.
+                file.write(_line(header))
             elif not (first.startswith(b"{") and first.endswith(b"}\n")) or json.loads(first) != json.loads(_line(header)):
                 raise ValueError(f"cannot record in {self._path}: it starts with another header; delete it or choose another file")
 
@@ -50,8 +57,13 @@ class History:
     def invoke(self, fields: Fields) -> int:
         """Records an invocation, and returns its process number."""
         with self._locked() as file:
-            # A line's offset is a number that no other writer of the file can choose.
-            process = self._idle.pop() if self._idle else _end_of_lines(file)
+            if self._idle:
+                process = self._idle.pop()
+            elif self._lacks_lock:
+                process = 1 << 52 | secrets.randbits(52)
+            else:
+                # A line's offset is a number that no other holder of the lock can choose.
+                process = _end_of_lines(file)
             _append(file, {"process": process, "type": "invoke", **fields, "time": time.time_ns()})
             return process
 
@@ -72,7 +84,18 @@ class History:
             if sys.platform == "win32":
                 yield file
                 return
-            fcntl.flock(file, fcntl.LOCK_EX)
+            end = time.monotonic() + (0 if self._lacks_lock else _LOCK_SECONDS)
+            while True:
+                try:
+                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    self._lacks_lock = False
+                    break
+                except BlockingIOError:
+                    # Appends are atomic, so the lines are still whole and in the order of the events.
+                    self._lacks_lock = True
+                    if time.monotonic() >= end:
+                        break
+                    time.sleep(0.001)
             try:
                 yield file
             finally:
@@ -196,26 +219,31 @@ def _swap_condition(compare: Sequence[Compare], then: Sequence[Op], otherwise: S
 
 def _end_of_lines(file: IO[bytes]) -> int:
     """Removes the incomplete line of a writer that has died, and returns the file's size."""
-    size = end = file.seek(0, os.SEEK_END)
-    while end > 0:
-        file.seek(end - 1)
-        if file.read(1) == b"\n":
-            break
-        end -= 1
-    if end < size:
-        file.truncate(end)
-    return end
+    while True:
+        size = end = file.seek(0, os.SEEK_END)
+        while end > 0:
+            file.seek(end - 1)
+            if file.read(1) == b"\n":
+                break
+            end -= 1
+        if end == size:
+            return end
+        # A writer without the lock may be in the middle of its line.
+        time.sleep(_TORN_SECONDS)
+        if file.seek(0, os.SEEK_END) == size:
+            return file.truncate(end)
 
 
 def _append(file: IO[bytes], fields: Fields) -> None:
     """Appends a whole line or nothing."""
-    rest, end = _line(fields), _end_of_lines(file)
+    rest = _line(fields)
+    _end_of_lines(file)
     try:
         while rest:
             rest = rest[file.write(rest) :]
     except BaseException:
         with suppress(OSError):
-            file.truncate(end)
+            _end_of_lines(file)
         raise
 
 

@@ -48,7 +48,11 @@ class Result:
 
 
 def to_bytes(key: Key) -> bytes:
-    return key.encode() if isinstance(key, str) else key
+    """Returns a key's bytes. Text is encoded as UTF-8, and a buffer such as a `bytearray` is copied."""
+    try:
+        return key.encode() if isinstance(key, str) else bytes(memoryview(key))
+    except TypeError:
+        raise TypeError(f"a key must be a str or bytes, not {type(key).__name__}") from None
 
 
 def to_value(value: Any) -> bytes:

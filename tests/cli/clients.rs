@@ -22,7 +22,9 @@ fn run_suite(suite: &mut Command) {
     for arguments in [&["ca"][..], &["node", "n1"], &["client", "app"]] {
         succeed(eraft().arg("cert").args(arguments).arg("--out").arg(&certs));
     }
-    succeed(eraft().args(["cert", "ca", "--out"]).arg(certs.join("other")));
+    for arguments in [&["ca"][..], &["client", "app"]] {
+        succeed(eraft().arg("cert").args(arguments).arg("--out").arg(certs.join("other")));
+    }
     let plain = Single::start(&directory.path().join("plain"));
     let secure = addresses(free_ports(1), 1);
     let mut command = serve(1, &secure, &directory.path().join("secure"));
@@ -31,6 +33,7 @@ fn run_suite(suite: &mut Command) {
     }
     let _secure = Server::start(&mut command);
     suite.env("NODE", addresses(plain.port, 1)).env("TLS_NODE", secure);
+    suite.env("PROGRAM", eraft().get_program()).env("FREE_ADDRESSES", addresses(free_ports(3), 3));
     succeed(suite.env("CERTS", certs).env("HISTORY", &history));
     // The suites record these against a store that they have made to misbehave.
     let files = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
@@ -72,7 +75,7 @@ import sys
 from eraft_http import Client
 db = Client(address=sys.argv[1], retry_seconds=60)
 with db.lock('job', b'mine') as lock:
-    db.connection.close()
+    db.close()
     print(db.get('job'), lock.lease.is_alive(), db.address == sys.argv[1])
 ";
     if !installed(&["python3:http"]) {

@@ -1,17 +1,22 @@
 """Tests of the Python client against real nodes, which tests/cli/clients.rs starts. clients/go/client_test.go has the same cases.
 
 NODE is a node, TLS_NODE one that requires the certificates in CERTS, and HISTORY a file that the caller checks afterwards.
-The checker must reject each history HISTORY.wrong-*.
+PROGRAM is eraft, and FREE_ADDRESSES are three addresses for further nodes. The checker must reject each history HISTORY.wrong-*.
 """
 
+import fcntl
+import http.client
 import io
 import json
 import os
 import pickle
 import queue
 import resource
+import shutil
 import socket
 import ssl
+import subprocess
+import tempfile
 import threading
 import time
 import unittest
@@ -19,17 +24,32 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
 from functools import partial
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from unittest import mock
 
 import eraft_http
-from eraft import Client, Compare, History, NotExecuted, Op, Unknown, tls_context
+from eraft import (
+    Cancelled,
+    Client,
+    Compare,
+    History,
+    NotExecuted,
+    Op,
+    Unknown,
+    tls_context,
+)
 
 NODE, CERTS = os.environ["NODE"], os.environ["CERTS"]
 
 
 class Relay:
-    """Forwards requests to the node. It forwards nothing if `mode` is "hang", and cuts off the replies to writes if it is "drop"."""
+    """Forwards requests to the node. It forwards nothing if `mode` is "hang", and cuts off the replies to writes if it is "drop".
+
+    Raising `generation` silences the existing connections.
+    """
+
+    generation = 0
 
     def __init__(self, mode=""):
         self.mode, self.server = mode, socket.create_server(("127.0.0.1", 0))
@@ -44,13 +64,14 @@ class Relay:
                 threading.Thread(target=self.copy, args=[*pair, writes, pair[0] is far], daemon=True).start()
 
     def copy(self, source, target, writes, is_reply):
+        generation = self.generation
         with suppress(OSError), source:
             while data := source.recv(65536):
                 if self.mode == "drop" and b"Idempotency-Key" in data:
                     writes.append(data)
                 if is_reply and writes:
                     break
-                if self.mode != "hang":
+                if self.mode != "hang" and generation == self.generation:
                     target.sendall(data)
             target.shutdown(socket.SHUT_RDWR)
 
@@ -63,6 +84,30 @@ class Scripted(Client):
     def attempt(self, *request):
         step, *self.script = self.script or [None]
         return step(lambda: Client.attempt(self, *request)) if step else super().attempt(*request)
+
+
+class Mock(BaseHTTPRequestHandler):
+    """Reads each request slowly, and answers a GET with a slow megabyte unless it is a health check."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        self.server.paths.append(self.path)
+        pieces = 64 if self.command == "GET" and self.path != "/v1/health" else 0
+        for _ in range(int(self.headers.get("Content-Length", 0)) >> 14):
+            self.rfile.read(1 << 14)
+            time.sleep(0.02)
+        self.send_response(200)
+        self.send_header("Content-Length", pieces << 14)
+        self.end_headers()
+        for _ in range(pieces):
+            self.wfile.write(bytes(1 << 14))
+            time.sleep(0.02)
+
+    do_PUT = do_GET
+
+    def log_message(self, *_):
+        pass
 
 
 def drop(_send):
@@ -94,6 +139,22 @@ class ClientTest(unittest.TestCase):
         closed.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{closed.getsockname()[1]}"
 
+    def mock_server(self, port=0):
+        server = ThreadingHTTPServer(("127.0.0.1", port), Mock)
+        server.paths = []
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.shutdown)
+        return server
+
+    def suspension(self, clocks=("clock_gettime", "time")):
+        """Returns a function that advances `clocks` by some seconds, for the rest of the test. `time.monotonic` stands still."""
+        slept = []
+        for name in clocks:
+            patch = mock.patch.object(time, name, partial(lambda read, *clock: read(*clock) + sum(slept), getattr(time, name)))
+            patch.start()
+            self.addCleanup(patch.stop)
+        return slept.append
+
     def test_update_has_one_effect_however_often_its_first_error_is_retried(self):
         for script, result in [([drop, None, lose_reply], b"100z"), ([None, drop, None, None, lose_reply], b"100z")]:
             db = Scripted(NODE, 0)
@@ -119,7 +180,9 @@ class ClientTest(unittest.TestCase):
     def test_update_keeps_the_expiry_unless_given_one(self):
         db = self.db
         with db.lock(self.key, b"a", timeout=None) as lock:
-            db.update(self.key, lambda old: old + b"b")
+            for options in ({}, {"ttl": 600}, {"lease": db.grant(600, self.key)}):
+                self.assertRaisesRegex(NotExecuted, "condition_failed.*pass lease=", db.update, self.key, bytes, **options)
+            self.assertEqual(db.update(self.key, lambda old: old + b"b", lease=lock.lease.id), b"ab")
             self.assertEqual(db.get_item(self.key).lease, lock.lease.id)
         self.assertTrue(db.compare_and_set(self.key, None, b"a", ttl=600))
         db.update(self.key, lambda old: old)
@@ -129,7 +192,7 @@ class ClientTest(unittest.TestCase):
         # The same value gets a lease between the read and the write.
         lease = db.grant(600, self.key)
         rivals = [lambda: db.put(self.key, b"a", lease=lease)]
-        db.update(self.key, lambda _: (rivals and rivals.pop()()) or b"b")
+        self.assertRaisesRegex(NotExecuted, "condition_failed", db.update, self.key, partial(change_after, rivals))
         self.assertEqual(db.get_item(self.key).lease, lease)
 
     def test_update_fails_once_the_key_has_lost_its_lease(self):
@@ -144,10 +207,11 @@ class ClientTest(unittest.TestCase):
             db.put(self.key, b"a", lease=lease)
             rivals = [partial(lose, lease)]
             with self.assertRaisesRegex(NotExecuted, f"condition_failed.*{lease}"):
-                db.update(self.key, partial(change_after, rivals))
+                db.update(self.key, partial(change_after, rivals), lease=lease)
             self.assertEqual(db.get(self.key), value)
         # A conflict under the same lease is no loss.
-        self.assertEqual(db.update(self.key, partial(change_after, [partial(db.append, self.key, b"y")])), b"rivalyz")
+        db.put(self.key, b"a", lease=lease)
+        self.assertEqual(db.update(self.key, partial(change_after, [partial(db.append, self.key, b"y")]), lease=lease), b"ayz")
 
     def test_recorder_accepts_a_lock_that_creates_its_key_twice(self):
         def delete_and_lose_reply(send):
@@ -195,7 +259,8 @@ class ClientTest(unittest.TestCase):
                 pass
         db = Scripted([self.dead_address(), NODE])
         db.wait(self.key, b"old", None)
-        self.assertEqual(f"{db.connection.host}:{db.connection.port}", NODE)
+        db.retry_seconds = 0
+        self.assertIsNone(db.get(self.key))
         self.assertRaises(Unknown, Client(self.dead_address(), 10**6).wait, self.key, None, 0)
 
     def test_holder_that_cannot_start_threads_learns_of_its_loss(self):
@@ -311,7 +376,7 @@ class ClientTest(unittest.TestCase):
     def test_ttl_may_be_a_timedelta(self):
         hour = timedelta(hours=1)
         with self.db.lock(self.key, ttl=hour):
-            self.db.update(self.key, lambda old: old, lease=self.db.grant(hour))
+            self.db.renew(self.db.grant(hour))
         self.db.put(self.key, b"", ttl=hour)
         self.assertAlmostEqual(self.db.get_item(self.key).ttl_ms, 3_600_000, delta=600_000)
 
@@ -384,9 +449,7 @@ class ClientTest(unittest.TestCase):
     def test_unknown_write_is_not_repeated_after_the_cluster_may_have_forgotten_it(self):
         with self.assertRaises(Unknown) as first:
             self.client(Relay("drop").address, 0).append(self.key, b"x")
-        now = eraft_http._now
-        self.addCleanup(setattr, eraft_http, "_now", now)
-        eraft_http._now = lambda: now() + 600
+        self.suspension()(600)
         with self.assertRaisesRegex(Unknown, "too old") as second:
             first.exception.retry()
         self.assertIsNone(second.exception.repeat)
@@ -402,7 +465,7 @@ class ClientTest(unittest.TestCase):
             Client([Relay("hang").address, NODE]).renew(lease)
         with self.assertRaises(Unknown):
             Client([Relay("drop").address, NODE]).put(self.key, b"", lease=lease)
-        for address in ("", [], "http://a:1", "a:port", "a:1 b:2", "a:1,"):
+        for address in ("", [], "http://a:1", "a:port", "a:1 b:2", "a:1,", "a", "a:", "a:0", "[::1]"):
             self.assertRaises(ValueError, Client, address)
         self.assertRaisesRegex(ValueError, "another header", History, os.environ["HISTORY"], "bank")
 
@@ -452,6 +515,178 @@ class ClientTest(unittest.TestCase):
         distrusting = Client([node, *[self.dead_address()] * 20], 0.5, tls=tls_context(f"{CERTS}/other/ca.crt"))
         self.assertRaisesRegex(NotExecuted, "tls_failed", distrusting.put, self.key, b"")
         self.assertRaisesRegex(ssl.SSLError, "the certificate .*app.key", tls_context, own[0], own[2], own[1])
+
+    def test_suspension_repeats_no_write_and_ends_leases(self):
+        for clock in ("clock_gettime", "time"):
+            db, suspend = Scripted(NODE), self.suspension([clock])
+
+            def suspend_and_lose_reply(seconds, send, suspend=suspend):
+                send()
+                suspend(seconds)
+                raise Unknown("the reply was lost")
+
+            db.script = [partial(suspend_and_lose_reply, 300)]
+            db.append(self.key, b"x")
+            with Client(NODE).lock(f"{self.key}/lock", ttl=600) as lock:
+                db.script = [partial(suspend_and_lose_reply, 660), self.fail]
+                self.assertRaisesRegex(Unknown, "too old", db.append, self.key, b"x")
+                self.assertEqual((lock.lease.is_alive(), lock.lost.is_set()), (False, True))
+        connect = http.client.HTTPConnection.connect
+        with mock.patch.object(http.client.HTTPConnection, "connect", lambda it: (connect(it), suspend(660))):
+            self.assertRaisesRegex(Unknown, "too old", Client(NODE).append, self.key, b"x")
+        self.assertEqual(Client(NODE).get(self.key), b"xxxx")
+
+    def test_new_connections_use_replaced_tls_files(self):
+        with tempfile.TemporaryDirectory() as home:
+            files = [shutil.copy(f"{CERTS}/other/{name}", home) for name in ("ca.crt", "app.crt", "app.key")]
+            db = Client(os.environ["TLS_NODE"], tls=tls_context(*files))
+            shutil.copy(f"{CERTS}/ca.crt", home)
+            self.assertRaisesRegex(NotExecuted, "tls_failed", db.put, self.key, b"")
+            for name in ("app.crt", "app.key"):
+                shutil.copy(f"{CERTS}/{name}", home)
+            db.put(self.key, b"")
+            for damage in (partial(shutil.copy, f"{CERTS}/other/app.key", home), partial(os.remove, files[0])):
+                damage()
+                db.close()
+                with self.assertLogs("eraft"):
+                    db.put(self.key, b"")
+            self.assertIsNone(db.wait(f"{self.key}/missing", None, 0.6))
+
+    def test_calls_and_renewals_leave_a_pool_of_dead_connections(self):
+        relays = [Relay(), Relay()]
+        holder, writer = (Client(relay.address, 10) for relay in relays)
+        with ThreadPoolExecutor(64) as pool:
+            list(pool.map(lambda db: db.wait(self.key, None, 1), [holder, writer] * 32))
+        with holder.lock(self.key, ttl=4) as lock:
+            for relay in relays:
+                relay.generation += 1
+            writer.put(f"{self.key}/put", b"")
+            self.assertFalse(lock.lost.wait(2))
+
+    def test_slow_transfers_need_one_attempt(self):
+        server = self.mock_server()
+        db = Client(f"127.0.0.1:{server.server_port}")
+        with mock.patch.object(eraft_http, "FIRST_ATTEMPT_SECONDS", 0.8):
+            db.put(self.key, bytes(1 << 20))
+            self.assertEqual((len(db.get(self.key)), len(server.paths)), (1 << 20, 2))
+
+    def test_cancel_and_close_end_waits_but_not_held_locks(self):
+        db = Client(NODE)
+
+        def acquire(cancel):
+            with db.lock(self.key, b"b", ttl=600, cancel=cancel):
+                pass
+
+        for cancel in (threading.Event(), None):
+            with db.lock(self.key, b"a", ttl=600) as held, ThreadPoolExecutor(4) as pool:
+                waiters = [pool.submit(acquire, cancel), pool.submit(db.wait, self.key, b"a", None, cancel=cancel)]
+                iterators = [pool.submit(list, follow(self.key, cancel=cancel)) for follow in (db.mirror, db.watch_prefix)]
+                time.sleep(0.7)
+                cancel.set() if cancel else db.close()
+                self.assertEqual([type(it.exception(20)) for it in waiters], [Cancelled] * 2)
+                self.assertEqual([len(it.result(20)) for it in iterators], [1, 1])
+                self.assertFalse(held.lost.is_set())
+            self.assertIsNone(db.get(self.key))
+
+    def test_keys_and_prefixes_may_be_any_buffer(self):
+        for kind in (bytearray, memoryview):
+            key = kind(f"{self.key}/{kind.__name__}".encode())
+            batches = self.db.watch_prefix(key)
+            next(batches)
+            with self.db.lock(key, b"a"):
+                self.assertEqual((self.db.get(key), next(self.db.mirror(key))), (b"a", {bytes(key): b"a"}))
+                self.assertEqual([found for found, _ in self.db.scan(key)], [next(batches)[0][0].key])
+        self.assertRaisesRegex(TypeError, "a key must be", self.db.scan, None)
+
+    @mock.patch.multiple(eraft_http, POLL_SECONDS=0.1, CONFIRM_SECONDS=0.1, STALE_SECONDS=0.5)
+    def test_mirror_says_that_it_is_stale_although_its_polls_succeed(self):
+        failures = []
+
+        class Flaky(Client):
+            def attempt(self, method, path, *rest):
+                if path.startswith("/v1/kv?") and failures:
+                    raise NotExecuted("unavailable", failures.pop(), temporary=True)
+                return super().attempt(method, path, *rest)
+
+        db = Flaky(NODE, 0)
+        plain, consenting = db.mirror(self.key), db.mirror(self.key, on_stale=lambda _: failures.clear())
+        with self.assertLogs("eraft"):
+            self.assertEqual([next(plain), next(consenting)], [{}, {}])
+            failures.append("a short outage")
+            threading.Timer(1, Client(NODE).put, [self.key, b""]).start()
+            self.assertEqual([len(next(plain)), len(next(consenting))], [1, 1])
+            failures.extend(["a long outage"] * 1000)
+            self.assertRaisesRegex(NotExecuted, "a long outage", next, plain)
+            self.assertEqual((len(next(consenting)), failures), (1, []))
+
+    def test_update_keeps_a_deadline_with_and_without_keep_ttl(self):
+        class Distant(Client):
+            code, kept = None, 0
+
+            def attempt(self, method, path, *rest):
+                if "?keep_ttl" in path and self.code:
+                    raise NotExecuted(self.code, "", temporary=False)
+                self.kept += "?keep_ttl" in path
+                # Only writes are slow, so the duration of a read does not show the delay.
+                time.sleep(0.05 * (method == "PUT"))
+                return super().attempt(method, path, *rest)
+
+        db = Distant(NODE)
+        # The second code is that of release 0.1.8, after a client has seen a newer node.
+        for db.code, ttl in [(None, 600), ("invalid_request", 1200), ("upgrade_required", 1800)]:
+            db.put(self.key, b"", ttl=ttl)
+            end = time.monotonic() + ttl
+            for _ in range(20):
+                db.update(self.key, lambda old: old + b"z")
+            item = db.get_item(self.key)
+            self.assertAlmostEqual(item.ttl_ms / 1000, end - time.monotonic(), delta=0.7)
+            self.assertEqual((len(item.value), db.kept), (20, 21))
+
+    def test_history_is_private_and_outlasts_a_paused_holder_of_its_lock(self):
+        with open(os.environ["HISTORY"]) as paused:
+            fcntl.flock(paused, fcntl.LOCK_EX)
+            db = self.client(NODE)
+            db.put(self.key, b"a")
+            self.assertEqual((db.get(self.key), paused.read().count(self.key)), (b"a", 3))
+        self.assertEqual(os.stat(os.environ["HISTORY"]).st_mode & 0o777, 0o600)
+
+    def test_client_learns_the_members_and_writes_to_no_other_cluster(self):
+        addresses = os.environ["FREE_ADDRESSES"].split(",")
+
+        def serve(number, members):
+            home = tempfile.TemporaryDirectory()
+            command = [os.environ["PROGRAM"], "serve", "kv", "--id", str(number), "--cluster", ",".join(members), "--db", home.name]
+            command += ["--cluster-id", f"of-{len(members)}"]
+            process, stack = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL), ExitStack()
+            for step in (home.cleanup, process.wait, process.kill):
+                stack.callback(step)
+            self.addCleanup(stack.close)
+            return stack.close
+
+        stop = [serve(number, addresses) for number in (1, 2, 3)]
+        first, second = Client(addresses[0]), Client(addresses[1], 3)
+        first.put(self.key, b"")
+        second.get(self.key)
+        self.assertEqual(first.addresses, addresses)
+
+        stop[0]()
+        stop_foreign, foreign = serve(1, addresses[:1]), Client(addresses[0])
+        self.assertIsNone(foreign.get(self.key))
+        first.append(self.key, b"own")
+        self.assertEqual((first.get(self.key), foreign.get(self.key)), (b"own", None))
+
+        # A node of release 0.1.8 ignores the cluster's ID in a request.
+        stop_foreign()
+        stop[1]()
+        for db in (first, foreign):
+            db.close()
+        old = self.mock_server(int(addresses[0].split(":")[1]))
+        self.assertRaises((Unknown, NotExecuted), second.put, self.key, b"")
+        self.assertEqual(set(old.paths), {"/v1/health"})
+
+        behind_proxy = Client(Relay().address)
+        behind_proxy.get(self.key)
+        self.assertEqual(len(behind_proxy.addresses), 1)
 
 
 unittest.main(warnings="ignore")

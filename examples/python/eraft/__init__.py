@@ -2,10 +2,11 @@
 
 from eraft_history import History
 from eraft_http import Client, Event, Lease, Lock, tls_context
-from eraft_retry import NotExecuted, Unknown
+from eraft_retry import Cancelled, NotExecuted, Unknown
 from eraft_types import Compare, Item, Op, Result
 
 __all__ = [
+    "Cancelled",
     "Client",
     "Compare",
     "Event",
