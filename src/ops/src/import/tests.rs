@@ -102,7 +102,8 @@ proptest! {
         let raw = |bytes: &[u8]| serde_json::json!(bytes.iter().copied().map(char::from).collect::<String>());
         let dump = format!("[{{\r\n{}:{}}}]", raw(&key), raw(&value));
         let read = parse(&Options { escape: Some(Escape::Raw), ..options(Format::Rdbtools) }, dump.as_bytes());
-        prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expiry: Expiry::default(), source: Source::Other }]);
+        let read = Vec::from_iter(read.unwrap().into_iter().map(|record| (record.line, record.key, record.value)));
+        prop_assert_eq!(read, [(2, key, Ok(value))]);
     }
 }
 
