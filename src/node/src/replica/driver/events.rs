@@ -162,7 +162,7 @@ impl Driver {
                 target: "eraft::node", node = %self.context.id, %to,
                 "transferring the leadership, because this node's state is corrupt"
             );
-            self.hand_over(to, false);
+            self.hand_over(to);
         }
     }
 
