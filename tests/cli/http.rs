@@ -409,7 +409,7 @@ pub fn connect_tls(
 fn idempotency_scope_is_the_role_uri_once_the_upgrade_is_finished() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let certs = &db.path().join("certs");
-    for cert in [&["ca"][..], &["node", "n1"], &["operator", "admin"]] {
+    for cert in [&["ca"][..], &["node", "n1"], &["client", "admin", "--operator"]] {
         assert_eq!(run(eraft().arg("cert").args(cert).arg("--out").arg(certs)).code, Some(0), "{cert:?}");
     }
     let read = |name| std::fs::read_to_string(certs.join(name)).unwrap();

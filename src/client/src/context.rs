@@ -11,11 +11,22 @@ use eraft_base::mutants::mutate;
 use eraft_env::Surroundings;
 use eraft_env::permissions::Permissions;
 use eraft_env::random::{Draw, Site};
-use eraft_env::timers::{Clock, Moment};
-use eraft_env::trace::TraceId;
+use eraft_env::timers::{Clock, Moment, Pauses};
+use eraft_env::trace::{TraceId, TraceParent};
 
 /// The longest pause before a request to a locked key is repeated.
 const LOCK_PAUSE_MAX: Duration = Duration::from_millis(32);
+
+/// The options of one operation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CallOptions {
+    /// A timeout that is shorter than the client's.
+    pub timeout: Option<Duration>,
+    /// The span that the operation belongs to.
+    pub parent: Option<TraceParent>,
+    /// The pauses of this process before the operation was requested. After a further one, its writes are no longer sent.
+    pub pauses: Option<Pauses>,
+}
 
 /// The state that all parts of a client share.
 pub(super) struct Context {

@@ -18,7 +18,7 @@ const TAG: u32 = 14;
 pub struct Routed {
     pub traced: Traced,
     pub route: Option<Route>,
-    /// See [`CallOptions::pauses`](crate::store::CallOptions::pauses). It is not encoded.
+    /// See [`CallOptions::pauses`](crate::context::CallOptions::pauses). It is not encoded.
     pub(crate) pauses: Option<Pauses>,
 }
 

@@ -18,8 +18,7 @@ use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::{Outcome, Refused};
-use crate::context::Context;
-use crate::store::CallOptions;
+use crate::context::{CallOptions, Context};
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
 use eraft_env::claims::{Claim, Conclusion};

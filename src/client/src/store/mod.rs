@@ -28,6 +28,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+#[doc(hidden)]
+pub use crate::context::CallOptions;
 pub use crate::error::Error;
 use crate::group::read_operation;
 use crate::session::Session;
@@ -38,8 +40,7 @@ pub use builder::{Builder, connect};
 use commit::Resolved;
 pub(crate) use commit::check_failure;
 use eraft_env::names::written;
-use eraft_env::timers::{Clock, Moment, Pauses};
-use eraft_env::trace::TraceParent;
+use eraft_env::timers::{Clock, Moment};
 pub use eraft_machine::kv::ETag;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result};
 use eraft_proto::txn::Form;
@@ -78,18 +79,6 @@ struct Inner {
     reachable: heartbeats::Reachable,
     /// Each running coordinator of a transaction holds a read lock, and so does each waiter for a lock.
     coordinators: Arc<tokio::sync::RwLock<()>>,
-}
-
-/// The options of one operation.
-#[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
-pub struct CallOptions {
-    /// A timeout that is shorter than the client's.
-    pub timeout: Option<Duration>,
-    /// The span that the operation belongs to.
-    pub parent: Option<TraceParent>,
-    /// The pauses of this process before the operation was requested. After a further one, its writes are no longer sent.
-    pub pauses: Option<Pauses>,
 }
 
 /// The result of a write that was committed.

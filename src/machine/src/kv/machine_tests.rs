@@ -452,7 +452,10 @@ fn a_count_that_contradicts_the_sessions_is_an_error_that_names_the_record() {
     group.map.remove(b"t".as_slice());
     let at = Position { index: Index(1000), term: Term(1) };
     let error = group.machine.apply(&group.map, at, &open(2, 1000)).unwrap_err().to_string();
-    assert!(error.contains("key `t`") && error.contains("the session count is lower"), "{error}");
+    assert!(
+        error.contains(&crate::view::redacted(b"t")) && error.contains("the session count is lower"),
+        "{error}"
+    );
 }
 
 #[cfg(feature = "mutants")]

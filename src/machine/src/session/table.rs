@@ -390,11 +390,11 @@ mod tests {
             let limits = SessionLimits::default();
             let sessions = Sessions::load(&view, &limits, at, 0).unwrap();
             let error = sessions.find(&client).unwrap_err().to_string();
-            assert!(error.contains(r"`s/abcdefgh\x00\x00\x00\x00\x00\x00\x00\x01`"), "{error}");
+            assert!(error.contains(&crate::view::redacted(&session_key(&client))), "{error}");
             assert!(error.contains(reason), "{error}");
         }
         let view = BTreeMap::from([(TABLE_KEY.to_vec(), vec![0xff])]);
         let error = load_table(&view).unwrap_err().to_string();
-        assert!(error.contains("key `t`"), "{error}");
+        assert!(error.contains(&crate::view::redacted(TABLE_KEY)), "{error}");
     }
 }
