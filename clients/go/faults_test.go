@@ -255,6 +255,8 @@ func TestClientLearnsTheMembersAndWritesToNoOtherCluster(t *testing.T) {
 	// A node of release 0.1.8 ignores the cluster's ID in a request.
 	stopForeign()
 	stop[1]()
+	first.Close()
+	foreign.Close()
 	var paths sync.Map
 	old := must(net.Listen("tcp", addresses[0]))
 	defer old.Close()
@@ -264,7 +266,11 @@ func TestClientLearnsTheMembersAndWritesToNoOtherCluster(t *testing.T) {
 			paths.Store(r.URL.Path, true)
 		}
 	}))
-	equal(t, second.Put(ctx, key, nil) != nil, true)
+	// The client may be avoiding the address after a failure, so one write must follow its next contact.
+	for round, hadContact := 0, false; round < 20 && !hadContact; round++ {
+		_, hadContact = paths.Load("/v1/health")
+		equal(t, second.Put(ctx, key, nil) != nil, true)
+	}
 	equal(t, slices.Collect(func(yield func(any) bool) { paths.Range(func(path, _ any) bool { return yield(path) }) }), []any{"/v1/health"})
 
 	behindProxy := must(eraft.New(newRelay().address))

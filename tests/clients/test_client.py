@@ -681,7 +681,12 @@ class ClientTest(unittest.TestCase):
         for db in (first, foreign):
             db.close()
         old = self.mock_server(int(addresses[0].split(":")[1]))
-        self.assertRaises((Unknown, NotExecuted), second.put, self.key, b"")
+        # The client may be avoiding the address after a failure, so one write must follow its next contact.
+        for _ in range(20):
+            had_contact = bool(old.paths)
+            self.assertRaises((Unknown, NotExecuted), second.put, self.key, b"")
+            if had_contact:
+                break
         self.assertEqual(set(old.paths), {"/v1/health"})
 
         behind_proxy = Client(Relay().address)
