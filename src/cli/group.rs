@@ -102,7 +102,8 @@ impl GroupArgs {
             }
             (Target::Ctrlers(_), None) => {
                 return Err(Failure::usage(
-                    "the cluster is sharded, so pass --group GID or --group ctrler; `eraft status` shows the groups",
+                    "the cluster is sharded, so pass --group GID or --group ctrler; `eraft status` shows the groups. Without \
+                     the controllers, pass the group's addresses in --cluster",
                 ));
             }
         };

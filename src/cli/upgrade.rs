@@ -38,7 +38,7 @@ impl Upgrade {
             return output.json(&finished);
         }
         let outcome = match finished.groups {
-            0 => "the upgrade was already finished".to_owned(),
+            0 => "the upgrade to the release that the nodes run was already finished".to_owned(),
             1 => "finished the upgrade in 1 group".to_owned(),
             groups => format!("finished the upgrade in {groups} groups"),
         };

@@ -8,6 +8,8 @@ use std::time::Duration;
 use eraft::mutants::Mutants;
 use eraft_testbed::{Call, Client, Error, Node, RequestId, Rng, Script, Sim, Test, Workload};
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use crate::{PORT, command, http, setup};
 
@@ -20,6 +22,8 @@ enum Request {
     Append(char),
     /// The same through a proxy, which keeps the connection open.
     ProxiedAppend(char),
+    /// Leaves a used connection idle, and sends an append on it a second later. The server must refuse that, and not reset the connection.
+    AppendOnIdleConnection,
     Read,
 }
 
@@ -64,9 +68,25 @@ async fn send(call: Call<Request>) -> Result<String, Error> {
     let response = match call.op {
         Request::Append(letter) => append(server, letter).await?,
         Request::ProxiedAppend(letter) => tokio::spawn(append(server, letter)).await??,
+        Request::AppendOnIdleConnection => return append_on_idle_connection(server).await,
         Request::Read => http::send(&server, "GET /v1/kv/ledger", &[], "").await?,
     };
     if response.status < 300 { Ok(response.body) } else { Err(response.body.into()) }
+}
+
+async fn append_on_idle_connection(server: String) -> Result<String, Error> {
+    let mut stream = TcpStream::connect(&server).await?;
+    stream.write_all(format!("GET /v1/health HTTP/1.1\r\nHost: {server}\r\n\r\n").as_bytes()).await?;
+    tokio::spawn(async move {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let append =
+            format!("POST /v1/append/ledger HTTP/1.1\r\nHost: {server}\r\nContent-Length: 1\r\n\r\nx");
+        stream.write_all(append.as_bytes()).await.expect("the kernel takes the request");
+        let mut responses = String::new();
+        let ended = stream.read_to_string(&mut responses).await;
+        assert!(responses.contains("HTTP/1.1 503"), "a proxy would repeat the write: {ended:?}, {responses}");
+    });
+    Ok(String::new())
 }
 
 fn pause_gateway(script: &mut Script<'_, Request>) {
@@ -77,6 +97,11 @@ fn pause_gateway(script: &mut Script<'_, Request>) {
     script.end(pause);
     assert!(script.wait_for_answer(waiting).is_some(), "a short pause has failed a write");
 
+    assert!(
+        script.call(GATEWAY, Request::AppendOnIdleConnection).is_some(),
+        "the gateway accepts no connection"
+    );
+    script.sleep(Duration::from_millis(500));
     script.fault("node.pause", &[GATEWAY], 0);
     for request in [Request::Append('b'), Request::ProxiedAppend('c')] {
         assert_eq!(script.call(GATEWAY, request.clone()), None, "a paused gateway has answered");

@@ -10,6 +10,9 @@ use super::{Format, ImportOptions};
 use crate::loader::{Deadlines, Lifetime};
 use crate::text::shown;
 
+/// The years from 2001 to 2286 in seconds. As milliseconds they are in 1970, so the keys would be skipped as expired.
+const SECONDS_SINCE_1970: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
+
 /// What a record says about its key's expiry. The default is a permanent key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Expiry {
@@ -61,8 +64,8 @@ impl Expiry {
                 };
                 let left_ms = ms("ttl_ms", |ms| check_ttl(ms).is_ok())
                     .map_err(|()| "`ttl_ms` must be a whole number of milliseconds, from 1 ms to 10 years")?;
-                let at_ms = ms("expires_at_ms", |_| true)
-                    .map_err(|()| "`expires_at_ms` must be a whole number of milliseconds since 1970")?;
+                let at_ms = ms("expires_at_ms", |ms| !SECONDS_SINCE_1970.contains(&ms))
+                    .map_err(|()| "`expires_at_ms` must be a whole number of milliseconds since 1970, and not of seconds")?;
                 Ok(Self { at_ms, left_ms, is_leased: field("lease").or(field("lease_id")).is_some(), problem: None })
             }
             Format::Etcd => {

@@ -21,12 +21,14 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
 use eraft_env::timers::Clock;
 use tokio::sync::mpsc;
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::expiry::Fate;
 use self::forms::{Event, Options};
@@ -238,6 +240,7 @@ async fn run(
         left_out: 0,
         expiring: 0,
         expired: 0,
+        imported: BTreeSet::new(),
         leased: 0,
         outdated: 0,
         ignored_fields: Vec::new(),
@@ -318,6 +321,8 @@ struct Run<'a> {
     left_out: u64,
     expiring: u64,
     expired: u64,
+    /// The hashes of the keys that were passed to the loader.
+    imported: BTreeSet<u64>,
     leased: u64,
     outdated: u64,
     ignored_fields: Vec<String>,
@@ -452,7 +457,11 @@ impl Run<'_> {
                 }
                 Fate::SkippedAsExpired => {
                     self.expired += 1;
-                    return Ok(());
+                    if self.options.missing_only || !self.imported.contains(&xxh3_64(&key)) {
+                        return Ok(());
+                    }
+                    // The last value wins, so it must take the earlier one with it.
+                    Lifetime::For(1)
                 }
                 Fate::SkippedAsLeased => {
                     self.leased += 1;
@@ -465,6 +474,7 @@ impl Run<'_> {
             return Err(Error::new(ErrorKind::Refused, format!("{}key {}: {excess}", place(), shown(&key))));
         }
         let Some(loader) = &mut self.loader else { return Ok(()) };
+        self.imported.insert(xxh3_64(&key));
         loader.add(Entry { key: key.into(), value: value.into(), lifetime }, Some(line)).await?;
         if sizes.excess(self.accepted).is_some() {
             // The cluster may reject this record. Wait for the result, so that no later record is written in that case.

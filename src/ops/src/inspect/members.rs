@@ -421,7 +421,7 @@ fn remedy(cause: Cause, group: &RaftGroup<'_>) -> String {
         Cause::Replica => "follow the notice; see docs/operate/TROUBLESHOOTING.md#disk-corruption or #replicas-that-differ",
         Cause::Contradiction => "follow the notice; see docs/operate/RECOVERY.md#restoring-disk-snapshots",
         Cause::Migration => "remove the cause that the notice names, and the group continues automatically; if the controllers were restored, see \
-            docs/operate/RECOVERY.md#recovered-controllers",
+            docs/operate/RECOVERY.md#recovered-controllers, and if the group was restored, #the-disks-of-a-whole-group-are-old",
         Cause::Unknown | Cause::Unconfirmed => "search docs/operate/TROUBLESHOOTING.md for the notice",
     }
     .to_owned()

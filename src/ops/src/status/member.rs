@@ -25,7 +25,7 @@ pub(crate) fn expected(member: &MemberStatus, status: &Status) -> String {
     };
     format!(
         "waiting for {node} at {address}; on that host, stop any earlier node and start the new one with an empty directory: eraft serve {service} --join \
-         {there}{cluster} --db DIR"
+         {there}{cluster} --db DIR, with the other members' TLS flags or --insecure"
     )
 }
 
@@ -60,7 +60,7 @@ mod tests {
             };
             expected(&status.members[2], &status)
         };
-        let kv = "waiting for n3 at db3:5001; on that host, stop any earlier node and start the new one with an empty directory: eraft serve kv --join db1:5001 --cluster-id mine --db DIR";
+        let kv = "waiting for n3 at db3:5001; on that host, stop any earlier node and start the new one with an empty directory: eraft serve kv --join db1:5001 --cluster-id mine --db DIR, with the other members' TLS flags or --insecure";
         assert_eq!(of("kv"), kv);
         assert!(
             of("shard 100").contains("eraft serve shard --gid 100 --ctrlers c1:5001,c2:5001 --join db1:5001")

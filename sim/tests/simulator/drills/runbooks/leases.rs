@@ -130,10 +130,9 @@ pub(super) async fn suspension(sandbox: &Sandbox) -> Checked {
 /// Another process may have executed the transaction, and the cluster may have forgotten its idempotency key.
 pub(super) async fn suspended_transaction(sandbox: &Sandbox) -> Checked {
     let group = Group::kv(sandbox, 1, 0);
-    let client = || Store::from(group.client(None));
-    group.start_all().await?;
+    let connection = group.start_all().await?;
     for (name, suspension_ms, is_sent) in [("short", 10_000, true), ("long", 660_000, false)] {
-        let store = client();
+        let store = Store::from(connection.client(None));
         let mut commit =
             pin!(store.transact(Transaction::new().then(Op::append(name, "x")).idempotency_key(name)));
         same(

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
@@ -20,6 +20,7 @@ use super::paced::{Paced, RESETS_MAX};
 use super::rewind::Rewind;
 use super::routes::{HEAD_BYTES_MAX, Server};
 use super::shutdown::Signal;
+use super::timer::ConnectionTimer;
 use super::{authority, grpc, http1};
 use eraft_env::BoxFuture;
 use eraft_env::direct::PREFACE;
@@ -103,7 +104,7 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
     });
     let mut http = pin!(
         Builder::new(executor.clone())
-            .timer(TokioTimer::new())
+            .timer(ConnectionTimer { connection: connection.clone(), clock: server.clock.clone() })
             .keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .max_concurrent_streams(None)

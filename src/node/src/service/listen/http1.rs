@@ -20,7 +20,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::io::AsyncReadExt as _;
 
 use super::handshake::Handshake;
@@ -28,6 +28,7 @@ use super::limit::ConnectionState;
 use super::rewind::Rewind;
 use super::routes::{HEAD_BYTES_MAX, Server};
 use super::shutdown::Signal;
+use super::timer::ConnectionTimer;
 use crate::service::gateway::http::{BodyRead, LINGER_MAX, is_wait};
 use eraft_env::BoxFuture;
 
@@ -90,7 +91,7 @@ async fn run(
 ) -> Option<(Rewind, Parked)> {
     let is_flushed = stream.is_flushed.clone();
     let mut http = Builder::new()
-        .timer(TokioTimer::new())
+        .timer(ConnectionTimer { connection: shared.connection.clone(), clock: shared.server.clock.clone() })
         .header_read_timeout(IDLE_MAX)
         .max_header_size(HEAD_BYTES_MAX as usize)
         .half_close(shared.server.routes.allows_half_close())

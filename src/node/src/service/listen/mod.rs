@@ -41,6 +41,8 @@ mod shutdown;
 #[cfg(not(madsim))]
 mod tcp;
 #[cfg(not(madsim))]
+mod timer;
+#[cfg(not(madsim))]
 pub(crate) mod traffic;
 #[cfg(not(madsim))]
 mod unary;

@@ -136,6 +136,6 @@ pub(super) fn at_leader<M>(refusal: Refusal, handle: &Handle<M>) -> Refusal {
 /// The refusal of a command whose log version some member may not know.
 pub(crate) fn not_upgraded() -> Refusal {
     let detail = "this request needs a later version on some members of the group, or a member has been down since the leader \
-                  started; finish the rolling upgrade and start all members";
+                  started; finish the rolling upgrade and start all members, or run `eraft upgrade finish` if it is held";
     Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
 }
