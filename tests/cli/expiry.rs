@@ -82,6 +82,24 @@ fn interrupted_restore_resumes_behind_the_expired_keys() {
 
 #[test]
 #[ignore = "slow"]
+fn import_lets_an_expired_last_value_remove_only_the_value_that_it_has_imported() {
+    let home = tempfile::tempdir().unwrap();
+    let node = Single::start(home.path());
+    node.run(&["put", "existing", "kept"]).printed("OK\n");
+    let import =
+        |lines: &[&str]| run_with_input(&mut node.eraft(&["import", "-"]), lines.join("\n").as_bytes());
+    let imported = import(&[
+        r#"{"key":"twice","value":"old"}"#,
+        r#"{"key":"twice","value":"new","expires_at_ms":1000}"#,
+        r#"{"key":"existing","value":"new","expires_at_ms":1000}"#,
+    ]);
+    assert_eq!(imported.code, Some(0), "{imported:?}");
+    wait_for("the key expires", || (times(&node) == [("existing".to_owned(), 0)]).then_some(()));
+    import(&[r#"{"key":"k","value":"v","expires_at_ms":1899999999}"#]).failed(2, &["not of seconds"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn import_of_an_outdated_copy_needs_a_choice() {
     let home = tempfile::tempdir().unwrap();
     let node = Single::start(home.path());

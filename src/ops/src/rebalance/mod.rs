@@ -182,5 +182,5 @@ fn reassign(plan: &Plan) -> Change {
 }
 
 async fn submit(ctrlers: &Client, change: Change) -> Result<ConfigNum, Error> {
-    outcome("rebalance", ctrlers.change(change).await, "check `eraft query`")
+    outcome("rebalance", ctrlers.change_after_asking_groups(change, false).await, "check `eraft query`")
 }
