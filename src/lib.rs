@@ -68,7 +68,6 @@
 
 #[cfg(not(madsim))]
 pub mod cli;
-mod old_names; // earlier paths that still work, such as `eraft::observe` for `env::observe`
 
 #[doc(hidden)] // shared with the simulator and the torture tool
 pub use eraft_base::untrusted;
@@ -97,5 +96,3 @@ pub use eraft_proto as proto;
 pub use eraft_raft as raft;
 #[doc(inline)]
 pub use eraft_storage as storage;
-#[doc(hidden)]
-pub use old_names::*;

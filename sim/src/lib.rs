@@ -52,13 +52,3 @@ pub use eraft_testbed_core::{failure, parallel};
 pub use scenario::oracles;
 #[cfg(madsim)]
 pub use world::workload;
-
-/// [`scenario::places`] under the path that it had in earlier versions.
-pub mod places {
-    pub use crate::scenario::places::*;
-
-    /// As [`Configuration::names`](crate::schedule::Configuration::names).
-    pub fn names(configuration: &crate::schedule::Configuration) -> (Vec<String>, Vec<String>) {
-        configuration.names()
-    }
-}

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::random::Draws;
+use eraft::env::random::Draws;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 

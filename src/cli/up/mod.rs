@@ -47,7 +47,7 @@ pub(super) struct Up {
     replicas: Option<u16>,
     // The flag is not called --ctrlers first, because the variable of that flag holds addresses.
     /// Number of controllers [default: 3].
-    #[arg(long, alias = "ctrlers", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     controllers: Option<u16>,
     /// Number of shards in a new cluster [default: 10].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=4096))]

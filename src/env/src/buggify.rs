@@ -341,9 +341,3 @@ mod tests {
 }
 
 // Aliases for the names that these points had in earlier releases.
-#[doc(hidden)]
-#[allow(non_upper_case_globals, reason = "they replace enum variants")]
-impl Point {
-    pub const LostPart: Self = Self::LostChunk;
-    pub const RepeatedArrival: Self = Self::RepeatedConfirm;
-}

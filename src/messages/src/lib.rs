@@ -4,7 +4,6 @@
 
 #[doc(hidden)] // shared with the state machines, the node and the operator tools
 pub mod fencing;
-mod old_names;
 mod position;
 mod resize;
 pub mod status;
@@ -12,13 +11,12 @@ pub mod status;
 /// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules
 /// must be nested as deeply as the package's name.
 macro_rules! package {
-    ($(#[$doc:meta])* $name:ident = $package:literal $(, $old_names:path)?) => {
+    ($(#[$doc:meta])* $name:ident = $package:literal) => {
         $(#[$doc])*
         #[allow(missing_docs, clippy::all, rust_2018_idioms)]
         pub mod $name {
             pub use v1::*;
             pub mod v1 {
-                $(#[doc(hidden)] pub use $old_names::*;)?
                 include!(concat!("generated/", $package, ".rs"));
             }
         }
@@ -39,8 +37,7 @@ package!(
 );
 package!(
     /// The sharded store's commands, records and messages between groups.
-    shardkv = "eraft.shardkv.v1",
-    crate::old_names
+    shardkv = "eraft.shardkv.v1"
 );
 package!(
     /// The commands and records of versions, transactions, leases and events.

@@ -142,10 +142,4 @@ pub trait Volume: Send + Sync + 'static {
     fn free_bytes(&self) -> Option<u64> {
         None
     }
-
-    /// Has no effect. It remains for the volumes of earlier releases that implement it.
-    #[doc(hidden)]
-    fn is_original(&self) -> bool {
-        false
-    }
 }

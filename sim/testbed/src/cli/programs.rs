@@ -147,7 +147,7 @@ impl Init {
 
 /// Print a shell completion script.
 #[derive(Debug, Parser)]
-#[command(name = "completion", alias = "completions")]
+#[command(name = "completion")]
 #[command(after_help = "Examples:
   eraft-testbed completion bash > ~/.local/share/bash-completion/completions/eraft-testbed
   eraft-testbed completion zsh > ~/.zfunc/_eraft-testbed")]

@@ -38,13 +38,13 @@ pub struct Import {
     #[arg(long, value_name = "URL", value_delimiter = ',', env = "ETCDCTL_ENDPOINTS", required = true)]
     pub endpoints: Vec<String>,
     /// The CA of etcd's certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT", alias = "tls-ca")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
     pub cacert: Option<PathBuf>,
     /// A client certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", alias = "tls-cert", requires_all = ["key", "cacert"])]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires_all = ["key", "cacert"])]
     pub cert: Option<PathBuf>,
     /// Its private key
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", alias = "tls-key", requires = "cert")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
     pub key: Option<PathBuf>,
     /// A user who may read all keys, if etcd uses authentication
     #[arg(long, value_name = "NAME:PASSWORD", env = "ETCDCTL_USER", hide_env_values = true)]

@@ -44,7 +44,6 @@ mod live;
 mod loss;
 mod machine;
 mod migrate;
-mod old_names;
 mod query;
 mod record;
 mod task;

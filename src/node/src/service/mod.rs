@@ -47,6 +47,3 @@ pub use pipeline::answered::REQUESTS_PER_STREAM_MAX;
 pub(crate) use pipeline::measured::command_of;
 pub use pipeline::requests::DEADLINE_MS_MAX;
 pub use pipeline::served::{Action, Refusal, Served, of_reply};
-
-#[doc(hidden)]
-pub use pipeline::served::Action as Wanted; // its name in earlier versions

@@ -77,8 +77,6 @@ pub use meter::{Ending, MeasuredOperation, Measurements, Traffic};
 pub use overtaking::Overtaker;
 pub use seen::Seen;
 pub use view::NodeView;
-#[doc(hidden)]
-pub use view::NodeView as Face;
 
 /// The observer of a run.
 pub struct Watcher {
@@ -342,12 +340,6 @@ impl Watcher {
     /// What is known of each node.
     pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
         self.lock().views.clone()
-    }
-
-    /// [`Self::views`] under the name that it had in earlier versions.
-    #[doc(hidden)]
-    pub fn faces(&self) -> BTreeMap<NodeId, NodeView> {
-        self.views()
     }
 
     /// The voters of the group at `place`; `None` stands for the voters with which it began.

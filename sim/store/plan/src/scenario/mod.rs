@@ -45,8 +45,6 @@ pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
 pub use fault::MessageKind;
 pub use fault::{Action, Direction, FaultKind, Numbers, Profile, RotStore, Shape, Stores, Trigger};
-/// An older name for [`TimedFault`].
-pub use faults::TimedFault as ScriptedFault;
 pub use faults::{RandomFault, RandomFaults, TimedFault};
 #[cfg_attr(
     not(madsim),

@@ -23,9 +23,6 @@ pub struct Committed {
     pub in_term: Term,
 }
 
-#[doc(hidden)]
-pub use CoreView as Face;
-
 /// The numbers of a node after a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoreView {

@@ -101,12 +101,6 @@ impl Group {
         }
     }
 
-    /// [`Self::tasks`] under the name that it had in earlier versions.
-    #[doc(hidden)]
-    pub fn chores(&self) -> Tasks {
-        self.tasks()
-    }
-
     /// The adopted configuration, and whether the group holds any data that a configuration could affect.
     pub fn standing(&self) -> (ConfigNum, bool) {
         match self.read(&ShardQuery::Standing) {
