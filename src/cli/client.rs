@@ -11,7 +11,7 @@ use super::target::{Fallback, Target, TargetArgs};
 use super::tls::TlsArgs;
 use super::values::{Cluster, duration};
 use crate::client::{Client, ClientOptions, Endpoints};
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::env::trace::TraceId;
 use crate::history::Recorder;
 use crate::ops::{Connection, client_options};
@@ -86,7 +86,7 @@ impl Reach {
     }
 
     /// Applies these flags to a connection to `target`.
-    pub(super) fn connection(&self, target: &Target, around: Surroundings) -> Connection {
+    pub(super) fn connection(&self, target: &Target, around: Env) -> Connection {
         let mut connection = match target.clone() {
             Target::Ctrlers(ctrlers) => Connection::sharded(ctrlers, around),
             Target::Group(nodes) => Connection::group(nodes, around),
@@ -105,8 +105,8 @@ impl Reach {
     }
 
     /// Returns the command's environment, with connections configured by the TLS flags.
-    pub(super) fn surroundings(&self) -> Result<Surroundings, Failure> {
-        Ok(Surroundings { link: self.tls.link()?, ..surroundings()? })
+    pub(super) fn surroundings(&self) -> Result<Env, Failure> {
+        Ok(Env { link: self.tls.link()?, ..surroundings()? })
     }
 }
 
@@ -169,7 +169,7 @@ impl Ctrlers {
 }
 
 /// Returns the environment for a command that does not use TLS.
-pub(super) fn surroundings() -> Result<Surroundings, Failure> {
+pub(super) fn surroundings() -> Result<Env, Failure> {
     process::surroundings("client").map_err(|error| {
         Failure::new(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
     })

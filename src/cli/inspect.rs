@@ -11,7 +11,7 @@ use super::output::Output;
 use super::settings::is_switched_on;
 use super::target::{Fallback, TargetArgs};
 use super::values::duration;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::env::names::{one_dialable, written};
 use crate::ops::inspect::{Finding, Inspection, Verdict, data_lost, inspect, outsider};
 use crate::ops::rpc::{ANSWER_MAX, ask};
@@ -58,11 +58,7 @@ impl Inspect {
 }
 
 /// Reports a node at `endpoint` that was not `inspected`. Only the first endpoint to answer has named the members.
-async fn check_endpoint(
-    endpoint: SocketAddr,
-    inspected: &ClusterStatus,
-    around: &Surroundings,
-) -> Option<Finding> {
+async fn check_endpoint(endpoint: SocketAddr, inspected: &ClusterStatus, around: &Env) -> Option<Finding> {
     let address = written(endpoint);
     if inspected.nodes.iter().any(|node| node.address == address) {
         return None;
@@ -71,7 +67,7 @@ async fn check_endpoint(
 }
 
 /// Reports the shard nodes that run with `--data-lost`.
-async fn check_data_lost(inspected: &ClusterStatus, around: &Surroundings) -> Option<Finding> {
+async fn check_data_lost(inspected: &ClusterStatus, around: &Env) -> Option<Finding> {
     let nodes = inspected.nodes.iter().filter(|node| node.group.is_some() && node.status().is_some());
     let addresses = nodes.filter_map(|node| one_dialable(&node.address)).collect();
     let answers = is_switched_on("data-lost", addresses, ANSWER_MAX, around).await;

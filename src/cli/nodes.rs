@@ -8,7 +8,7 @@ use super::client::Reach;
 use super::failure::Failure;
 use super::target::{Fallback, TargetArgs};
 use super::values::Cluster;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::rpc::{self, Answer};
 pub(super) use crate::ops::rpc::{accepted, ask_each, dial};
 
@@ -56,7 +56,7 @@ impl Nodes {
     pub(super) async fn addresses(
         &self,
         reach: &Reach,
-        around: &Surroundings,
+        around: &Env,
         fallback: Fallback,
     ) -> Result<Vec<SocketAddr>, Failure> {
         let groups = match self {

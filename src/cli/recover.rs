@@ -9,7 +9,7 @@ use super::failure::{Code, Failure, from_directory};
 use super::operations::reporter;
 use super::output::Output;
 use super::tls::TlsArgs;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::recovery::{
     self, EPOCH_MAX, RecoverOptions, Recovered, RecoveryError, Survivor, UnfenceOptions,
 };
@@ -58,7 +58,7 @@ fn group_id(text: &str) -> Result<u64, String> {
 impl Recover {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let directory = &self.directory;
-        let around = Surroundings { link: self.tls.link()?, ..surroundings()? };
+        let around = Env { link: self.tls.link()?, ..surroundings()? };
         let failed = |error| failure("data recover", directory, error);
         if self.dry_run {
             return dry_run(output, &recovery::examine(directory, &around).await.map_err(failed)?);

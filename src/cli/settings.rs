@@ -13,7 +13,7 @@ use super::status;
 use super::target::Fallback;
 use super::tls::TlsArgs;
 use super::values::Cluster;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::rpc::Answer;
 use crate::proto::admin::{Setting, SettingsReply, SettingsRequest};
 
@@ -52,7 +52,7 @@ pub(super) fn show(settings: Vec<Setting>, output: Output) -> Result<(), Failure
 
 /// Shows the settings of the running node at the first address of `node`.
 pub(super) async fn show_running(node: &Cluster, tls: &TlsArgs, output: Output) -> Result<(), Failure> {
-    let around = Surroundings { link: tls.link()?, ..surroundings()? };
+    let around = Env { link: tls.link()?, ..surroundings()? };
     let address = node.nodes().into_values().take(1).collect();
     let mut answers = ask_each(address, status::ANSWER_MAX, &around, |mut node| {
         Box::pin(async move { Ok(node.settings(SettingsRequest::default()).await?.into_inner()) })
@@ -69,7 +69,7 @@ pub(super) async fn is_switched_on(
     name: &'static str,
     nodes: Vec<SocketAddr>,
     within: Duration,
-    around: &Surroundings,
+    around: &Env,
 ) -> Vec<Answer<bool>> {
     ask_each(nodes, within, around, |mut node| {
         Box::pin(async move {

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::proto::admin::admin_client::AdminClient;
 use eraft::proto::admin::{Status, StatusRequest};
 use eraft::types::NodeId;
@@ -72,7 +72,7 @@ pub fn forget_peak(pid: u32) {
 }
 
 /// The surroundings of a real node or client. They start a timer, so they are made inside a runtime.
-pub fn surroundings() -> Surroundings {
+pub fn surroundings() -> Env {
     eraft::process::surroundings("test").expect("randomness")
 }
 

@@ -232,17 +232,8 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
         ban(&code_below(directory), &banned, "a pure module is a function of its inputs", nowhere);
     }
     // The membership core compares addresses and durations, but has no socket, clock or lock.
-    let banned = [
-        "async fn",
-        ".await",
-        "Instant",
-        "SystemTime",
-        "Surroundings",
-        "Mutex",
-        "tokio",
-        "tracing",
-        "HashMap",
-    ];
+    let banned =
+        ["async fn", ".await", "Instant", "SystemTime", "Env", "Mutex", "tokio", "tracing", "HashMap"];
     ban(&code_below("src/node/src/replica/membership/core"), &banned, "the membership core is pure", nowhere);
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::caller::Role;
 use eraft::machine::application::{Application, ApplicationMachine};
 use eraft::machine::view::{Batch, View, ViewError};
@@ -57,7 +57,7 @@ fn addresses<const N: usize>() -> [SocketAddr; N] {
     free_addresses(N as u64).into_values().collect::<Vec<_>>().try_into().unwrap()
 }
 
-fn client(nodes: &[SocketAddr], around: Surroundings) -> Client {
+fn client(nodes: &[SocketAddr], around: Env) -> Client {
     let mut options = ClientOptions::new((1..).map(NodeId).zip(nodes.iter().copied()).collect());
     options.deadline_ms = PATIENCE.as_millis() as u64;
     Client::new(options, around, None)
@@ -112,8 +112,8 @@ impl<'a> Authority<'a> {
         builder(directory).mutual_tls(own.certificate, own.key, self.ca())
     }
 
-    fn caller(&self, own: Option<Own>) -> Surroundings {
-        Surroundings { link: tls::client(Files { own, ca: Some(self.ca()) }).unwrap(), ..surroundings() }
+    fn caller(&self, own: Option<Own>) -> Env {
+        Env { link: tls::client(Files { own, ca: Some(self.ca()) }).unwrap(), ..surroundings() }
     }
 }
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::observe::NoObserver;
 use eraft::env::random::Draws;
 use eraft::machine::kv::KvMachine;
@@ -23,9 +23,9 @@ use madsim::runtime::{Handle, Runtime};
 const SEED: u64 = 1;
 const KEYS: u64 = 20;
 
-fn surroundings(net: &SimNet, name: &str) -> Surroundings {
+fn surroundings(net: &SimNet, name: &str) -> Env {
     let (clock, buggify) = Default::default();
-    Surroundings { link: net.link(), clock, draws: Draws::new(SEED, name), buggify }
+    Env { link: net.link(), clock, draws: Draws::new(SEED, name), buggify }
 }
 
 /// Starts a group of three nodes and returns a connection to it.

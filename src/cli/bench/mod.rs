@@ -20,7 +20,7 @@ use super::output::{Output, command_line, note};
 use super::target::Fallback;
 use super::values::byte_count;
 use crate::client::{Client, Error, Outcome, Refused, Store};
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::env::timers::Moment;
 use crate::history::{Operation, OperationResult};
 use crate::process::shutdown::Signals;
@@ -76,7 +76,7 @@ struct Run {
     value_bytes: usize,
     until: Moment,
     stopped: AtomicBool,
-    around: Surroundings,
+    around: Env,
     counts: Mutex<Counts>,
 }
 

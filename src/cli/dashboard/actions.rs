@@ -11,7 +11,7 @@ use super::super::target::Target;
 use super::super::values::to_hex;
 use super::At;
 use crate::client::Client;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::Connection;
 use crate::ops::inspect::cluster_of;
 use crate::ops::members::transfer_leadership;
@@ -47,11 +47,11 @@ pub(super) struct Changes {
 pub(super) struct Actor {
     asks: mpsc::Receiver<Ask>,
     at: At,
-    around: Surroundings,
+    around: Env,
 }
 
 /// Lets pages change the cluster `at`, once the [`Actor`] runs.
-pub(super) fn changes(at: At, around: Surroundings) -> Result<(Changes, Actor), Failure> {
+pub(super) fn changes(at: At, around: Env) -> Result<(Changes, Actor), Failure> {
     let mut token = [0; 16];
     getrandom::fill(&mut token).map_err(|error| {
         Failure::new(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))

@@ -24,7 +24,7 @@ use super::client::{Reach, signals};
 use super::failure::{Code, Failure};
 use super::output::Output;
 use super::target::{Fallback, Target, TargetArgs};
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::inspect::{TransientFilter, Verdict, check};
 use crate::ops::status::{ClusterStatus, Node, gather};
 
@@ -100,7 +100,7 @@ impl Dashboard {
 }
 
 /// Looks at the cluster for as long as there may be pages, and gives each view of it to `latest`.
-async fn look_again_and_again(at: At, around: Surroundings, latest: watch::Sender<Arc<str>>) {
+async fn look_again_and_again(at: At, around: Env, latest: watch::Sender<Arc<str>>) {
     let (mut transients, mut load, mut configs) =
         (TransientFilter::default(), Load::default(), Configs::default());
     let connection = at.reach.connection(&at.target, around.clone());

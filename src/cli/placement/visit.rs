@@ -12,7 +12,7 @@ use super::super::client::Ctrlers;
 use super::super::failure::{Code, Failure};
 use super::super::status;
 use super::groups::GroupAt;
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::env::names::{dialable, written};
 use crate::ops::foreign::OwnControllers;
 use crate::proto::admin::Status;
@@ -112,7 +112,7 @@ fn other_service(group: GroupId, status: &Status) -> Option<String> {
 }
 
 struct Visitor {
-    around: Surroundings,
+    around: Env,
     /// The most time for an answer.
     within: Duration,
 }

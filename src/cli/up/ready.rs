@@ -15,7 +15,7 @@ use super::super::serve::group_directory;
 use super::super::status;
 use super::layout::RaftGroup;
 use crate::client::{Client, ClientOptions, Found, Outcome, Which};
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::errors::ErrorCode;
 use crate::machine::ctrler::Config;
 use crate::ops::Connection;
@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// What is needed to ask the nodes, and to explain a failure.
 pub(super) struct Waiting {
-    pub around: Surroundings,
+    pub around: Env,
     /// The paths of the nodes' logs.
     pub logs: String,
     /// Where all data is.

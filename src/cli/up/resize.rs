@@ -13,7 +13,7 @@ use super::super::failure::{Code, Failure};
 use super::super::operations::reporter;
 use super::super::output::note;
 use super::layout::{Name, RaftGroup, remember};
-use crate::env::Surroundings;
+use crate::env::Env;
 use crate::ops::members::{Group, names};
 use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
 use crate::proto::status::MemberRole;
@@ -39,7 +39,7 @@ pub(super) struct Resizing<'a> {
     pub orders: mpsc::Sender<Ordered>,
     pub data: &'a Path,
     pub cluster_id: &'a str,
-    pub around: &'a Surroundings,
+    pub around: &'a Env,
 }
 
 /// The step that a group needs next.

@@ -40,7 +40,7 @@ use eraft_env::direct::{self, Opened, Session};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Frames, Party, Route};
 use eraft_env::timers::Moment;
-use eraft_env::{Surroundings, channel_frames, outgoing};
+use eraft_env::{Env, channel_frames, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::kv_client::KvClient;
@@ -101,7 +101,7 @@ pub(super) struct Connection {
     is_opening: Arc<AtomicBool>,
     /// See [`Self::is_down`].
     is_down: Arc<AtomicBool>,
-    surroundings: Surroundings,
+    surroundings: Env,
     /// Locked while a ping is in flight.
     pub last_ping: tokio::sync::Mutex<Option<Ping>>,
     slow_answer: Mutex<SlowAnswer>,
@@ -276,7 +276,7 @@ struct Dialer {
     address: SocketAddr,
     hello: pb::ClientHello,
     cluster: Arc<Cluster>,
-    surroundings: Surroundings,
+    surroundings: Env,
 }
 
 /// A connection attempt that continues after its timeout. It yields `None` if it fails.

@@ -8,7 +8,7 @@ use crate::ClientOptions;
 use crate::cluster::Cluster;
 use crate::patience::EXTENSION_MAX;
 use eraft_base::mutants::mutate;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::permissions::Permissions;
 use eraft_env::random::{Draw, Site};
 use eraft_env::timers::{Clock, Moment, Pauses};
@@ -31,7 +31,7 @@ pub struct CallOptions {
 /// The state that all parts of a client share.
 pub(super) struct Context {
     pub options: ClientOptions,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     /// The trace that the client's operations belong to.
     pub trace: OnceLock<TraceId>,
     pub cluster: Arc<Cluster>,
@@ -45,13 +45,13 @@ pub(super) struct Context {
 
 impl Context {
     #[cfg(all(test, not(madsim)))]
-    pub(super) fn new(options: ClientOptions, surroundings: Surroundings) -> Arc<Self> {
+    pub(super) fn new(options: ClientOptions, surroundings: Env) -> Arc<Self> {
         Self::of_cluster(options, surroundings, Arc::default(), false)
     }
 
     pub(super) fn of_cluster(
         options: ClientOptions,
-        surroundings: Surroundings,
+        surroundings: Env,
         cluster: Arc<Cluster>,
         forwards: bool,
     ) -> Arc<Self> {

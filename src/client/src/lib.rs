@@ -100,7 +100,6 @@ pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, ShardId};
 pub use eraft_env::Env;
-use eraft_env::Surroundings;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceId;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
@@ -302,7 +301,7 @@ enum Target {
 
 impl Client {
     /// Creates a client of the group whose members are `options.nodes`. The client connects on first use.
-    pub fn new(options: ClientOptions, surroundings: Surroundings, recorder: Option<Arc<Recorder>>) -> Self {
+    pub fn new(options: ClientOptions, surroundings: Env, recorder: Option<Arc<Recorder>>) -> Self {
         Self::build(options, surroundings, Role::default(), recorder)
     }
 
@@ -330,11 +329,7 @@ impl Client {
 
     /// Creates a client of the sharded store whose controllers are `options.nodes`. The client fetches the config on
     /// first use and routes requests with it. Operator commands and config queries go to the controllers.
-    pub fn sharded(
-        options: ClientOptions,
-        surroundings: Surroundings,
-        recorder: Option<Arc<Recorder>>,
-    ) -> Self {
+    pub fn sharded(options: ClientOptions, surroundings: Env, recorder: Option<Arc<Recorder>>) -> Self {
         Self::build(options, surroundings, Role { is_sharded: true, ..Role::default() }, recorder)
     }
 

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::ClientOptions;
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::direct::{Reader, Writer, expect_preface};
 use eraft_env::frames::{Joiner, Splitter};
@@ -21,8 +21,8 @@ use eraft_env::timers::Clock;
 use eraft_proto::kv::{self as pb, RefusedReason, done, reply};
 
 /// The environment of a test client.
-pub fn surroundings() -> Surroundings {
-    Surroundings { link: Link, clock: Clock::default(), draws: Draws::new(1, "client"), buggify: Buggify }
+pub fn surroundings() -> Env {
+    Env { link: Link, clock: Clock::default(), draws: Draws::new(1, "client"), buggify: Buggify }
 }
 
 /// The options of a client that knows one node.

@@ -2,7 +2,7 @@
 //!
 //! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
 //! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
-//! [`Surroundings`], and its disk only through a `Volume` of the storage crate.
+//! [`Env`], and its disk only through a `Volume` of the storage crate.
 
 pub mod buggify;
 pub mod caller;
@@ -60,12 +60,9 @@ pub fn spawn<T: Send + 'static>(
     tokio::spawn(task)
 }
 
-/// The standard name of [`Surroundings`].
-pub type Env = Surroundings;
-
 /// A task's environment: network, clock, randomness and fault injection.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Env {
     /// The hook on the network, where the simulator injects faults.
     pub link: Link,
     /// This node's clock.

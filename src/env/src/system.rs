@@ -2,13 +2,13 @@
 
 use std::io;
 
-use crate::Surroundings;
+use crate::Env;
 use crate::buggify::Buggify;
 use crate::link::Link;
 use crate::random::Draws;
 use crate::timers::Clock;
 
-impl Surroundings {
+impl Env {
     /// Returns the environment of a real process: the system clock, randomness from the operating system, and no injected
     /// faults. `purpose` is any label. It becomes part of the random seed.
     pub fn system(purpose: &str) -> io::Result<Self> {
@@ -19,9 +19,9 @@ impl Surroundings {
     }
 }
 
-/// The same as [`Env::system`](Surroundings::system).
-pub fn surroundings(purpose: &str) -> io::Result<Surroundings> {
-    Surroundings::system(purpose)
+/// The same as [`Env::system`](Env::system).
+pub fn surroundings(purpose: &str) -> io::Result<Env> {
+    Env::system(purpose)
 }
 
 /// Starts `work` on another thread. It continues if the future is dropped.

@@ -98,12 +98,9 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 }
 
-/// The standard name of [`Content`].
-pub type StateDigest = Content;
-
 /// A digest of a state machine's key-value pairs. Replicas with the same state have equal digests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Content {
+pub struct StateDigest {
     /// The replica hash.
     pub hash: u64,
     /// The number of keys.
@@ -112,7 +109,7 @@ pub struct Content {
     pub bytes: u64,
 }
 
-impl Content {
+impl StateDigest {
     /// Returns the digest after applying `delta`.
     pub fn after(self, delta: ContentDelta) -> Self {
         // The sums wrap like the hash. So deltas add up in any order, and a damaged count shows instead of panicking.
@@ -124,7 +121,7 @@ impl Content {
     }
 }
 
-impl Content {
+impl StateDigest {
     /// Returns the digest after adding one pair.
     pub fn with(self, key: &[u8], value: &[u8]) -> Self {
         let mut delta = ContentDelta::default();
@@ -144,7 +141,7 @@ impl Content {
     }
 }
 
-/// The change that one batch makes to a [`Content`].
+/// The change that one batch makes to a [`StateDigest`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ContentDelta {
     /// Added to the hash, wrapping.
@@ -260,7 +257,7 @@ mod tests {
 
     type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-    fn write(map: &mut Map, content: &mut Content, batch: &Batch) {
+    fn write(map: &mut Map, content: &mut StateDigest, batch: &Batch) {
         *content = content.after(hash_delta(map, batch).unwrap());
         for (key, value) in &batch.writes {
             match value {
@@ -271,8 +268,8 @@ mod tests {
     }
 
     /// Computes the content from scratch, pair by pair.
-    fn content_of(map: &Map) -> Content {
-        let mut content = Content::default();
+    fn content_of(map: &Map) -> StateDigest {
+        let mut content = StateDigest::default();
         for (key, value) in map {
             content = content.with(key, value);
         }
@@ -293,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_later_write_wins_and_deleting_what_is_not_there_changes_nothing() {
-        let (mut map, mut content) = (Map::new(), Content::default());
+        let (mut map, mut content) = (Map::new(), StateDigest::default());
         let mut batch = Batch::new();
         batch.put("a", "1");
         batch.delete("a");
@@ -349,7 +346,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_driven_entry_by_entry() {
-        let (mut map, mut content) = (Map::new(), Content::default());
+        let (mut map, mut content) = (Map::new(), StateDigest::default());
         for (index, command) in [(1, "aa"), (2, "bbb")] {
             let at = Position { index: Index(index), term: Term(1) };
             let (batch, _) = Counter.apply(&map, at, command.as_bytes()).unwrap();
@@ -370,7 +367,7 @@ mod tests {
     proptest! {
         #[test]
         fn kept_up_batch_by_batch_it_is_the_hash_of_the_content(batches in vec(writes(), 0..12)) {
-            let (mut map, mut content) = (Map::new(), Content::default());
+            let (mut map, mut content) = (Map::new(), StateDigest::default());
             for writes in batches {
                 write(&mut map, &mut content, &Batch { writes });
                 prop_assert_eq!(content, content_of(&map));
@@ -381,11 +378,11 @@ mod tests {
         fn the_same_content_reached_in_another_order_has_the_same_hash(
             target in btree_map(bytes(), bytes(), 0..8), detour in writes(), order in any::<u64>(), split in 1..4usize,
         ) {
-            let (mut straight, mut straight_content) = (Map::new(), Content::default());
+            let (mut straight, mut straight_content) = (Map::new(), StateDigest::default());
             for (key, value) in &target {
                 write(&mut straight, &mut straight_content, &Batch { writes: vec![(key.clone(), Some(value.clone()))] });
             }
-            let (mut other, mut other_content) = (Map::new(), Content::default());
+            let (mut other, mut other_content) = (Map::new(), StateDigest::default());
             write(&mut other, &mut other_content, &Batch { writes: detour });
             let mut writes: Vec<_> = other.keys().filter(|key| !target.contains_key(*key))
                 .map(|key| (key.clone(), None)).collect();

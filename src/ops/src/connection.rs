@@ -10,7 +10,7 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_client::history::Recorder;
 use eraft_client::{Client, ClientOptions, Endpoints, Found, Which};
 use eraft_env::trace::TraceId;
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use futures_util::future::try_join_all;
 
 use crate::Cluster;
@@ -35,7 +35,7 @@ pub struct Connection {
     /// The trace ID of key-value requests. By default it is random.
     pub trace: Option<TraceId>,
     /// The clock, the randomness and the link, which holds the TLS settings.
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     /// The ID of the cluster whose node has named `nodes`, or 0. Another cluster may have taken over one of those addresses.
     cluster_uid: u64,
     /// The nodes that were asked for `nodes`.
@@ -61,7 +61,7 @@ impl BeforeAction {
 
 impl Connection {
     /// Connects to one Raft group: an unsharded cluster or, for a membership change, any group of a sharded cluster.
-    pub fn group(nodes: Cluster, surroundings: Surroundings) -> Self {
+    pub fn group(nodes: Cluster, surroundings: Env) -> Self {
         Self {
             nodes,
             is_sharded: false,
@@ -78,7 +78,7 @@ impl Connection {
     }
 
     /// Connects to a sharded cluster through its controllers.
-    pub fn sharded(ctrlers: Cluster, surroundings: Surroundings) -> Self {
+    pub fn sharded(ctrlers: Cluster, surroundings: Env) -> Self {
         Self { is_sharded: true, ..Self::group(ctrlers, surroundings) }
     }
 

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use eraft_base::types::GroupId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::names::{one_dialable, written};
 use eraft_node::replica::cluster_name;
 use eraft_proto::admin::Status;
@@ -76,7 +76,7 @@ impl OwnControllers {
     }
 
     /// Returns why the shard node of `status` is foreign. Its controllers are asked only if it lists none of these.
-    pub async fn check(&self, status: &Status, within: Duration, around: &Surroundings) -> Option<Foreign> {
+    pub async fn check(&self, status: &Status, within: Duration, around: &Env) -> Option<Foreign> {
         if cluster_name(&status.cluster_id) != cluster_name(&self.name) {
             return Some(Foreign::Name { theirs: status.cluster_id.clone(), own: self.name.clone() });
         }
@@ -86,12 +86,7 @@ impl OwnControllers {
         self.other_controllers(status, within, around).await.or(other_id)
     }
 
-    async fn other_controllers(
-        &self,
-        status: &Status,
-        within: Duration,
-        around: &Surroundings,
-    ) -> Option<Foreign> {
+    async fn other_controllers(&self, status: &Status, within: Duration, around: &Env) -> Option<Foreign> {
         let known = self.marks.as_ref()?;
         if status.ctrlers.iter().any(|address| known.contains(address)) {
             return None;

@@ -15,7 +15,7 @@
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
 //!
 //! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
-//! [`Surroundings`](eraft_env::Surroundings) of their connection.
+//! [`Env`](eraft_env::Env) of their connection.
 
 pub mod backup;
 mod cluster;

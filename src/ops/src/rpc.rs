@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eraft_base::errors::for_display;
 use eraft_env::names::written;
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 use futures_util::future::join_all;
@@ -26,7 +26,7 @@ pub fn is_refusal(status: &tonic::Status) -> bool {
 }
 
 /// Connects to the node at `address`. Use [`is_refusal`] to tell whether an error is permanent.
-pub fn dial(address: SocketAddr, around: &Surroundings) -> BoxFuture<Result<Channel, tonic::Status>> {
+pub fn dial(address: SocketAddr, around: &Env) -> BoxFuture<Result<Channel, tonic::Status>> {
     let dialing = around.link.dial(address);
     Box::pin(async move {
         dialing.await.map_err(|no| match no.is_barred {
@@ -50,7 +50,7 @@ pub type Answer<T> = (String, Result<T, Error>);
 pub async fn ask_each<T>(
     addresses: Vec<SocketAddr>,
     within: Duration,
-    around: &Surroundings,
+    around: &Env,
     ask: impl Fn(AdminClient<Channel>) -> BoxFuture<Result<T, tonic::Status>>,
 ) -> Vec<Answer<T>> {
     let ask = &ask;
@@ -102,16 +102,12 @@ pub fn first_failure<T>(what: &str, answers: Vec<Answer<T>>) -> Result<(), Error
 }
 
 /// Requests the status of the node at `address`, without retries.
-pub async fn ask(address: SocketAddr, within: Duration, around: &Surroundings) -> Result<Status, String> {
+pub async fn ask(address: SocketAddr, within: Duration, around: &Env) -> Result<Status, String> {
     answer(address, within, around).await.map_err(|status| status.message().to_owned())
 }
 
 /// Like [`ask`], but returns the gRPC error, which distinguishes a rejection from an unreachable node.
-pub async fn answer(
-    address: SocketAddr,
-    within: Duration,
-    around: &Surroundings,
-) -> Result<Status, tonic::Status> {
+pub async fn answer(address: SocketAddr, within: Duration, around: &Env) -> Result<Status, tonic::Status> {
     #[cfg(not(madsim))]
     eraft_env::names::await_first_lookup(address).await;
     let dialing = dial(address, around);

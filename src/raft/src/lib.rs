@@ -94,11 +94,11 @@
 //!
 //! Lease reads are deliberately omitted, because a paused process could serve reads under an expired lease.
 
+pub mod bootstrap;
 mod change;
 mod effect;
 mod election;
 mod failover;
-pub mod founding;
 mod log;
 mod membership;
 mod message;
@@ -120,7 +120,6 @@ mod writes;
 
 pub use effect::{Base, Effect, HardState, Input, Persist, Refusal, RequestId, Timer, WriteId};
 pub use eraft_base::types::Position;
-pub use founding as bootstrap;
 pub use log::{Log, LogError};
 pub use membership::{MemberRecord, Membership};
 pub use message::{Body, ENTRY_OVERHEAD_BYTES, Entry, Message, Payload};

@@ -1,7 +1,7 @@
 //! Incorrect versions of Raft's rules, for the mutants that do not fit on one line of `mutate!`.
 
+use super::bootstrap::Place;
 use super::effect::{Effect, HardState, Timer};
-use super::founding::Place;
 use super::log::Log;
 use super::membership::Membership;
 use super::message::Body;

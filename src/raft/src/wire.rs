@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::founding::{Newcomer, Standing};
+use crate::bootstrap::{BootstrapReply, UninitializedNode};
 use crate::message::NUMBER_MAX;
 use crate::{Base, Body, Entry, HardState, MemberRecord, Membership, Message, Payload, Position};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
@@ -98,8 +98,8 @@ impl TryFrom<pb::Entry> for Entry {
     }
 }
 
-impl From<&Newcomer> for pb::Newcomer {
-    fn from(newcomer: &Newcomer) -> Self {
+impl From<&UninitializedNode> for pb::Newcomer {
+    fn from(newcomer: &UninitializedNode) -> Self {
         let met = newcomer.met.iter();
         Self {
             store: newcomer.store.0,
@@ -112,7 +112,7 @@ impl From<&Newcomer> for pb::Newcomer {
     }
 }
 
-impl From<pb::Newcomer> for Newcomer {
+impl From<pb::Newcomer> for UninitializedNode {
     fn from(newcomer: pb::Newcomer) -> Self {
         Self {
             store: StoreId(newcomer.store),
@@ -122,12 +122,12 @@ impl From<pb::Newcomer> for Newcomer {
     }
 }
 
-impl From<&Standing> for pb::Batch {
-    fn from(standing: &Standing) -> Self {
+impl From<&BootstrapReply> for pb::Batch {
+    fn from(standing: &BootstrapReply) -> Self {
         use pb::batch::Content;
         let content = match standing {
-            Standing::Newcomer(newcomer) => Content::Newcomer(newcomer.into()),
-            Standing::Member { store, membership, term } => Content::Belongs(pb::Belongs {
+            BootstrapReply::Newcomer(newcomer) => Content::Newcomer(newcomer.into()),
+            BootstrapReply::Member { store, membership, term } => Content::Belongs(pb::Belongs {
                 store: store.0,
                 membership: Some(membership.into()),
                 term: term.0,
@@ -139,14 +139,14 @@ impl From<&Standing> for pb::Batch {
 }
 
 /// Decodes the answer to the question which group a node belongs to.
-pub fn standing(answer: Bytes) -> Result<Standing, String> {
+pub fn standing(answer: Bytes) -> Result<BootstrapReply, String> {
     use pb::batch::Content;
     match pb::Batch::decode(answer).map_err(|error| error.to_string())?.content {
-        Some(Content::Newcomer(newcomer)) => Ok(Standing::Newcomer(newcomer.into())),
+        Some(Content::Newcomer(newcomer)) => Ok(BootstrapReply::Newcomer(newcomer.into())),
         Some(Content::Belongs(pb::Belongs { store, membership: Some(membership), term, .. })) => {
             let membership = membership.try_into().map_err(|error: Malformed| error.to_string())?;
             let term = Term(reachable(term).map_err(|error| error.to_string())?);
-            Ok(Standing::Member { store: StoreId(store), membership, term })
+            Ok(BootstrapReply::Member { store: StoreId(store), membership, term })
         }
         _ => Err("unexpected response type".to_owned()),
     }

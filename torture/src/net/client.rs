@@ -53,7 +53,7 @@ mod tests {
     use std::sync::Arc;
 
     use eraft::client::{Client, ClientOptions};
-    use eraft::env::Surroundings;
+    use eraft::env::Env;
     use eraft::types::NodeId;
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
@@ -68,7 +68,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         net.serve(NodeId(1), listener, node.local_addr().unwrap()).unwrap();
         let around = eraft::process::surroundings("test").unwrap();
-        let around = Surroundings { link: net.link_of(Party::Client(7), is_direct), ..around };
+        let around = Env { link: net.link_of(Party::Client(7), is_direct), ..around };
         let client = Client::new(ClientOptions::new([(NodeId(1), address)].into()), around, None);
         let asking = tokio::spawn(async move { client.get("key".into()).await });
         let (mut stream, _) = node.accept().await.unwrap();

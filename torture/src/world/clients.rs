@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::link::Party;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::places::Place;
@@ -79,7 +79,7 @@ impl World {
     pub(super) fn client(&self, options: ClientOptions) -> Result<Client, String> {
         let link = self.net.link_of(Party::Client(options.number), self.is_direct(options.number));
         let around = eraft::process::surroundings("torture").map_err(|error| error.to_string())?;
-        let (around, history) = (Surroundings { link, ..around }, Some(self.history.clone()));
+        let (around, history) = (Env { link, ..around }, Some(self.history.clone()));
         Ok(match self.plan.configuration.cluster.groups {
             0 => Client::new(options, around, history),
             _ => Client::sharded(options, around, history),
@@ -135,7 +135,7 @@ impl World {
             return Ok(());
         }
         let around = eraft::process::surroundings("sweep").map_err(|error| error.to_string())?;
-        let around = Surroundings { link: self.net.link_of(STRANGER, true), ..around };
+        let around = Env { link: self.net.link_of(STRANGER, true), ..around };
         let options = self.client_options(0, self.plan.configuration.phases.acknowledge_ms);
         let client = match self.plan.configuration.cluster.groups {
             0 => Client::new(options, around, None),

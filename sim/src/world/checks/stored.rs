@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft::machine::{Content, DRIVER_PREFIX};
+use eraft::machine::{DRIVER_PREFIX, StateDigest};
 use eraft::proto::raft::AppliedState;
 use eraft::replica::APPLIED_KEY;
 use eraft::types::Index;
@@ -48,12 +48,12 @@ fn contradiction(store: &BTreeMap<Bytes, Bytes>) -> Option<Statement> {
         .map_or_else(|| Ok(AppliedState::default()), |record| AppliedState::decode(record.clone()));
     let Ok(recorded) = recorded else { return Some("has a corrupt record of its applied state".into()) };
     let pairs = store.range(Bytes::from_static(&[DRIVER_PREFIX + 1])..);
-    let held = pairs.fold(Content::default(), |held, (key, value)| held.with(key, value));
-    let said = Content { hash: recorded.replica_hash, keys: recorded.keys, bytes: recorded.bytes };
+    let held = pairs.fold(StateDigest::default(), |held, (key, value)| held.with(key, value));
+    let said = StateDigest { hash: recorded.replica_hash, keys: recorded.keys, bytes: recorded.bytes };
     (held != said).then(|| {
         let index = recorded.applied.unwrap_or_default().index;
         let shown =
-            |it: Content| format!("{} keys, {} bytes and the hash {:016x}", it.keys, it.bytes, it.hash);
+            |it: StateDigest| format!("{} keys, {} bytes and the hash {:016x}", it.keys, it.bytes, it.hash);
         statement!(
             "has {actual}, but its own record for applied index {index} says {expected}",
             actual = shown(held),
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn a_state_that_is_not_what_its_record_says_is_noticed() {
         let (key, value) = (Bytes::from_static(b"k/a"), Bytes::from_static(b"1"));
-        let content = Content::default().with(&key, &value);
+        let content = StateDigest::default().with(&key, &value);
         let record = AppliedState {
             replica_hash: content.hash,
             keys: content.keys,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_client::{Client, ClientOptions};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::link::Party;
 use eraft_env::random::Draw;
 use eraft_sim_pure::diagnosis::Key;
@@ -116,7 +116,6 @@ async fn read_after_idling(world: &Arc<World>, number: u64, mut draw: Draw) {
 /// Creates a client without buggify points, which would excuse its failure.
 fn connect(world: &World, number: u64, deadline_ms: u64) -> Client {
     let options = ClientOptions { attempt_ms: ATTEMPT_MS, ..world.client_options(number, deadline_ms) };
-    let env =
-        Surroundings { buggify: Default::default(), ..world.client_surroundings("idle reader", number) };
+    let env = Env { buggify: Default::default(), ..world.client_surroundings("idle reader", number) };
     if world.is_sharded() { Client::sharded(options, env, None) } else { Client::new(options, env, None) }
 }

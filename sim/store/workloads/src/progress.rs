@@ -11,7 +11,7 @@ use std::time::Duration;
 use eraft_base::types::{NodeId, Term};
 use eraft_client::store::{Op, Transaction};
 use eraft_client::{Client, ClientOptions, Store};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::link::Party;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Breach, Statement};
@@ -99,7 +99,7 @@ fn connect(world: &World, number: u64) -> Store {
     const UNLIMITED_MS: u64 = 24 * 3_600_000;
     let attempt_ms = ClientOptions::new(BTreeMap::new()).attempt_ms;
     let options = ClientOptions { attempt_ms, ..world.client_options(number, UNLIMITED_MS) };
-    let env = Surroundings { buggify: Default::default(), ..world.client_surroundings("progress", number) };
+    let env = Env { buggify: Default::default(), ..world.client_surroundings("progress", number) };
     if world.is_sharded() { Client::sharded(options, env, None) } else { Client::new(options, env, None) }
         .into()
 }

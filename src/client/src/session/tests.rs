@@ -17,7 +17,7 @@ use crate::{ClientOptions, Outcome, Refused};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
 use eraft_base::types::{Index, Term};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_machine::StateMachine as _;
 use eraft_machine::kv::{KvLimits, KvMachine, KvReply};
 use eraft_machine::session::{SESSION_PREFIX, SessionLimits, count_open};
@@ -170,7 +170,7 @@ fn session() -> Session {
 }
 
 /// The session of a client in `surroundings`.
-fn session_in(surroundings: Surroundings) -> Session {
+fn session_in(surroundings: Env) -> Session {
     Session::new(Context::new(ClientOptions::new(BTreeMap::new()), surroundings), None)
 }
 

@@ -16,7 +16,7 @@ fn the_state_that_entries_make_is_the_same_in_every_version() {
         execute(1, 2, 2, append("k", "c"), 1_040),
         open(3, 3_976_000_000_200),
     ];
-    let mut content = crate::Content::default();
+    let mut content = crate::StateDigest::default();
     let mut hashes = vec![];
     for command in commands {
         let before = group.map.clone();

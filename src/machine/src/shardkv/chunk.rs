@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::live::encode_cursor;
 use super::migrate::TenureId;
-use crate::Content;
+use crate::StateDigest;
 use crate::view::{PageLimit, Pair};
 use eraft_base::types::ShardId;
 use eraft_messages::shardkv as pb;
@@ -27,7 +27,7 @@ pub(super) fn pack(
     by: TenureId,
     after: &[u8],
     pairs: Vec<Pair>,
-    whole: Option<(Content, u64)>,
+    whole: Option<(StateDigest, u64)>,
 ) -> pb::Chunk {
     build(shard, by, after, pairs, None, whole)
 }
@@ -39,7 +39,7 @@ pub(super) fn pack_live(
     cursor: &pb::CopyCursor,
     pairs: Vec<Pair>,
     live: pb::LiveChunk,
-    whole: Option<(Content, u64)>,
+    whole: Option<(StateDigest, u64)>,
 ) -> pb::Chunk {
     // Before the first chunk, the next owner does not know whether the copy will be live, and has no cursor.
     let after = if *cursor == pb::CopyCursor::default() { Vec::new() } else { encode_cursor(cursor) };
@@ -52,7 +52,7 @@ fn build(
     after: &[u8],
     pairs: Vec<Pair>,
     live: Option<Box<pb::LiveChunk>>,
-    whole: Option<(Content, u64)>,
+    whole: Option<(StateDigest, u64)>,
 ) -> pb::Chunk {
     let pair = |(key, value): Pair| pb::Pair { key: key.into(), value: value.into() };
     let mut chunk = pb::Chunk {
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn any_changed_part_of_a_chunk_is_noticed() {
-        let chunk = pack(SHARD, BY, b"a", pairs(&["b", "c"]), Some((Content::default(), 9)));
+        let chunk = pack(SHARD, BY, b"a", pairs(&["b", "c"]), Some((StateDigest::default(), 9)));
         assert_eq!(check(SHARD, BY, &chunk), Ok(()));
         let changes: [fn(&mut pb::Chunk); 6] = [
             |chunk| chunk.after = "".into(),

@@ -22,7 +22,7 @@ use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
 use crate::session::SessionCommand;
 use crate::txn::{Recovery, floor_at};
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
-use crate::{Content, StateMachine, hash_delta};
+use crate::{StateDigest, StateMachine, hash_delta};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
@@ -250,15 +250,15 @@ impl ShardMachine {
             writes.delete(key);
         }
         let content = tenure.content.after(hash_delta(&within, &writes)?);
-        let content = mutate!(self.mutants, content, ShardkvDeleteReturned if all => Content::default());
-        if all && content != Content::default() {
+        let content = mutate!(self.mutants, content, ShardkvDeleteReturned if all => StateDigest::default());
+        if all && content != StateDigest::default() {
             return Err(damaged(&prefix, "the deleted shard data does not match its recorded checksum"));
         }
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.user_keys = tenure.user_keys.saturating_sub(users_in(&writes));
         }
         let (content, writes) = mutate!(self.mutants, (content, writes),
-            ShardkvNeverDeletes => (Content::default(), Batch::new()));
+            ShardkvNeverDeletes => (StateDigest::default(), Batch::new()));
         tenures.deleted(born, last, content);
         batch.extend_within(&prefix, writes);
         save_tenures(shard, &before, &tenures, batch);

@@ -8,7 +8,7 @@ use super::testing::*;
 use super::*;
 use crate::kv::{KvAnswer, KvQuery, KvReply};
 use crate::view::{KeyRange, PageLimit, Pair, View, ViewError};
-use crate::{Content, StateMachine as _};
+use crate::{StateDigest, StateMachine as _};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId, Term};
 use eraft_messages::kv::RefusedReason;
@@ -159,7 +159,7 @@ fn eraft_b01_deleting_a_shard_leaves_its_neighbours_alone_and_a_pull_gives_that_
     let after: Vec<_> = [0, 2, 3].map(|shard| world.groups[&GroupId(1)].stored(shard)).into();
     assert_eq!(after, neighbours);
     assert_eq!(world.groups[&GroupId(2)].stored(1), moved, "to the byte");
-    assert_eq!(world.groups[&GroupId(1)].stored(1), Content::default());
+    assert_eq!(world.groups[&GroupId(1)].stored(1), StateDigest::default());
     world.check_settled();
 }
 
@@ -235,7 +235,7 @@ fn eraft_b06_b28_a_large_shard_goes_in_bounded_chunks_and_is_deleted_in_bounded_
     assert_eq!(world.group(1).apply(command::Operation::Confirm(confirm)), ShardReply::Done);
     let mut left = world.groups[&GroupId(1)].stored(0);
     let (mut steps, mut gone) = (0, None);
-    while left != Content::default() {
+    while left != StateDigest::default() {
         let delete = command::Operation::Delete(pb::Delete { shard: 0, born: 1 });
         let group = &world.groups[&GroupId(1)];
         let noting = Noting { map: &group.map, starts: RefCell::default() };
@@ -299,7 +299,7 @@ fn chunks_that_do_not_make_up_what_the_source_had_are_refused() {
     while world.adopt_next(2) {}
     let by = TenureId { group: GroupId(2), epoch: world.config().placements().nth(2).unwrap().1.epoch };
     let pairs = vec![(b"k/other".to_vec(), b"x".to_vec())];
-    let whole = Some((Content { hash: 1, keys: 1, bytes: 8 }, 5));
+    let whole = Some((StateDigest { hash: 1, keys: 1, bytes: 8 }, 5));
     let chunk = super::chunk::pack(ShardId(2), by, b"", pairs, whole);
     let insert = pb::Insert { shard: 2, born: by.epoch.0, chunk: Some(chunk) };
     let reply = world.group(2).apply(command::Operation::Insert(insert));

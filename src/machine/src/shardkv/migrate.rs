@@ -43,7 +43,7 @@
 use std::collections::BTreeMap;
 
 use crate::ctrler::{Config, Placement, Source};
-use crate::{Content, ContentDelta};
+use crate::{ContentDelta, StateDigest};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
@@ -84,7 +84,7 @@ pub struct Tenure {
     /// True once the source has confirmed that the data is here, and from the start if there is no source.
     pub source_told: bool,
     /// The checksum and size of the data in this group.
-    pub content: Content,
+    pub content: StateDigest,
     /// The number of pairs that are users' keys and not sessions.
     pub user_keys: u64,
     /// The offset between the shard's positions, which continue across owners, and this group's log indexes.
@@ -168,7 +168,7 @@ impl Tenure {
             stage,
             next: Next::Stays,
             source_told: source.is_none(),
-            content: Content::default(),
+            content: StateDigest::default(),
             user_keys: 0,
             offset: 0,
             frozen: 0,
@@ -210,7 +210,7 @@ impl Tenure {
 
     /// True if nothing of the tenure's data is left here or at its source, so that it can be forgotten.
     fn can_be_forgotten(&self) -> bool {
-        self.stage == Stage::Deleting && self.source_told && self.content == Content::default()
+        self.stage == Stage::Deleting && self.source_told && self.content == StateDigest::default()
     }
 }
 
@@ -233,7 +233,7 @@ pub struct ChunkSummary<'a> {
     /// The change that the chunk's pairs make to the shard's digest.
     pub adds: ContentDelta,
     /// Set in the last chunk: the digest and the position of the whole shard at the source.
-    pub whole: Option<(Content, u64)>,
+    pub whole: Option<(StateDigest, u64)>,
 }
 
 /// All tenures of one shard in one group, keyed by data epoch.
@@ -481,7 +481,7 @@ impl Tenures {
 
     /// Records that part of the handed-over data of epoch `born` was deleted, up to the key `last` if any key was
     /// deleted. `content` is the digest of the remaining data.
-    pub fn deleted(&mut self, born: ConfigNum, last: Option<Vec<u8>>, content: Content) {
+    pub fn deleted(&mut self, born: ConfigNum, last: Option<Vec<u8>>, content: StateDigest) {
         if let Some(tenure) = self.0.get_mut(&born) {
             tenure.content = content;
             tenure.deleted_to = last.unwrap_or_default();

@@ -398,7 +398,7 @@ fn who_pulls_what_is_behind_all_is_told_how_much_there_is_and_the_shard_stands_s
 }
 
 /// Asks group 1 on behalf of group 2 how much there is of the shard.
-fn ask_behind_all(world: &mut World) -> Option<crate::Content> {
+fn ask_behind_all(world: &mut World) -> Option<crate::StateDigest> {
     let by = TenureId { group: GroupId(2), epoch: ConfigNum(3) };
     let (shard, epoch, after) = (ShardId(0), ConfigNum(1), BEHIND_ALL.to_vec());
     let pull = ShardQuery::Pull { shard, epoch, by, after, limit: CHUNK_LIMIT };

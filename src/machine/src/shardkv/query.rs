@@ -10,7 +10,7 @@ use crate::ctrler::{Config, shard_of};
 use crate::kv::{KvAnswer, KvQuery, USER_PREFIX};
 use crate::session::ExpiryQueue;
 use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
-use crate::{Content, StateMachine as _, txn};
+use crate::{StateDigest, StateMachine as _, txn};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_messages::shardkv::{self as pb, command::Operation};
@@ -154,7 +154,7 @@ pub struct Held {
     /// The data epoch: the config under whose number the data is stored.
     pub born: ConfigNum,
     /// The digest of the shard's pairs: values, sessions and the session table.
-    pub content: Content,
+    pub content: StateDigest,
     /// The number of pairs that are users' keys.
     pub user_keys: u64,
 }

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::migrate::{Next, Stage, Tenure, TenureId, Tenures};
-use crate::Content;
+use crate::StateDigest;
 use crate::ctrler::Config;
 use crate::session::OWN_PREFIXES;
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
@@ -143,7 +143,7 @@ pub(super) fn save_tenures(shard: ShardId, before: &Tenures, tenures: &Tenures, 
                 "the successor of a tenure of shard {shard} would change"
             ),
             None => assert!(
-                old.stage == Stage::Deleting || old.content == Content::default(),
+                old.stage == Stage::Deleting || old.content == StateDigest::default(),
                 "shard {shard} would be forgotten before its handover is confirmed"
             ),
         }
@@ -235,13 +235,13 @@ impl From<pb::TenureId> for TenureId {
     }
 }
 
-impl From<Content> for pb::Content {
-    fn from(content: Content) -> Self {
+impl From<StateDigest> for pb::Content {
+    fn from(content: StateDigest) -> Self {
         Self { hash: content.hash, keys: content.keys, bytes: content.bytes }
     }
 }
 
-impl From<pb::Content> for Content {
+impl From<pb::Content> for StateDigest {
     fn from(content: pb::Content) -> Self {
         Self { hash: content.hash, keys: content.keys, bytes: content.bytes }
     }

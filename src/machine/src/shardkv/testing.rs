@@ -10,7 +10,7 @@ use crate::ctrler::{Change, Config, shard_of};
 use crate::kv::{KvAnswer, KvLimits, KvQuery, KvReply};
 use crate::session::SessionLimits;
 use crate::view::{Batch, KeyRange, PageLimit, View as _};
-use crate::{Content, StateMachine as _, hash_delta};
+use crate::{StateDigest, StateMachine as _, hash_delta};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::Position;
@@ -134,13 +134,13 @@ impl Group {
     }
 
     /// Computes the digest of `shard` by scanning the store.
-    pub fn stored(&self, shard: u64) -> Content {
+    pub fn stored(&self, shard: u64) -> StateDigest {
         let prefix = super::record::shard_prefix(ShardId(shard));
         let mut all = Batch::new();
         for (key, value) in self.map.page(&KeyRange::prefix(&prefix), everything()).unwrap() {
             all.put(&key[prefix.len() + 8..], value);
         }
-        Content::default().after(hash_delta(&Map::new(), &all).unwrap())
+        StateDigest::default().after(hash_delta(&Map::new(), &all).unwrap())
     }
 }
 
@@ -358,7 +358,7 @@ impl World {
                     assert_eq!(states, [], "shard {shard} at {id}");
                     assert_eq!(
                         group.stored(shard.0),
-                        Content::default(),
+                        StateDigest::default(),
                         "shard {shard} left something at {id}"
                     );
                 }

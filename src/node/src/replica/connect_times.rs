@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::options::{Options, ms};
 use eraft_env::link::{Party, Route};
-use eraft_env::{Surroundings, spawn};
+use eraft_env::{Env, spawn};
 
 /// A stream opens and delivers its first response within this many times the duration of a bare connection.
 const ROUND_TRIPS_TO_OPEN: u32 = 4;
@@ -41,7 +41,7 @@ impl ConnectTimes {
         &self,
         (route, address): (Route, SocketAddr),
         options: &Options,
-        surroundings: &Surroundings,
+        surroundings: &Env,
         attempt: impl Future<Output = T> + Send,
     ) -> Option<T> {
         let clock = &surroundings.clock;
@@ -57,11 +57,11 @@ impl ConnectTimes {
     }
 
     /// Times a bare connection, unless one is in flight. A link that needs more than `limit` counts as a partition.
-    fn measure(&self, route: Route, address: SocketAddr, limit: Duration, surroundings: &Surroundings) {
+    fn measure(&self, route: Route, address: SocketAddr, limit: Duration, surroundings: &Env) {
         if std::mem::replace(&mut self.lock().entry(route.to).or_default().is_being_measured, true) {
             return;
         }
-        let Surroundings { link, clock, .. } = surroundings.clone();
+        let Env { link, clock, .. } = surroundings.clone();
         let links = self.clone();
         spawn(async move {
             let started = clock.now();

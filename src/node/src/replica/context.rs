@@ -9,7 +9,7 @@ use super::membership::core::inputs::ProbingInput;
 use super::membership::membership_state::MembershipState;
 use super::options::Options;
 use eraft_base::mutants::Mutants;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_storage::Volume;
 
 /// The parts of a replica that its services use besides the driver.
@@ -17,7 +17,7 @@ pub(super) struct Context {
     pub identity: Identity,
     pub membership_state: Arc<MembershipState>,
     pub options: Options,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     pub volume: Arc<dyn Volume>,
     /// The active mutants; zero-sized without the `mutants` feature.
     pub mutants: Mutants,

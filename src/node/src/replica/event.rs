@@ -14,7 +14,7 @@ use super::stores::state::StateCopy;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::timers::Moment;
 use eraft_env::trace::Stages;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{Condition, Identities};
@@ -50,8 +50,8 @@ pub(super) enum Event {
     /// The checksum of the state as of `index` has been computed for a consistency check.
     SummedUp {
         index: Index,
-        recorded: Content,
-        read: Result<Content, ViewError>,
+        recorded: StateDigest,
+        read: Result<StateDigest, ViewError>,
     },
     Messages {
         from: NodeId,

@@ -31,14 +31,14 @@ use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::names::written;
 use eraft_env::timers::Moment;
-use eraft_env::{Surroundings, channel_frames, incoming, outgoing};
+use eraft_env::{Env, channel_frames, incoming, outgoing};
 use eraft_proto::admin::Status;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;
 use eraft_proto::raft::founding_client::FoundingClient;
 use eraft_proto::status::NodeRole;
 use eraft_raft::Membership;
-use eraft_raft::founding::{Founding, Obstacle, Place, Standing};
+use eraft_raft::bootstrap::{Bootstrap, BootstrapReply, Obstacle, Place};
 use eraft_storage::BoxFuture;
 
 /// The pause between two questions to one node grows from the first value to the second, in milliseconds. Once all
@@ -64,7 +64,7 @@ pub(super) struct JoiningNode {
 }
 
 /// A peer's answer, with the identities of its group if it has one.
-type Response = Result<(Standing, pb::Identities), Unanswered>;
+type Response = Result<(BootstrapReply, pb::Identities), Unanswered>;
 
 type Answer = (NodeId, u64, Response);
 
@@ -239,14 +239,14 @@ impl JoiningNode {
         let own = self.membership_state.own_address();
         let found = self.membership_state.found();
         let misses_a_peer =
-            |founding: &Founding| founding.obstacles().values().any(|it| *it == Obstacle::Silent);
+            |founding: &Bootstrap| founding.obstacles().values().any(|it| *it == Obstacle::Silent);
         if self.membership_state.joins()
             && found.records.is_empty()
             && self.membership_state.founding(misses_a_peer) == Some(true)
         {
             return self.unreachable_group();
         }
-        let in_words = |founding: &Founding| in_words(founding, &self.silence, &found, &own);
+        let in_words = |founding: &Bootstrap| in_words(founding, &self.silence, &found, &own);
         self.membership_state.founding(in_words).unwrap_or_default()
     }
 
@@ -288,7 +288,7 @@ impl JoiningNode {
 /// Describes for operators what keeps the node at the address `own` from its group. `found` are the members of the group
 /// that it has heard of, if there is one.
 fn in_words(
-    founding: &Founding,
+    founding: &Bootstrap,
     silence: &BTreeMap<NodeId, String>,
     found: &Membership,
     own: &str,
@@ -380,7 +380,7 @@ struct Question {
     route: Route,
     membership_state: Arc<MembershipState>,
     options: Options,
-    surroundings: Surroundings,
+    surroundings: Env,
 }
 
 impl Question {
@@ -459,12 +459,13 @@ mod tests {
     /// What n3 says after n1 has told it of a group of these members, at whose places other disks are recorded.
     fn told_of(members: &[u64]) -> String {
         let list = (1..=3).map(|node| (NodeId(node), String::new())).collect();
-        let mut founding = Founding::new(NodeId(3), StoreId(3), list, Mutants::default());
+        let mut founding = Bootstrap::new(NodeId(3), StoreId(3), list, Mutants::default());
         let record = |id: &u64| {
             (NodeId(*id), MemberRecord { store: StoreId(10 * id), address: format!("db{}:1", id % 10) })
         };
         let membership = Membership::founded(members.iter().map(record).collect());
-        let standing = Standing::Member { store: StoreId(10), membership: membership.clone(), term: Term(1) };
+        let standing =
+            BootstrapReply::Member { store: StoreId(10), membership: membership.clone(), term: Term(1) };
         assert_eq!(founding.answered(NodeId(1), standing), None);
         in_words(&founding, &BTreeMap::new(), &membership, "db3:1")
     }
@@ -496,9 +497,9 @@ mod tests {
     #[test]
     fn nobody_is_told_to_begin_without_a_node_that_refuses_to_answer() {
         let list = (1..=3).map(|node| (NodeId(node), String::new())).collect();
-        let mut founding = Founding::new(NodeId(3), StoreId(3), list, Mutants::default());
+        let mut founding = Bootstrap::new(NodeId(3), StoreId(3), list, Mutants::default());
         let silence = BTreeMap::from([(NodeId(1), "its certificate is of n2".to_owned())]);
-        let says = |founding: &Founding| in_words(founding, &silence, &Membership::default(), "db3:1");
+        let says = |founding: &Bootstrap| in_words(founding, &silence, &Membership::default(), "db3:1");
         assert!(says(&founding).contains("member found --without 1,2"), "{}", says(&founding));
         founding.refused(NodeId(1));
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The async runtime around the Raft core: the event loop, timers, peer streams and stores.
 //!
 //! A [`Replica`] is one member of a Raft group with its state machine. The same code runs on tokio with LevelDB and in
-//! the simulator; [`Volume`](eraft_storage::Volume) and [`Surroundings`] hide the differences.
+//! the simulator; [`Volume`](eraft_storage::Volume) and [`Env`] hide the differences.
 
 mod condition;
 mod connect_times;
@@ -53,7 +53,7 @@ use eraft_base::types::StoreId;
 use eraft_machine::StateMachine;
 use eraft_proto::raft::GroupRecord;
 use eraft_raft::Membership;
-use eraft_raft::founding::Founding;
+use eraft_raft::bootstrap::Bootstrap;
 use eraft_storage::StorageError;
 use event::Event;
 use joining::JoiningNode;
@@ -66,7 +66,7 @@ pub use space::{log_footprint, margin as disk_margin};
 // Re-exports under older paths, for users of the crate.
 pub(crate) use condition::TxnMonitor;
 pub use condition::{Full, PeerTraffic};
-pub use eraft_env::{Surroundings, frames, link, names, timers};
+pub use eraft_env::{Env, frames, link, names, timers};
 pub use eraft_proto::FORMAT_VERSION;
 pub use eraft_raft::wire;
 pub(crate) use event::Recipient;
@@ -146,7 +146,7 @@ impl<M> Replica<M> {
         opened.raft.set_store(store);
         let (id, nodes) = (setup.identity.id, &setup.identity.nodes);
         let list = nodes.iter().map(|(node, address)| (*node, names::written(*address))).collect();
-        let founding = Founding::new(id, store, list, setup.config.mutants);
+        let founding = Bootstrap::new(id, store, list, setup.config.mutants);
         // Of the record in a blank directory only the hold counts. The node replaces the rest when it becomes a member.
         let held_version = match group_file::read(&*setup.volume).await {
             Err(StorageError::Corrupt { .. }) => 0,

@@ -117,9 +117,9 @@ mod tests {
 
     use super::*;
     use crate::replica::stores::state::{APPLIED_KEY, Summary};
-    use eraft_machine::Content;
+    use eraft_machine::StateDigest;
     use eraft_machine::view::Batch;
-    use eraft_raft::founding::Place;
+    use eraft_raft::bootstrap::Place;
     use eraft_storage::Store as _;
     use eraft_storage::memory::MemoryVolume;
 
@@ -132,7 +132,7 @@ mod tests {
         let place = Place { membership: membership.clone(), hard: HardState::default() };
         opened.join(place).await.expect("it writes");
         drop(opened);
-        let content = Content { keys: 2, ..Content::default() };
+        let content = StateDigest { keys: 2, ..StateDigest::default() };
         let mut batch = Batch::new();
         batch.put(APPLIED_KEY, Summary { content, ..Summary::empty(&membership) }.record().encode_to_vec());
         batch.put("k/a", "one of two");

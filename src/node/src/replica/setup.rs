@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::identity::Identity;
 use super::machine::AnyMachine;
 use super::options::Options;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::observe::Observer;
 use eraft_machine::StateMachine;
 use eraft_raft::Config;
@@ -22,7 +22,7 @@ pub struct Setup<M = AnyMachine> {
     /// Timeouts and limits.
     pub options: Options,
     /// The clock, network and randomness that the replica uses.
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     /// Gets an event for each step of the replica.
     pub observer: Arc<dyn Observer>,
     /// The data directory.

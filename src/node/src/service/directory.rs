@@ -6,7 +6,7 @@ use super::error::NodeError;
 use crate::replica::{FORMAT_VERSION, Identity, LOG_STORE, ReplicaError, group_file};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_proto::raft as pb;
 use eraft_storage::Volume;
 
@@ -67,7 +67,7 @@ fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
 pub(super) async fn check_identity(
     volume: &dyn Volume,
     identity: &Identity,
-    surroundings: &Surroundings,
+    surroundings: &Env,
     mutants: Mutants,
 ) -> Result<StoreId, NodeError> {
     let own = pb::Identity {
@@ -145,7 +145,7 @@ mod tests {
             Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
         let start = async |seed| {
             let (clock, draws) = (Clock::default(), Draws::new(seed, "identity"));
-            let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
+            let around = Env { link: Link, clock, draws, buggify: Buggify };
             let store = check_identity(&volume, &identity, &around, Mutants::default()).await;
             drop(volume.open("log").await.expect("a store"));
             store.expect("it is the same node")
@@ -164,7 +164,7 @@ mod tests {
         let identity =
             Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
         let (clock, draws) = (Clock::default(), Draws::new(1, "identity"));
-        let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
+        let around = Env { link: Link, clock, draws, buggify: Buggify };
         let check = async || check_identity(&volume, &identity, &around, Mutants::default()).await;
         crate::service::upgrade::hold(&volume).await.expect("it writes");
         check().await.expect("it is new");
@@ -187,7 +187,7 @@ mod tests {
         let identity =
             Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
         let (clock, draws) = (Clock::default(), Draws::new(1, "identity"));
-        let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
+        let around = Env { link: Link, clock, draws, buggify: Buggify };
         let check = async || check_identity(&volume, &identity, &around, Mutants::default()).await;
         check().await.expect("it is new");
         for name in ["log", "state.0"] {

@@ -22,7 +22,7 @@ use crate::replica::{AnyMachine, Handle, Identity, Options, Replica, Setup};
 use crate::service::{ClientService, Controls, RateLimiter, Served};
 use eraft_client::Client;
 use eraft_env::observe::{Both, Observer};
-use eraft_env::{Surroundings, spawn};
+use eraft_env::{Env, spawn};
 use eraft_proto::admin::admin_server::AdminServer;
 use eraft_proto::admin::upgrade_server::UpgradeServer;
 use eraft_proto::backup::backup_server::BackupServer;
@@ -88,7 +88,7 @@ pub async fn serve<M: Served>(
     machine: M,
     options: NodeOptions,
     volume: Arc<dyn Volume>,
-    surroundings: Surroundings,
+    surroundings: Env,
     observer: Arc<dyn Observer>,
     ready: Option<oneshot::Sender<Handle<M>>>,
     shutdown: impl Future<Output = ()> + Send,
@@ -139,7 +139,7 @@ pub struct Node<M: Served> {
     pub options: NodeOptions,
     pub asked: Asked,
     pub volume: Arc<dyn Volume>,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     pub observer: Arc<dyn Observer>,
     /// The controllers that the node's group follows, if there are any.
     pub ctrlers: Option<Ctrlers>,
@@ -200,7 +200,7 @@ struct ErasedNode<'a> {
     options: NodeOptions,
     asked: Asked,
     volume: Arc<dyn Volume>,
-    surroundings: Surroundings,
+    surroundings: Env,
     observer: Arc<dyn Observer>,
     ctrlers: Option<Ctrlers>,
     /// Called when the node listens. Returns the task that runs beside the replica.

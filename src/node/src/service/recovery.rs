@@ -7,7 +7,7 @@ use super::directory::{IDENTITY_FILE, read_identity};
 use super::error::NodeError;
 use crate::replica::{LogVersion, group_file, recover};
 use eraft_base::types::{NodeId, StoreId};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_machine::txn;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 use eraft_raft::Position;
@@ -95,7 +95,7 @@ pub struct Recovered {
 pub async fn force_new_group(
     volume: &dyn Volume,
     cluster_id: &str,
-    surroundings: &Surroundings,
+    surroundings: &Env,
 ) -> Result<Recovered, NodeError> {
     let mut identity = read_identity(volume).await?;
     let id = NodeId(identity.node_id);
@@ -215,13 +215,8 @@ mod tests {
 
     const ORIGINAL: GroupIdentity = GroupIdentity { id: 7, epoch: 0, nonce: 0 };
 
-    fn surroundings(seed: u64) -> Surroundings {
-        Surroundings {
-            link: Link,
-            clock: Clock::default(),
-            draws: Draws::new(seed, "identity"),
-            buggify: Buggify,
-        }
+    fn surroundings(seed: u64) -> Env {
+        Env { link: Link, clock: Clock::default(), draws: Draws::new(seed, "identity"), buggify: Buggify }
     }
 
     fn members() -> Membership {

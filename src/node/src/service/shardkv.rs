@@ -15,7 +15,7 @@ use crate::service::error::NodeError;
 use crate::service::node::{Asked, Ctrlers, Node, NodeOptions, serve_with};
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::Client;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::names::written;
 use eraft_env::observe::Observer;
 use eraft_env::timers::Clock;
@@ -69,7 +69,7 @@ impl GroupOptions {
 pub async fn serve(
     options: GroupOptions,
     volume: Arc<dyn Volume>,
-    surroundings: Surroundings,
+    surroundings: Env,
     observer: Arc<dyn Observer>,
     ready: Option<oneshot::Sender<Handle<ShardMachine>>>,
     shutdown: impl Future<Output = ()> + Send,
@@ -83,7 +83,7 @@ pub async fn serve_at(
     asked: Asked,
     options: GroupOptions,
     volume: Arc<dyn Volume>,
-    surroundings: Surroundings,
+    surroundings: Env,
     observer: Arc<dyn Observer>,
     ready: Option<oneshot::Sender<Handle<ShardMachine>>>,
     shutdown: impl Future<Output = ()> + Send,

@@ -9,7 +9,7 @@ use super::chain::Chain;
 use super::rest::Rest;
 use crate::error::Error;
 use eraft_base::limits::Limit;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_proto::backup::{Pair, Range};
 
 /// The maximum number of ranges in a request.
@@ -65,7 +65,7 @@ struct Ranges {
     closed: Vec<Range>,
     closed_bytes: usize,
     /// The shard, digest and last key of the range being built.
-    open: Option<(u64, Content, Bytes)>,
+    open: Option<(u64, StateDigest, Bytes)>,
     size: u64,
     /// Set once a range has been dropped. All later ranges must be dropped too, because each range starts where the
     /// previous one ends.
@@ -86,16 +86,16 @@ impl Default for Ranges {
 
 impl Ranges {
     fn add(&mut self, shard: u64, pair: &Pair) {
-        let goes_on = |(open, sum, _): &(u64, Content, Bytes)| *open == shard && sum.bytes < self.size;
+        let goes_on = |(open, sum, _): &(u64, StateDigest, Bytes)| *open == shard && sum.bytes < self.size;
         if !self.open.as_ref().is_some_and(goes_on) {
             self.close();
         }
-        let sum = self.open.take().map_or_else(Content::default, |(_, sum, _)| sum);
+        let sum = self.open.take().map_or_else(StateDigest::default, |(_, sum, _)| sum);
         self.open = Some((shard, sum.with_saved(pair), pair.key.clone()));
     }
 
     fn close(&mut self) {
-        let Some((shard, Content { hash, keys, bytes }, last)) = self.open.take() else { return };
+        let Some((shard, StateDigest { hash, keys, bytes }, last)) = self.open.take() else { return };
         if self.is_full {
             return;
         }

@@ -15,7 +15,7 @@ use super::manifest::{Manifest, Sum};
 use super::reader::{Backup, Changes, damaged};
 use super::time;
 use crate::error::{Error, ErrorKind};
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_proto::backup::Pair;
 
 /// The file extension of backups.
@@ -72,7 +72,7 @@ impl Chain {
         let cursors = self.backups.iter().map(|backup| backup.changes(shard).peekable()).collect();
         let part = self.newest().manifest.part(shard);
         let expected = part.map(|part| part.state.clone()).unwrap_or_default();
-        State { path: self.newest().path.clone(), shard, cursors, expected, content: Content::default() }
+        State { path: self.newest().path.clone(), shard, cursors, expected, content: StateDigest::default() }
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) struct State {
     /// One cursor per backup, starting with the full backup.
     cursors: Vec<Peekable<Changes>>,
     expected: Sum,
-    content: Content,
+    content: StateDigest,
 }
 
 impl State {

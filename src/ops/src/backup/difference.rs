@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::before::{Before, Pairs};
 use super::writer::Writer;
 use crate::error::Error;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_proto::backup::Pair;
 
 /// The reason why a save attempt failed.
@@ -42,7 +42,7 @@ pub(super) struct Difference<'a> {
     /// Whether only differences from the previous state are written.
     is_increment: bool,
     /// The digest of the pairs processed so far.
-    pub content: Content,
+    pub content: StateDigest,
     last: Option<Bytes>,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Difference<'a> {
     pub(super) fn begin(writer: &'a mut Writer, shard: u64, before: &Before<'_>) -> Self {
         writer.begin(shard);
         let (is_increment, before) = (before.is_base(), before.pairs(shard).map(Iterator::peekable));
-        Self { writer, before, is_increment, content: Content::default(), last: None }
+        Self { writer, before, is_increment, content: StateDigest::default(), last: None }
     }
 
     pub(super) fn add(&mut self, pair: Pair) -> Result<(), Trouble> {
@@ -125,13 +125,13 @@ mod tests {
             let mut writer = Writer::create(&directory.path().join("new.eraft")).unwrap();
             writer.begin(0);
             let before: Pairs = Box::new(["a", "b", "c", "d"].map(pair).into_iter().map(Ok::<_, Error>));
-            let (before, content) = (Some(before.peekable()), Content::default());
+            let (before, content) = (Some(before.peekable()), StateDigest::default());
             let mut part = Difference { writer: &mut writer, before, is_increment, content, last: None };
             // The ranges end at b and d, and b was deleted.
             part.add(pair("a")).unwrap();
             part.same(Some(&pair("b").key), &pair("d").key).unwrap();
             let left = ["a", "c", "d"].map(pair);
-            let sum = left.iter().fold(Content::default(), Content::with_saved);
+            let sum = left.iter().fold(StateDigest::default(), StateDigest::with_saved);
             assert_eq!(part.content, sum);
         }
     }

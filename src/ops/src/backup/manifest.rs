@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 
 /// The format version of a file without expiring keys, which all releases read.
 pub(super) const FORMAT: u32 = 1;
@@ -117,8 +117,8 @@ pub(super) struct Sum {
     pub hash: String,
 }
 
-impl From<Content> for Sum {
-    fn from(content: Content) -> Self {
+impl From<StateDigest> for Sum {
+    fn from(content: StateDigest) -> Self {
         Self { keys: content.keys, bytes: content.bytes, hash: format!("{:016x}", content.hash) }
     }
 }

@@ -13,7 +13,7 @@ use crate::rpc::is_refusal;
 use eraft_env::frames::Joiner;
 use eraft_env::link::Frames;
 use eraft_env::names::{one_dialable, written};
-use eraft_env::{Surroundings, incoming};
+use eraft_env::{Env, incoming};
 use eraft_node::service::backup_checksum;
 use eraft_proto::backup::backup_client::BackupClient;
 use eraft_proto::backup::piece::Content;
@@ -34,7 +34,7 @@ pub(super) struct Source {
     pub opened: Opened,
     /// The time on this machine's clock at which `opened` arrived.
     pub opened_ms: u64,
-    around: Surroundings,
+    around: Env,
     frames: Frames,
     joiner: Joiner,
 }
@@ -47,7 +47,7 @@ impl Source {
         recorded: Registration,
         request: &ReadRequest,
         patience: Duration,
-        around: &Surroundings,
+        around: &Env,
     ) -> Result<Self, Error> {
         let until = around.clock.now().after(patience);
         let sending_ms = request.encoded_len() * 1_000 / REQUEST_BYTES_PER_S_MIN;
@@ -126,7 +126,7 @@ impl Source {
     async fn ask(
         node: SocketAddr,
         request: &ReadRequest,
-        around: &Surroundings,
+        around: &Env,
     ) -> Result<Result<Self, String>, tonic::Status> {
         let answer = BackupClient::new(dial(node, around).await?).read(request.clone()).await?;
         let frames = incoming(answer.into_inner(), |frame| frame.payload);

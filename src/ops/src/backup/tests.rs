@@ -15,7 +15,7 @@ use super::rest::{self, Rest};
 use super::retention::{self, Plan};
 use super::writer::Writer;
 use crate::{Error, ErrorKind, Reporter};
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_proto::backup::Pair;
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -28,8 +28,8 @@ fn write(writer: &mut Writer, shard: u64, before: &Before<'_>, keys: &Keys) {
     let mut after = None;
     for range in known.iter().filter(|range| range.shard == shard) {
         let pairs: Vec<_> = std::iter::from_fn(|| rest.next_if(|(key, _)| **key <= range.up_to)).collect();
-        let sum = pairs.iter().fold(Content::default(), |sum, (key, value)| sum.with(key, value));
-        if sum == (Content { hash: range.hash, keys: range.keys, bytes: range.bytes }) {
+        let sum = pairs.iter().fold(StateDigest::default(), |sum, (key, value)| sum.with(key, value));
+        if sum == (StateDigest { hash: range.hash, keys: range.keys, bytes: range.bytes }) {
             part.same(after, &range.up_to).unwrap();
         } else {
             for (key, value) in pairs {

@@ -14,7 +14,7 @@ use super::manifest::{FORMAT_DEADLINES, Manifest, Part, Sum};
 use super::reader::{END, MAGIC};
 use crate::error::{Error, ErrorKind};
 use eraft_base::limits::Limit;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_proto::backup::{Chunk, Pair};
 
 /// A frame is written once its keys and values reach this size.
@@ -111,7 +111,7 @@ impl Writer {
         group: Option<u64>,
         index: u64,
         (clock_ms, read_ms): (u64, u64),
-        state: Content,
+        state: StateDigest,
     ) -> Result<(), Error> {
         self.write_chunk(true)?;
         let Open { shard, begin, changes, checksum, .. } = std::mem::take(&mut self.open);

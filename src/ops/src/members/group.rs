@@ -17,7 +17,7 @@ use crate::{Cluster, Connection, Event, Reporter};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::types::NodeId;
 use eraft_base::untrusted::escaped;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::names::one_dialable;
 use eraft_env::timers::Moment;
 use eraft_proto::admin::admin_client::AdminClient;
@@ -42,7 +42,7 @@ const BEHIND_MAX: u64 = 1_000;
 /// One operation's view of a Raft group.
 pub struct Group {
     /// The clock and the link for all requests.
-    pub around: Surroundings,
+    pub around: Env,
     /// The expected cluster name, or an empty string for any.
     pub cluster_id: String,
     /// How long to wait for a leader, or for the leader to accept a change.
@@ -75,7 +75,7 @@ impl Group {
         known: Vec<SocketAddr>,
         cluster_id: String,
         patience: Duration,
-        around: Surroundings,
+        around: Env,
         reporter: Reporter,
     ) -> Self {
         let report_from = around.clock.now().after(REPORT_AFTER);

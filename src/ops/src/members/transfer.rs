@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::names::{one_dialable, written};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::transfer_reply::Outcome;
@@ -131,7 +131,7 @@ async fn ask(connection: &Connection, address: SocketAddr, to: NodeId, pin: &Pin
 }
 
 /// Whether one of `nodes` lists `node` as a member.
-async fn is_member(node: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>, around: &Surroundings) -> bool {
+async fn is_member(node: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>, around: &Env) -> bool {
     let asked = nodes.values().map(|address| rpc::ask(*address, rpc::ANSWER_MAX, around));
     let answers = join_all(asked).await;
     answers.iter().flatten().flat_map(|status| &status.members).any(|member| member.id == node.0)

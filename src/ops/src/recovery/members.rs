@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use crate::rpc::{self, is_refusal};
 use crate::status::identity_of;
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::names::one_dialable;
 use eraft_node::service::recovery::Recovery;
 use eraft_proto::admin::Status;
@@ -33,7 +33,7 @@ enum Lookup {
 }
 
 /// Describes each other member of `node`'s group that is running, or whose state cannot be determined.
-pub(super) async fn possibly_alive(node: &Recovery, around: &Surroundings) -> Vec<String> {
+pub(super) async fn possibly_alive(node: &Recovery, around: &Env) -> Vec<String> {
     let others = node.members.records.iter().filter(|(id, _)| **id != node.id);
     let probes = others.map(|(id, record)| probe(node, (*id, record), around, look_up));
     join_all(probes).await.into_iter().flatten().collect()
@@ -42,7 +42,7 @@ pub(super) async fn possibly_alive(node: &Recovery, around: &Surroundings) -> Ve
 async fn probe(
     node: &Recovery,
     (id, record): (NodeId, &MemberRecord),
-    around: &Surroundings,
+    around: &Env,
     look_up: fn(&str) -> Lookup,
 ) -> Option<String> {
     let (address, clock) = (&record.address, &around.clock);

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_node::replica::{RECOVERED, ReplicaError, Service, cluster_name};
 use eraft_node::service::node::{IDENTITY_FILE, NO_NODE, NodeError};
 use eraft_node::service::recovery::{self, Recovery, copied_node, force_new_group, stopped_node};
@@ -77,7 +77,7 @@ pub struct Survivor {
 /// Reads the data directory of a stopped node, and probes the other members of its group.
 ///
 /// The directory is not modified. Its small files are temporarily copied to `TMPDIR`.
-pub async fn examine(directory: &Path, surroundings: &Surroundings) -> Result<Survivor, RecoveryError> {
+pub async fn examine(directory: &Path, surroundings: &Env) -> Result<Survivor, RecoveryError> {
     check_directory(directory)?;
     let node = read_copy(directory).await?;
     Ok(Survivor {
@@ -149,7 +149,7 @@ pub struct Recovered {
 pub async fn recover(
     directory: &Path,
     options: &RecoverOptions,
-    surroundings: &Surroundings,
+    surroundings: &Env,
     reporter: &Reporter,
 ) -> Result<Recovered, RecoveryError> {
     let volume = open(directory)?;
@@ -212,7 +212,7 @@ pub async fn unfence(
 }
 
 /// Refuses to recover a node whose group may still exist elsewhere.
-async fn check_is_last(node: &Recovery, surroundings: &Surroundings) -> Result<(), RecoveryError> {
+async fn check_is_last(node: &Recovery, surroundings: &Env) -> Result<(), RecoveryError> {
     if let Some(by) = node.record.fenced_by {
         return Err(RecoveryError::Fenced(by));
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use eraft_base::types::NodeId;
 use eraft_client::ClientOptions;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
 use eraft_env::timers::Clock;
@@ -73,9 +73,9 @@ impl World {
     }
 
     /// The environment of a client. `domain` separates its random choices from those of other clients.
-    pub fn client_surroundings(&self, domain: &str, number: u64) -> Surroundings {
+    pub fn client_surroundings(&self, domain: &str, number: u64) -> Env {
         let draws = crate::reseed::draws(self.seed, &format!("{domain} {number}"));
         let buggify = Buggify::new(self.points.clone(), Party::Client(number));
-        Surroundings { link: self.net.link(), clock: Clock::default(), draws, buggify }
+        Env { link: self.net.link(), clock: Clock::default(), draws, buggify }
     }
 }

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::observe::Observer;
 use eraft_machine::application::ApplicationMachine;
 use eraft_machine::kv::KvLimits;
@@ -94,7 +94,7 @@ pub async fn serve(
     mut options: NodeOptions,
     asked: Asked,
     volume: Arc<dyn Volume>,
-    surroundings: Surroundings,
+    surroundings: Env,
     observer: Arc<dyn Observer>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), NodeError> {

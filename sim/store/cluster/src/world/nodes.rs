@@ -13,7 +13,7 @@ use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
 use eraft_env::observe::Observer;
 use eraft_env::timers::Clock;
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use eraft_machine::StateMachine;
 use eraft_machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use eraft_machine::kv::{KvLimits, KvMachine};
@@ -585,7 +585,7 @@ impl Start {
         }
         let listen = world.give_address(&mut self.options.identity);
         let volume = Arc::new(DiskSim::current().volume(id));
-        let surroundings = Surroundings {
+        let surroundings = Env {
             link,
             clock: self.clock,
             // Another cluster must get an ID, or no node could tell it from this one.

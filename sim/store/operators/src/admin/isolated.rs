@@ -7,7 +7,7 @@ use super::Admin;
 use crate::world::{faultless, lock};
 use eraft_env::observe::Observer;
 use eraft_env::random::Draws;
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use eraft_machine::kv::KvMachine;
 use eraft_node::replica::{Handle, Identity};
 use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
@@ -61,9 +61,9 @@ impl Admin {
     }
 
     /// Returns the environment of an isolated node or of its client.
-    pub(super) fn isolated_surroundings(&self) -> Surroundings {
+    pub(super) fn isolated_surroundings(&self) -> Env {
         let draws = Draws::new(self.world.seed, &format!("isolated {}", self.serial()));
-        Surroundings {
+        Env {
             link: faultless::link_for_clients(),
             clock: Default::default(),
             draws,

@@ -187,7 +187,7 @@ impl Admin {
         }
     }
 
-    fn connect(&self, place: Place, new: fn(Cluster, eraft_env::Surroundings) -> Connection) -> Connection {
+    fn connect(&self, place: Place, new: fn(Cluster, eraft_env::Env) -> Connection) -> Connection {
         let members = self.world.voters(place);
         let nodes = members.into_iter().map(|id| (id, places::address(id).to_string())).collect();
         let nodes = Cluster::numbered(nodes).expect("the nodes have different addresses");

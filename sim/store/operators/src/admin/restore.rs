@@ -9,7 +9,7 @@ use bytes::Bytes;
 use eraft_base::types::NodeId;
 use eraft_client::store::{Op, Transaction};
 use eraft_client::{Client, ClientOptions, Store};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Party;
 use eraft_env::observe::{Event, Observer};
@@ -78,8 +78,7 @@ impl Admin {
             Cluster::numbered([(NodeId(1), node.address.to_string())].into()).expect("it is an address");
         // Nothing else lets a batch overtake an earlier one, because the new cluster has no faults.
         let buggify = Buggify::new(Arc::new(ParkingOnly(self.world.points.clone())), Party::Client(OPERATOR));
-        let mut connection =
-            Connection::group(nodes, Surroundings { buggify, ..self.isolated_surroundings() });
+        let mut connection = Connection::group(nodes, Env { buggify, ..self.isolated_surroundings() });
         connection.mutants = self.world.mutants;
         let result = restore(path, &connection, draw).await;
         let result = result.map(|()| lock(&contents.0).clone());

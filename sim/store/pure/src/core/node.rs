@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use eraft_base::types::{Index, NodeId, StoreId, Term};
-use eraft_raft::founding::Place;
+use eraft_raft::bootstrap::Place;
 use eraft_raft::{
     Base, Config, Effect, Entry, HardState, Log, Membership, Message, Payload, Persist, Position, Raft,
     Timer, WriteId,

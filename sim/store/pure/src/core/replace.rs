@@ -4,7 +4,7 @@
 //! in place of the old one, and the node participates again once that entry is committed.
 
 use eraft_base::types::{NodeId, StoreId};
-use eraft_raft::founding::{Founding, Standing};
+use eraft_raft::bootstrap::{Bootstrap, BootstrapReply};
 use eraft_raft::{Input, MemberRecord, Raft};
 
 use super::node::{Disk, Node};
@@ -64,13 +64,13 @@ impl World {
     pub(super) fn rejoin(&mut self, node: usize, asked: usize) -> Result<(), Breach> {
         let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
         let list = self.swarm.membership.members().into_iter().map(|node| (node, String::new())).collect();
-        let mut founding = Founding::new(id, store, list, self.config.mutants);
+        let mut founding = Bootstrap::new(id, store, list, self.config.mutants);
         let from = NodeId(asked as u64 + 1);
         if !self.reaches(id, from) {
             return Ok(());
         }
         let Some(raft) = &self.nodes[asked].raft else { return Ok(()) };
-        let standing = Standing::Member {
+        let standing = BootstrapReply::Member {
             store: self.nodes[asked].store,
             membership: raft.log().membership_at(raft.commit()).clone(),
             term: raft.hard().term,

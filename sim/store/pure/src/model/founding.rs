@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, StoreId, Term};
-use eraft_raft::founding::{Founding, Standing};
+use eraft_raft::bootstrap::{Bootstrap, BootstrapReply};
 use eraft_raft::{HardState, MemberRecord, Membership, quorum};
 use stateright::{Model, Property};
 
@@ -73,7 +73,7 @@ struct Node {
     /// The group to which the disk belongs.
     group: Option<Membership>,
     /// Its search for a group, while it belongs to none.
-    founding: Option<Founding>,
+    founding: Option<Bootstrap>,
 }
 
 /// A state of all nodes.
@@ -81,7 +81,7 @@ struct Node {
 pub struct State {
     nodes: BTreeMap<NodeId, Node>,
     /// The in-flight replies, keyed by requester and responder.
-    answers: BTreeMap<(NodeId, NodeId), Standing>,
+    answers: BTreeMap<(NodeId, NodeId), BootstrapReply>,
     restarts: u8,
     replaced: u8,
     stores: u64,
@@ -111,9 +111,9 @@ pub enum Action {
 }
 
 impl Beginning {
-    fn founding(&self, id: NodeId, store: StoreId) -> Founding {
+    fn founding(&self, id: NodeId, store: StoreId) -> Bootstrap {
         let list = (1..=self.nodes).map(|node| (NodeId(node), String::new())).collect();
-        Founding::new(id, store, list, self.mutants)
+        Bootstrap::new(id, store, list, self.mutants)
     }
 
     /// Restarts a node with an empty disk.
@@ -134,7 +134,7 @@ impl Beginning {
     fn meet_all(&self, state: &mut State, id: NodeId) {
         let others: Vec<_> = state.nodes.iter().filter(|(other, _)| **other != id).collect();
         let newcomers = others.iter().filter_map(|(other, node)| {
-            Some((**other, Standing::Newcomer(node.founding.as_ref()?.newcomer().clone())))
+            Some((**other, BootstrapReply::Newcomer(node.founding.as_ref()?.newcomer().clone())))
         });
         let newcomers: Vec<_> = newcomers.collect();
         if let Some(founding) = state.nodes.get_mut(&id).and_then(|node| node.founding.as_mut()) {
@@ -233,7 +233,7 @@ impl Model for Beginning {
             Start::Late => {
                 self.meet_all(&mut state, last);
                 state.join(first, group.clone());
-                let standing = Standing::Member { store: StoreId(1), membership: group, term: TERM };
+                let standing = BootstrapReply::Member { store: StoreId(1), membership: group, term: TERM };
                 self.replace(&mut state, first);
                 state.answers.insert((last, first), standing);
             }
@@ -275,16 +275,16 @@ impl Model for Beginning {
                 let node = &state.nodes[&asked];
                 let standing = match (&node.group, &node.founding) {
                     (Some(group), _) => {
-                        Standing::Member { store: node.store, membership: group.clone(), term: TERM }
+                        BootstrapReply::Member { store: node.store, membership: group.clone(), term: TERM }
                     }
-                    (None, founding) => Standing::Newcomer(founding.as_ref()?.newcomer().clone()),
+                    (None, founding) => BootstrapReply::Newcomer(founding.as_ref()?.newcomer().clone()),
                 };
                 state.answers.insert((asker, asked), standing);
             }
             Action::Hear(asker, asked) => {
                 let standing = state.answers.remove(&(asker, asked))?;
                 let founding = state.nodes.get_mut(&asker)?.founding.as_mut()?;
-                let is_member = matches!(standing, Standing::Member { .. });
+                let is_member = matches!(standing, BootstrapReply::Member { .. });
                 match founding.answered(asked, standing) {
                     Some(place) => {
                         if place.hard.term != TERM || place.hard.vote != Some(asker) {

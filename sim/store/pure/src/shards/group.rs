@@ -11,7 +11,7 @@ use eraft_machine::shardkv::{
     Follower, Held, ShardAnswer, ShardMachine, ShardQuery, ShardReply, ShardState, Tasks, data_of_key,
 };
 use eraft_machine::view::Batch;
-use eraft_machine::{Content, StateMachine as _};
+use eraft_machine::{StateDigest, StateMachine as _};
 use eraft_messages::kv as kvpb;
 use eraft_messages::shardkv::{self as pb, command::Operation};
 use eraft_raft::Position;
@@ -129,8 +129,8 @@ impl Group {
     }
 
     /// Digests of all shard data in the store, computed independently of the group's own records.
-    pub fn stored(&self) -> BTreeMap<(ShardId, ConfigNum), Content> {
-        let mut sums: BTreeMap<_, Content> = BTreeMap::new();
+    pub fn stored(&self) -> BTreeMap<(ShardId, ConfigNum), StateDigest> {
+        let mut sums: BTreeMap<_, StateDigest> = BTreeMap::new();
         for (key, value) in &self.map {
             if let Some((shard, born, key)) = data_of_key(key) {
                 let sum = sums.entry((shard, born)).or_default();

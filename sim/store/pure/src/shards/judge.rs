@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::ctrler::Config;
 use eraft_machine::shardkv::{Held, ShardState};
 
@@ -203,16 +203,16 @@ pub(super) fn check_order(
 pub(super) fn check_stored(seen: &Seen) -> Result<(), Broken> {
     let me = seen.group.id;
     let contents =
-        |contents: &[Content]| words::list(contents.iter().copied().map(words::content), "no data");
+        |contents: &[StateDigest]| words::list(contents.iter().copied().map(words::content), "no data");
     let mut stored = seen.group.stored();
     // Records do not tell the name of the data's range, so the sums of one shard are compared in their order.
     for shard in seen.held.iter().map(|held| held.shard).collect::<BTreeSet<_>>() {
         let here: Vec<_> = stored.keys().filter(|(of, _)| *of == shard).copied().collect();
-        let sums: Vec<Content> = here.iter().filter_map(|name| stored.remove(name)).collect();
-        let said: Vec<Content> = seen
+        let sums: Vec<StateDigest> = here.iter().filter_map(|name| stored.remove(name)).collect();
+        let said: Vec<StateDigest> = seen
             .of(shard)
             .map(|held| held.content)
-            .filter(|content| *content != Content::default())
+            .filter(|content| *content != StateDigest::default())
             .collect();
         require!(
             sums == said,

@@ -3,7 +3,7 @@
 use eraft::env::random::Draw;
 use eraft::machine::kv::ETag;
 use eraft::machine::view::{Batch, KeyRange, Pair, View as _, Within, collect};
-use eraft::machine::{Content, hash_delta, hash_deltas};
+use eraft::machine::{StateDigest, hash_delta, hash_deltas};
 use eraft::mutants::Mutants;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -25,12 +25,12 @@ pub(super) fn check(_: Mutants, draw: &mut Draw) -> Checked {
     same("parsed ETags", texts.map(|text| text.parse().ok()), [Some(tag), None, None, None])
 }
 
-fn digest(pairs: &Pairs) -> Content {
+fn digest(pairs: &Pairs) -> StateDigest {
     let hash = |(key, value): (&Vec<u8>, &Vec<u8>)| {
         xxh3_64(&[&(key.len() as u64).to_le_bytes()[..], key, value].concat())
     };
     let bytes = pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-    Content { hash: pairs.iter().map(hash).fold(0, u64::wrapping_add), keys: pairs.len() as u64, bytes }
+    StateDigest { hash: pairs.iter().map(hash).fold(0, u64::wrapping_add), keys: pairs.len() as u64, bytes }
 }
 
 fn check_batch(pairs: &mut Pairs, draw: &mut Draw) -> Checked {
@@ -54,7 +54,7 @@ fn check_batch(pairs: &mut Pairs, draw: &mut Draw) -> Checked {
     write(pairs, &batch);
     in_case(&batch, same("the digest", delta.clone().map(|delta| before.after(delta)), Ok(digest(pairs))))?;
     in_case(&batch, same("the deltas", deltas, delta.map(|delta| (delta, apart(pairs) - apart_before))))?;
-    let sum = pairs.iter().fold(Content::default(), |sum, (key, value)| sum.with(key, value));
+    let sum = pairs.iter().fold(StateDigest::default(), |sum, (key, value)| sum.with(key, value));
     same("the digest of all pairs", sum, digest(pairs))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::MutexGuard;
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::timers::Clock;
 use eraft::machine::ctrler::CtrlerLimits;
 use eraft::machine::kv::{KvLimits, KvMachine};
@@ -109,7 +109,7 @@ impl Node {
     /// Starts or restarts the node with `program`, and waits until it serves. Fails if it exits first.
     pub async fn start_with(&mut self, program: Program) -> Checked {
         self.process = None;
-        let env = Surroundings { clock: self.clock.clone(), ..self.rig.env() };
+        let env = Env { clock: self.clock.clone(), ..self.rig.env() };
         let mut launch = Launch::new(program, self.options.clone(), &self.disk, env);
         launch.asked.joins = self.joins;
         let started = timeout(ms(PROMPTLY_MS), launch.start(self.machine)).await;

@@ -1,7 +1,7 @@
 //! Consistency checks, with peers that report any checksum.
 
 use bytes::Bytes;
-use eraft::machine::Content;
+use eraft::machine::StateDigest;
 use eraft::proto::raft::Sum;
 use eraft::raft::{Body, Payload};
 use eraft::replica::Decision;
@@ -30,7 +30,7 @@ enum Report {
 }
 
 impl Report {
-    fn sum(self, index: u64, Content { hash, keys, bytes }: Content) -> Option<Sum> {
+    fn sum(self, index: u64, StateDigest { hash, keys, bytes }: StateDigest) -> Option<Sum> {
         let correct = Sum { index, hash, keys, bytes, ..Sum::default() };
         Some(match self {
             Self::Correct => correct,
@@ -113,7 +113,7 @@ async fn compare(bench: &mut Bench, reports: [Report; 3]) -> Checked {
         same("the checksum for the peers", condition.sum, Report::Correct.sum(index, content))?;
         same(
             "the checksum in the status",
-            Content { hash: compared.hash, keys: compared.keys, bytes: compared.bytes },
+            StateDigest { hash: compared.hash, keys: compared.keys, bytes: compared.bytes },
             content,
         )?;
     }
@@ -249,7 +249,7 @@ async fn rebuild_during_writes(bench: &Bench, node: &Node, image: &Image) -> Che
     for _ in 0..2 {
         node.append(vec![filler(1)], 0).await;
     }
-    announce(node, Report::OtherHash.sum(index, Content::default())).await;
+    announce(node, Report::OtherHash.sum(index, StateDigest::default())).await;
     same("the rebuilds before the log is durable", node.events().opened.len() - 1, 1)?;
     node.disk.release(Kind::Log);
     settle().await;

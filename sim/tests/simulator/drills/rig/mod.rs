@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::buggify::{Buggify, Point, Switchboard};
 use eraft::env::link::Party;
 use eraft::env::random::{Draw, Draws};
@@ -81,8 +81,8 @@ impl Rig {
     }
 
     /// Returns the environment for a new process or client, with a clock of its own and a network without faults.
-    pub fn env(&self) -> Surroundings {
-        Surroundings {
+    pub fn env(&self) -> Env {
+        Env {
             link: Network::default().link(),
             clock: Clock::default(),
             draws: Draws::new(self.between(0, u64::MAX - 1), "rig"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft::env::observe::{Both, NoObserver, Observer};
-use eraft::env::{BoxFuture, Surroundings};
+use eraft::env::{BoxFuture, Env};
 use eraft::machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use eraft::machine::kv::{KvLimits, KvMachine};
 use eraft::replica::Handle;
@@ -42,7 +42,7 @@ pub struct Parts {
     pub options: NodeOptions,
     pub asked: Asked,
     pub volume: Arc<dyn Volume>,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     pub observer: Arc<dyn Observer>,
     /// The program calls this once the node has opened its data directory.
     pub on_ready: Box<dyn FnOnce(Replica) + Send>,
@@ -95,7 +95,7 @@ pub struct Launch {
     program: Program,
     options: NodeOptions,
     disk: Disk,
-    env: Surroundings,
+    env: Env,
     /// The flags that only the command line sets, such as `--join`.
     pub asked: Asked,
     /// The recorder's threshold for slow requests. If it is set, the node also measures durations.
@@ -107,7 +107,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    pub fn new(program: Program, options: NodeOptions, disk: &Disk, env: Surroundings) -> Self {
+    pub fn new(program: Program, options: NodeOptions, disk: &Disk, env: Env) -> Self {
         Self {
             program,
             options,

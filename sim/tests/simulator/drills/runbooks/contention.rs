@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use eraft::client::store::{Compare, Op, Transaction};
 use eraft::client::{Client, ClientOptions, ErrorCode, Store};
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::proto::txn::{Hold, step::Kind};
 use eraft::types::NodeId;
 use futures_util::FutureExt as _;
@@ -18,7 +18,7 @@ use crate::drills::rig::Network;
 use crate::drills::{Checked, between, ms, same, sleep_ms, within};
 
 /// Returns a client with the default timeouts, which are longer than those of other drills.
-fn client(cluster: &Sharded<'_>, env: Surroundings) -> Store {
+fn client(cluster: &Sharded<'_>, env: Env) -> Store {
     let options = ClientOptions::new([(NodeId(1), cluster.ctrlers.node(1).machine.address)].into());
     Client::sharded(options, env, None).into()
 }
@@ -26,7 +26,7 @@ fn client(cluster: &Sharded<'_>, env: Surroundings) -> Store {
 fn distant_client(sandbox: &Sandbox, cluster: &Sharded<'_>) -> Store {
     let network = Network::default();
     network.delay_replies(850);
-    client(cluster, Surroundings { link: network.link(), ..sandbox.env() })
+    client(cluster, Env { link: network.link(), ..sandbox.env() })
 }
 
 /// Returns the number of the group without shard 0, and keys of shard 0 and of a shard in that group.

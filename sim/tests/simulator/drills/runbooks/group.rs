@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::machine::ctrler::CtrlerLimits;
 use eraft::machine::kv::{KEY_BYTES_CEILING, KvLimits};
 use eraft::process::drain_of;
@@ -129,7 +129,7 @@ impl<'a> Group<'a> {
         if self.has_short_log {
             (options.replica.log_bytes_max, options.replica.snapshot_chunk_bytes_max) = (4_000, 1_024);
         }
-        let env = Surroundings { link: self.network.link(), ..self.sandbox.env() };
+        let env = Env { link: self.network.link(), ..self.sandbox.env() };
         let mut launch = Launch::new(self.program(), options, &node.disk.borrow(), env);
         launch.asked.joins = id > self.size;
         launch.asked.data_lost = self.data_lost.get();

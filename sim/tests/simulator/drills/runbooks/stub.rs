@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::frames::{Joiner, Splitter};
 use eraft::proto::admin;
 use eraft::proto::backup::backup_client::BackupClient;
@@ -60,7 +60,7 @@ pub(super) struct Proxy {
     pub address: SocketAddr,
     pub defects: Arc<Mutex<VecDeque<Defect>>>,
     node: SocketAddr,
-    env: Surroundings,
+    env: Env,
 }
 
 impl Proxy {

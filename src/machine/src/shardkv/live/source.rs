@@ -1,7 +1,7 @@
 //! Answers the pulls of a live copy, and decides when the shard is frozen.
 
 use super::{Journal, restarted};
-use crate::Content;
+use crate::StateDigest;
 use crate::shardkv::chunk::pack_live;
 use crate::shardkv::machine::{ShardMachine, ShardReply, known, unknown_shard};
 use crate::shardkv::migrate::{Next, Stage, Tenure, TenureId};
@@ -29,7 +29,7 @@ pub(in crate::shardkv) struct Request<'a> {
     /// The tenure that is pulled.
     pub tenure: &'a Tenure,
     /// The digest of its pairs.
-    pub content: Content,
+    pub content: StateDigest,
     /// Its pairs.
     pub data: &'a dyn View,
     /// The keys that migrate.

@@ -12,7 +12,7 @@ use crate::replica::{NodeList, Service};
 use eraft_base::errors::for_display;
 use eraft_base::types::NodeId;
 use eraft_client::look_up;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::link::Link;
 use eraft_env::names::{await_first_lookup, one_dialable, written};
 use eraft_env::timers::Clock;
@@ -43,7 +43,7 @@ pub(super) async fn place(
     join: &NodeList,
     cluster_id: &str,
     listens_elsewhere: bool,
-    around: &Surroundings,
+    around: &Env,
 ) -> Result<Joined, StartError> {
     for round in 0_u32.. {
         let mut why = "no member responds".to_owned();

@@ -30,7 +30,7 @@ use eraft_base::types::NodeId;
 use eraft_client::look_up;
 use eraft_env::names::written;
 use eraft_env::observe::{Both, Observer};
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use eraft_storage::Volume;
 use eraft_storage::leveldb::{Compression, LevelDbVolume};
 use eraft_storage::names::STORES_DIRECTORY;
@@ -47,7 +47,7 @@ pub struct NodeParts<M: Served> {
     pub options: NodeOptions,
     pub asked: Asked,
     pub volume: Arc<dyn Volume>,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     pub observer: Arc<dyn Observer>,
     pub ready: oneshot::Sender<Handle<M>>,
     pub shutdown: BoxFuture<()>,
@@ -84,7 +84,7 @@ pub struct StartingNode<M: Served> {
     pub exits_afterwards: bool,
     builder: NodeBuilder<M>,
     disk: Disk,
-    surroundings: Surroundings,
+    surroundings: Env,
     credentials: NodeCredentials,
 }
 
@@ -110,7 +110,7 @@ impl<M: Served> NodeBuilder<M> {
                     .with_anonymous_clients(self.allows_anonymous)
             }
         };
-        let around = Surroundings { link: credentials.link(), ..around };
+        let around = Env { link: credentials.link(), ..around };
         let (cluster_id, service) = (self.cluster_name.clone(), self.service);
         let check_exposure = |listen, node| match credentials.exposure_of_node(listen) {
             Some(exposure) => Err(StartError::Exposed { listen, exposure, node }),

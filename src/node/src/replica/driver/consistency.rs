@@ -22,10 +22,10 @@ use crate::replica::stores::state::State;
 use crate::replica::stores::sum::sum_of;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::park;
 use eraft_env::timers::Moment;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::view::ViewError;
 use eraft_proto::admin::Compared;
 use eraft_proto::raft::Sum as Checksum;
@@ -113,7 +113,7 @@ impl ConsistencyCheck {
         self.begin(index);
         let copy =
             mutate!(context.mutants, state.copy(), CompareAnotherEntry => mutated::copy_flushed(state))?;
-        let Surroundings { clock, buggify, .. } = context.surroundings.clone();
+        let Env { clock, buggify, .. } = context.surroundings.clone();
         inbox.spawn(async move {
             let read = sum_of(&copy, &clock).await;
             let recorded = copy.recorded;
@@ -134,8 +134,8 @@ impl ConsistencyCheck {
     pub fn checksum_computed(
         &mut self,
         index: Index,
-        recorded: Content,
-        read: Result<Content, ViewError>,
+        recorded: StateDigest,
+        read: Result<StateDigest, ViewError>,
         context: &Context,
     ) -> bool {
         if index <= self.discarded_at || self.own.is_none_or(|own| own.index != index.0) {
@@ -160,7 +160,7 @@ impl ConsistencyCheck {
         if let Some(corruption) = &corruption {
             tracing::warn!(target: "eraft::node", node = %context.id, "this node's state is corrupt: {corruption}");
         }
-        let Content { hash, keys, bytes } = read.unwrap_or_default();
+        let StateDigest { hash, keys, bytes } = read.unwrap_or_default();
         let (index, damaged) = (index.0, corruption.is_some());
         self.is_corrupt = damaged;
         self.publish(Some(Checksum { index, hash, keys, bytes, damaged, under_way: false }));
@@ -396,7 +396,7 @@ mod tests {
     #[cfg(not(madsim))]
     fn after_failed_read(error: &str, context: &Context) -> ConsistencyCheck {
         let mut check = ConsistencyCheck::new(Arc::default(), false);
-        let content = Content::default();
+        let content = StateDigest::default();
         check.begin(Index(3));
         check.checksum_computed(Index(3), content, Ok(content), context);
         check.begin(Index(7));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::replica::options::{Options, ms};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::buggify::Point;
 use eraft_env::claims::Claim;
 use eraft_env::observe::{Event as Observed, Measured, Observer};
@@ -20,7 +20,7 @@ const TIME_SLICES_PER_HEARTBEAT: u32 = 4;
 pub(super) struct Context {
     pub id: NodeId,
     pub options: Options,
-    pub surroundings: Surroundings,
+    pub surroundings: Env,
     pub observer: Arc<dyn Observer>,
     pub volume: Arc<dyn Volume>,
     pub mutants: Mutants,

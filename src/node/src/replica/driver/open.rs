@@ -14,7 +14,7 @@ use crate::replica::stores::pointer::{self, StatePointer, Trust};
 use crate::replica::stores::state::State;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
-use eraft_raft::founding::Place;
+use eraft_raft::bootstrap::Place;
 use eraft_raft::{Base, Config, Effect, HardState, Log, Membership, Position, Raft};
 use eraft_storage::{StorageError, Volume, is_resource_error};
 

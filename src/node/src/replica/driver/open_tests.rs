@@ -10,9 +10,9 @@ use crate::replica::salvage::{SalvageError, salvage};
 use crate::replica::stores::pointer::StatePointer;
 use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::view::Batch;
-use eraft_raft::founding::Place;
+use eraft_raft::bootstrap::Place;
 use eraft_raft::{Base, Config, HardState, Membership, Position};
 use eraft_storage::leveldb::LevelDbVolume;
 use eraft_storage::memory::MemoryVolume;
@@ -108,8 +108,10 @@ async fn log_opens_although_a_compacted_entry_has_returned() {
 async fn with_returned_key(members: &Membership) -> (tempfile::TempDir, LevelDbVolume) {
     let directory = tempfile::tempdir().unwrap();
     let volume = LevelDbVolume::open(directory.path()).unwrap();
-    let summary =
-        Summary { base: compacted(&volume, members).await, content: Content::default().with(b"k/a", b"1") };
+    let summary = Summary {
+        base: compacted(&volume, members).await,
+        content: StateDigest::default().with(b"k/a", b"1"),
+    };
     write(&volume, "state.0", APPLIED_KEY, &summary.record().encode_to_vec()).await;
     write(&volume, "state.0", b"k/a", b"1").await;
     write(&volume, "state.0", b"k/returned", b"old").await;
@@ -157,7 +159,7 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
     let volume = MemoryVolume::default();
     let base = compacted(&volume, &members).await;
     let position = base.position;
-    let content = Content::default().with(b"k/a", b"1").with(b"k/b", b"2");
+    let content = StateDigest::default().with(b"k/a", b"1").with(b"k/b", b"2");
     write(&volume, "state.0", APPLIED_KEY, &Summary { base, content }.record().encode_to_vec()).await;
     write(&volume, "state.0", b"k/a", b"1").await;
     volume.replace_file("state", b"state.0 suspect".to_vec()).await.expect("it writes");

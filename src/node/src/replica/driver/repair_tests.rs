@@ -12,7 +12,7 @@ use crate::replica::{Options, recover};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::observe::NoObserver;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::kv::KvQuery;
 use eraft_proto::raft as pb;
 use eraft_raft::{Body, Config, Input, Message, Payload, Position, Role, Timer};
@@ -158,7 +158,7 @@ async fn contradicted_majority_elects_a_leader_that_is_ready_after_its_first_com
 async fn repaired(volume: &Arc<MemoryVolume>, is_intact: bool, mutants: Mutants) -> Driver {
     let mut driver = follower(volume).await;
     driver.context.mutants = mutants;
-    let recorded = Content::default();
+    let recorded = StateDigest::default();
     let read = if is_intact { recorded } else { recorded.with(b"key", b"value") };
     driver
         .consistency
@@ -271,7 +271,7 @@ async fn record_of_lost_entries_ends_with_a_forced_recovery() {
 
 /// Completes a consistency check at `index`, which finds the state intact or corrupt.
 async fn check_state(driver: &mut Driver, index: u64, is_intact: bool) {
-    let (index, recorded) = (Index(index), Content::default());
+    let (index, recorded) = (Index(index), StateDigest::default());
     let read = Ok(if is_intact { recorded } else { recorded.with(b"key", b"value") });
     driver.consistency.marker_applied(index, driver.applier.state(), &driver.inbox, &driver.context).unwrap();
     driver.handle_batch(Event::SummedUp { index, recorded, read }).await.unwrap();

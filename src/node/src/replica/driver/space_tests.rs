@@ -16,7 +16,7 @@ use crate::replica::{Options, Replica, Start};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::frames::Splitter;
 use eraft_env::observe::NoObserver;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::kv::KvMachine;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
 use eraft_proto::raft as pb;
@@ -134,7 +134,7 @@ pub(super) fn driver_of(replica: Replica<KvMachine>) -> Driver {
 async fn send_snapshot(handle: &Handle<KvMachine>, index: u64, values: u8) -> Result<(), String> {
     let pair = |key| pb::KeyValue { key: vec![b'k', b'/', key].into(), value: vec![7; 10_000].into() };
     let pairs: Vec<_> = (0..values).map(pair).collect();
-    let content = pairs.iter().fold(Content::default(), |sum, pair| sum.with(&pair.key, &pair.value));
+    let content = pairs.iter().fold(StateDigest::default(), |sum, pair| sum.with(&pair.key, &pair.value));
     let position = Position { index: Index(index), term: Term(1) };
     let base = Base { position, membership: Membership::of([1, 2, 3].map(NodeId)) };
     let offer = Frame::Offer(pb::SnapshotOffer { term: 1, state: Some(Summary { base, content }.record()) });

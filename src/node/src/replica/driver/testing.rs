@@ -6,7 +6,7 @@ use super::*;
 use crate::replica::Options;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Link;
 use eraft_env::observe::NoObserver;
@@ -16,13 +16,8 @@ use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
 use eraft_storage::memory::MemoryVolume;
 use eraft_storage::{Store, Volume};
 
-pub(super) fn surroundings() -> Surroundings {
-    Surroundings {
-        link: Link,
-        clock: Clock::default(),
-        draws: Draws::new(1, "driver-test"),
-        buggify: Buggify,
-    }
+pub(super) fn surroundings() -> Env {
+    Env { link: Link, clock: Clock::default(), draws: Draws::new(1, "driver-test"), buggify: Buggify }
 }
 
 /// Returns the context of node 1, with default options and an empty in-memory disk.

@@ -24,7 +24,7 @@ use eraft_env::observe::Observer;
 use eraft_machine::kv::{KvLimits, KvMachine, KvQuery};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;
-use eraft_raft::founding::Place;
+use eraft_raft::bootstrap::Place;
 use eraft_raft::{Body, Config, Entry, HardState, MemberRecord, Membership, Message, Position};
 use eraft_storage::Volume;
 use eraft_storage::memory::MemoryVolume;

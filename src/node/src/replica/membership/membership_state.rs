@@ -16,10 +16,10 @@ use crate::replica::log_version::LogVersion;
 use crate::replica::options::{Options, ms};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;
-use eraft_env::{Surroundings, spawn};
+use eraft_env::{Env, spawn};
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Hello, Identities};
 use eraft_raft::Membership;
-use eraft_raft::founding::Founding;
+use eraft_raft::bootstrap::Bootstrap;
 
 /// Covers a leader's wait for its next heartbeat, and the handshake of its connection.
 const CONNECT_MS: u64 = 250;
@@ -84,12 +84,7 @@ impl MembershipState {
     }
 
     /// Returns the core's decision on `input`, after sending the probes that it asks for.
-    pub async fn decide<I: ProbingInput>(
-        &self,
-        input: I,
-        around: &Surroundings,
-        options: &Options,
-    ) -> I::Decision {
+    pub async fn decide<I: ProbingInput>(&self, input: I, around: &Env, options: &Options) -> I::Decision {
         let own = self.id();
         let within = ms(options.connect_timeout_ms);
         let mut answers = Answers::none(around.clock.now());
@@ -109,7 +104,7 @@ impl MembershipState {
     pub fn check_silent_peer(
         self: &Arc<Self>,
         (peer, address): (NodeId, SocketAddr),
-        around: &Surroundings,
+        around: &Env,
         options: &Options,
     ) {
         let (state, around, options) = (self.clone(), around.clone(), options.clone());
@@ -119,7 +114,7 @@ impl MembershipState {
     }
 
     /// Runs `query` on the bootstrap state. Returns `None` if discovery has finished.
-    pub fn founding<T>(&self, query: impl FnOnce(&Founding) -> T) -> Option<T> {
+    pub fn founding<T>(&self, query: impl FnOnce(&Bootstrap) -> T) -> Option<T> {
         self.lock().founding().map(query)
     }
 

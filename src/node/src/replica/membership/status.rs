@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 
 /// Asks the node at `address` for its status. Returns `None` if no answer comes in time.
 pub(crate) async fn ask_status(
-    around: &Surroundings,
+    around: &Env,
     from: NodeId,
     to: NodeId,
     address: SocketAddr,
@@ -19,7 +19,7 @@ pub(crate) async fn ask_status(
 ) -> Option<Status> {
     #[cfg(not(madsim))]
     eraft_env::names::await_first_lookup(address).await;
-    let Surroundings { link, clock, .. } = around.clone();
+    let Env { link, clock, .. } = around.clone();
     let route = Route { from: Party::Node(from), to: Party::Node(to), channel: Channel::Peer };
     let (permitted, dialing) = (link.connect(route), link.dial(address));
     let asking = async move {

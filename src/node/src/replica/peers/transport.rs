@@ -34,7 +34,7 @@ use eraft_env::frames::Splitter;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Site;
 use eraft_env::timers::Moment;
-use eraft_env::{Surroundings, channel_frames, outgoing, spawn};
+use eraft_env::{Env, channel_frames, outgoing, spawn};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::raft_client::RaftClient;
 use eraft_raft::{Body, Message};
@@ -64,7 +64,7 @@ pub struct Transport {
     membership_state: Arc<MembershipState>,
     condition: Arc<Condition>,
     options: Options,
-    surroundings: Surroundings,
+    surroundings: Env,
 }
 
 struct Peer {
@@ -102,7 +102,7 @@ impl Transport {
         membership_state: &Arc<MembershipState>,
         condition: &Arc<Condition>,
         options: &Options,
-        surroundings: &Surroundings,
+        surroundings: &Env,
     ) -> Self {
         let mut transport = Self {
             peers: BTreeMap::new(),
@@ -240,7 +240,7 @@ struct Outbound {
     route: Route,
     address: SocketAddr,
     options: Options,
-    surroundings: Surroundings,
+    surroundings: Env,
     jitter: Site,
     signs: Arc<Signs>,
     /// The address to which the last stream was opened.
@@ -413,7 +413,7 @@ impl Outbound {
 
     /// Opens a stream and sends on it until it breaks. Returns `Ok` when the transport is dropped.
     async fn stream(&mut self, first: Option<Message>) -> Result<(), String> {
-        let Surroundings { clock, buggify, .. } = self.surroundings.clone();
+        let Env { clock, buggify, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let hello =
             pb::Batch { content: Some(pb::batch::Content::Hello(self.membership_state.hello(self.to))) };

@@ -29,7 +29,7 @@ async fn start(told: SocketAddr, recorded: SocketAddr, options: &Options) -> Tra
         false,
     )));
     let (clock, draws) = (Clock::default(), Draws::new(1, "transport"));
-    let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
+    let surroundings = Env { link: Link, clock, draws, buggify: Buggify };
     Transport::start(&identity, &membership_state, &Arc::default(), options, &surroundings)
 }
 

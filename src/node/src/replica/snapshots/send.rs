@@ -25,7 +25,7 @@ use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Frames, Party, Route};
 use eraft_env::park;
 use eraft_env::timers::Clock;
-use eraft_env::{Surroundings, channel_frames, incoming, outgoing};
+use eraft_env::{Env, channel_frames, incoming, outgoing};
 use eraft_machine::DRIVER_PREFIX;
 use eraft_machine::view::{KeyRange, PageLimit};
 use eraft_proto::raft as pb;
@@ -74,13 +74,13 @@ pub(in crate::replica) async fn send(
     sending: Sending,
     identity: Identity,
     options: Options,
-    surroundings: Surroundings,
+    surroundings: Env,
 ) -> Result<bool, SendError> {
     let to = sending.to;
     let told = *identity.nodes.get(&to).ok_or_else(|| format!("the address of {to} is unknown"))?;
     let address = sending.membership_state.way_to(to, told);
     let route = Route { from: Party::Node(identity.id), to: Party::Node(to), channel: Channel::Snapshot };
-    let Surroundings { link, clock, buggify, .. } = surroundings.clone();
+    let Env { link, clock, buggify, .. } = surroundings.clone();
     park!(buggify, ParkSnapshotSelected);
     let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
     let mut splitter = Splitter::default();

@@ -20,7 +20,7 @@ use crate::replica::stores::state::{APPLIED_KEY, Summary};
 use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError, redacted};
-use eraft_machine::{Content, DRIVER_PREFIX};
+use eraft_machine::{DRIVER_PREFIX, StateDigest};
 use eraft_proto::raft as pb;
 use eraft_storage::{StorageError, Store, Volume};
 
@@ -47,7 +47,7 @@ pub(super) struct Staging {
     /// The last key received; empty before the first.
     after: Bytes,
     /// The sum of the pairs received.
-    content: Content,
+    content: StateDigest,
     /// The bytes received when the progress was last noted.
     noted_bytes: Option<u64>,
     mutants: Mutants,
@@ -81,7 +81,14 @@ impl Staging {
     }
 
     fn new(store: Arc<dyn Store>, summary: Summary, mutants: Mutants) -> Self {
-        Self { store, summary, after: Bytes::new(), content: Content::default(), noted_bytes: None, mutants }
+        Self {
+            store,
+            summary,
+            after: Bytes::new(),
+            content: StateDigest::default(),
+            noted_bytes: None,
+            mutants,
+        }
     }
 
     /// Continues what `store` holds. Returns `None` if that does not fit `summary` or cannot be read.
@@ -96,7 +103,7 @@ impl Staging {
         }
         let mut staging = Self::new(store, summary.clone(), mutants);
         staging.after = progress.after;
-        staging.content = Content { hash: progress.hash, keys: progress.pairs, bytes: progress.bytes };
+        staging.content = StateDigest { hash: progress.hash, keys: progress.pairs, bytes: progress.bytes };
         staging.noted_bytes = Some(progress.bytes);
         staging.add_up().await.ok()?;
         Some(staging)
@@ -155,7 +162,7 @@ impl Staging {
             mutate!(self.mutants, batch.put(pair.key, pair.value),
                 SnapshotSessionsMissing if pair.key.starts_with(SESSION_PREFIX) => ());
         }
-        let Content { hash, keys: pairs, bytes } = self.content;
+        let StateDigest { hash, keys: pairs, bytes } = self.content;
         let interval_bytes = Limit::SnapshotProgress.of(NOTE_EVERY_BYTES);
         if self.is_small() || self.noted_bytes.is_none_or(|noted| bytes >= noted + interval_bytes) {
             let (state, after) = (Some(self.summary.record()), self.after.clone());
@@ -206,7 +213,7 @@ mod tests {
     fn summary(index: u64, pairs: &[pb::KeyValue]) -> Summary {
         let position = Position { index: Index(index), term: Term(1) };
         let base = Base { position, membership: Membership::of([NodeId(1)]) };
-        let content = pairs.iter().fold(Content::default(), |sum, pair| sum.with(&pair.key, &pair.value));
+        let content = pairs.iter().fold(StateDigest::default(), |sum, pair| sum.with(&pair.key, &pair.value));
         Summary { base, content }
     }
 

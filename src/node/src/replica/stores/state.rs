@@ -23,7 +23,7 @@ use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
-use eraft_machine::{Content, ContentDelta, DRIVER_PREFIX, split_deltas_with};
+use eraft_machine::{ContentDelta, DRIVER_PREFIX, StateDigest, split_deltas_with};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};
 use eraft_storage::{BoxFuture, StorageError, Store, is_resource_error};
@@ -44,14 +44,14 @@ pub struct Summary {
     /// The last applied entry, and the membership at that entry.
     pub base: Base,
     /// Hash, number and size of the machine's pairs.
-    pub content: Content,
+    pub content: StateDigest,
 }
 
 impl Summary {
     /// The summary of an empty state.
     pub fn empty(members: &Membership) -> Self {
         let base = Base { position: Position::default(), membership: members.clone() };
-        Self { base, content: Content::default() }
+        Self { base, content: StateDigest::default() }
     }
 
     /// The summary as it is stored and sent.
@@ -72,7 +72,7 @@ impl Summary {
         };
         Ok(Self {
             base: Base { position: position(applied)?, membership: membership.try_into()? },
-            content: Content { hash: record.replica_hash, keys: record.keys, bytes: record.bytes },
+            content: StateDigest { hash: record.replica_hash, keys: record.keys, bytes: record.bytes },
         })
     }
 }
@@ -99,7 +99,7 @@ pub struct State {
     /// Whether the machine uses a key for its own records.
     is_own: fn(&[u8]) -> bool,
     /// The digest of those records. It is not stored, because then all replicas would have to agree on it.
-    own: Content,
+    own: StateDigest,
     is_write_once: fn(&[u8]) -> bool,
     mutants: Mutants,
 }
@@ -136,7 +136,7 @@ impl State {
             is_marked: false,
             is_own: |_| false,
             is_write_once: |_| false,
-            own: Content::default(),
+            own: StateDigest::default(),
             mutants,
         })
     }
@@ -152,7 +152,7 @@ impl State {
     pub fn classify_keys(&mut self, machine: &dyn DynMachine) -> Result<(), ViewError> {
         self.is_own = machine.is_own();
         self.is_write_once = machine.is_write_once();
-        self.own = Content::default();
+        self.own = StateDigest::default();
         for prefix in machine.own_prefixes_in(self)? {
             let mut range = KeyRange::prefix(&prefix);
             loop {
@@ -188,9 +188,9 @@ impl State {
     }
 
     /// Reads the whole store, and returns its checksum.
-    pub(crate) fn stored_content(&self) -> Result<Content, StorageError> {
+    pub(crate) fn stored_content(&self) -> Result<StateDigest, StorageError> {
         let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
-        let mut content = Content::default();
+        let mut content = StateDigest::default();
         loop {
             let page = self.store.page(&range, WALK_PAGE.lowered(Limit::StoragePage));
             let page = page.map_err(unreadable)?;
@@ -464,7 +464,7 @@ pub struct StateCopy {
     /// The last entry that was applied.
     pub at: Position,
     /// The checksum that the replica maintains incrementally as it applies entries.
-    pub recorded: Content,
+    pub recorded: StateDigest,
     pub(crate) store: Arc<dyn View + Send + Sync>,
     pub(crate) flushing: Arc<Layer>,
     pub(crate) recent: Layer,
@@ -473,7 +473,7 @@ pub struct StateCopy {
 impl StateCopy {
     /// Discards the overlay and keeps only the durable data, whose checksum is `durable`. Used only by a mutant.
     #[cfg(feature = "mutants")]
-    pub(crate) fn forget_overlay(&mut self, durable: Content) {
+    pub(crate) fn forget_overlay(&mut self, durable: StateDigest) {
         (self.recorded, self.flushing, self.recent) = (durable, Arc::default(), Layer::new());
     }
 }
@@ -637,7 +637,7 @@ mod tests {
                     state = opened(&store);
                 }
                 let users = model.iter().filter(|(key, _)| key.starts_with(b"k/"));
-                let users = users.fold(Content::default(), |users, (key, value)| users.with(key, value));
+                let users = users.fold(StateDigest::default(), |users, (key, value)| users.with(key, value));
                 prop_assert_eq!((state.user_keys(), state.user_bytes()), (users.keys, users.bytes));
             }
         }

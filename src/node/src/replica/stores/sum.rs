@@ -3,7 +3,7 @@
 use eraft_base::limits::Limit;
 use eraft_env::timers::Clock;
 use eraft_machine::view::{KeyRange, PageLimit, View, ViewError};
-use eraft_machine::{Content, DRIVER_PREFIX};
+use eraft_machine::{DRIVER_PREFIX, StateDigest};
 
 /// The command of the entry at which replicas are compared. No state machine can decode it, so every version rejects it
 /// without changing the state.
@@ -16,8 +16,8 @@ const PAGE: PageLimit = PageLimit { pairs_max: 1024, bytes_max: 256 << 10 };
 const TIME_PARTS: u32 = 4;
 
 /// Reads all pairs of `state` and returns their checksum.
-pub(crate) async fn sum_of(state: &(dyn View + Sync), clock: &Clock) -> Result<Content, ViewError> {
-    let mut content = Content::default();
+pub(crate) async fn sum_of(state: &(dyn View + Sync), clock: &Clock) -> Result<StateDigest, ViewError> {
+    let mut content = StateDigest::default();
     let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
     loop {
         let begun = clock.now();
@@ -51,14 +51,14 @@ mod tests {
         });
         let copy = StateCopy {
             at: Position::default(),
-            recorded: Content::default(),
+            recorded: StateDigest::default(),
             store: Arc::new(below),
             flushing: Arc::default(),
             recent: over.into(),
         };
         let whole = pairs(&[("a", "new"), ("c", "kept"), ("d", "more")]);
         let expected =
-            whole.iter().fold(Content::default(), |content, (key, value)| content.with(key, value));
+            whole.iter().fold(StateDigest::default(), |content, (key, value)| content.with(key, value));
         assert_eq!(sum_of(&copy, &Clock::default()).await, Ok(expected));
     }
 }

@@ -12,7 +12,7 @@ use crate::service::machines::services::{MachineServices, NodePipeline};
 use crate::service::pipeline::erased::erase;
 use crate::service::pipeline::requests::Pipeline;
 use crate::service::{Controls, Served};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::observe::Observer;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::kv_server::Kv;
@@ -30,7 +30,7 @@ pub struct ClientService<M = AnyMachine> {
 
 impl<M: Served> ClientService<M> {
     /// A service for `handle`, whose replica runs `machine`.
-    pub fn new(machine: M, handle: Handle<M>, identity: Identity, surroundings: Surroundings) -> Self {
+    pub fn new(machine: M, handle: Handle<M>, identity: Identity, surroundings: Env) -> Self {
         Self::of(
             Pipeline::new(
                 MachineServices::default(),

@@ -23,7 +23,7 @@ use crate::service::admission::{access, limited};
 use crate::service::{RateLimiter, Refusal};
 use eraft_base::types::{NodeId, ShardId};
 use eraft_client::{Epochs, Routed};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::caller::{Caller, Role};
 use eraft_env::observe::{Measured, NoObserver, Observer};
 use eraft_env::spans::{self, ActiveSpan, SpanKind};
@@ -56,7 +56,7 @@ pub(crate) struct Pipeline<S> {
     pub(crate) machine: AnyServed,
     pub(crate) handle: Handle,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) surroundings: Surroundings,
+    pub(crate) surroundings: Env,
     pub(crate) in_flight: InFlight,
     pub(crate) stamps: Stamps,
     pub(crate) streams: Arc<Semaphore>,
@@ -78,7 +78,7 @@ impl<S: Services> Pipeline<S> {
         machine: AnyServed,
         handle: Handle,
         identity: Identity,
-        surroundings: Surroundings,
+        surroundings: Env,
     ) -> Self {
         Self {
             services,

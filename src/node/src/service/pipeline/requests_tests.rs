@@ -33,7 +33,7 @@ pub(crate) async fn serve_with(options: Options) -> NodePipeline {
     let nodes = [(id, "127.0.0.1:1".parse().expect("an address"))].into();
     let identity = Identity { cluster_id: "test".into(), service: Service::Kv, id, nodes };
     let (clock, draws) = (Clock::default(), Draws::new(1, "requests"));
-    let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
+    let surroundings = Env { link: Link, clock, draws, buggify: Buggify };
     let machine = KvMachine::new(KvLimits::default(), Mutants::default()).expect("valid limits");
     let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..options };
     let setup = Setup {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_env::observe::NoObserver;
-use eraft_env::{BoxFuture, Surroundings};
+use eraft_env::{BoxFuture, Env};
 use eraft_machine::ctrler::CtrlerMachine;
 use eraft_machine::kv::KvMachine;
 use eraft_node::replica::{Identity, Service};
@@ -143,7 +143,7 @@ impl Cluster {
         options.replica.reconnect_backoff_ms = (50, 200);
         // Only a difference of the hashes starts a consistency check.
         options.replica.compare_every_ms = 3_600_000;
-        let env = Surroundings { link: faultless::link(), ..self.admin.isolated_surroundings() };
+        let env = Env { link: faultless::link(), ..self.admin.isolated_surroundings() };
         let (ctrlers, mutants) = (self.list(Service::Ctrler), world.mutants);
         self.run_on(
             node,

@@ -1,7 +1,7 @@
 //! Describes the copies of shards, the commands of a migration, and the parties of a violation.
 
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, TenureId};
 use eraft_messages::ctrler;
 use eraft_messages::kv::ClientId;
@@ -96,7 +96,7 @@ pub(super) fn copies<'a>(copies: impl IntoIterator<Item = &'a Held>) -> Statemen
 }
 
 /// `3 records (44 bytes, hash 1f2e3d4c)`.
-pub(super) fn content(content: Content) -> String {
+pub(super) fn content(content: StateDigest) -> String {
     let records = count(content.keys as usize, "record");
     format!("{records} ({} bytes, hash {:08x})", content.bytes, content.hash >> 32)
 }

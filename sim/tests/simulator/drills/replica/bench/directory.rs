@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eraft::env::random::Draw;
 use eraft::machine::kv::KvMachine;
-use eraft::machine::{Content, StateMachine as _};
+use eraft::machine::{StateDigest, StateMachine as _};
 use eraft::proto::kv::{self, command, mutation};
 use eraft::proto::raft as pb;
 use eraft::raft::{Base, Entry, HardState, Membership, Payload, Position, wire};
@@ -43,12 +43,12 @@ pub fn entry_key(index: u64) -> Vec<u8> {
     [&b"e"[..], &index.to_be_bytes()].concat()
 }
 
-pub fn content_of(pairs: &Pairs) -> Content {
-    pairs.iter().fold(Content::default(), |content, (key, value)| content.with(key, value))
+pub fn content_of(pairs: &Pairs) -> StateDigest {
+    pairs.iter().fold(StateDigest::default(), |content, (key, value)| content.with(key, value))
 }
 
 /// The record that describes a state.
-pub fn state_record(applied: Position, membership: &Membership, content: Content) -> pb::AppliedState {
+pub fn state_record(applied: Position, membership: &Membership, content: StateDigest) -> pb::AppliedState {
     let (applied, membership) = (Some(applied.into()), Some(membership.into()));
     pb::AppliedState {
         applied,

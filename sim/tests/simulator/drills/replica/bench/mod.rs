@@ -10,7 +10,7 @@ mod tracer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::env::Surroundings;
+use eraft::env::Env;
 use eraft::env::buggify::Point;
 use eraft::env::random::Draw;
 use eraft::env::timers::Clock;
@@ -137,8 +137,8 @@ impl Bench {
     }
 
     /// Resets the peers, and returns the environment of a new process that reaches them.
-    pub fn surroundings(&self) -> Surroundings {
+    pub fn surroundings(&self) -> Env {
         let network = self.peers.reset(&self.fence);
-        Surroundings { link: network.link(), clock: self.clock.clone(), ..self.rig.env() }
+        Env { link: network.link(), clock: self.clock.clone(), ..self.rig.env() }
     }
 }

@@ -14,11 +14,11 @@ use eraft_base::types::NodeId;
 use eraft_env::names::one_dialable;
 use eraft_proto::raft::Hello;
 use eraft_raft::Membership;
-use eraft_raft::founding::{Founding, Place, Standing};
+use eraft_raft::bootstrap::{Bootstrap, BootstrapReply, Place};
 
 /// The result of a discovery request.
 pub(crate) enum Reply {
-    Answered(Standing),
+    Answered(BootstrapReply),
     /// The peer runs, and rejects this node.
     Refused,
     Silent,
@@ -45,7 +45,7 @@ pub(crate) enum LeaveOutError {
 
 impl MembershipCore {
     /// The bootstrap state, until discovery has finished.
-    pub fn founding(&self) -> Option<&Founding> {
+    pub fn founding(&self) -> Option<&Bootstrap> {
         if let Phase::Discovering(founding) = &self.phase { Some(founding) } else { None }
     }
 
@@ -56,7 +56,7 @@ impl MembershipCore {
 
     /// The nodes that discovery must ask. A node may occur twice.
     pub fn discovery_peers(&self) -> Vec<NodeId> {
-        let listed = self.founding().into_iter().flat_map(Founding::others);
+        let listed = self.founding().into_iter().flat_map(Bootstrap::others);
         // Only the leader admits an empty directory, and it may have been added after this node got its list.
         let mut members = self.found.members();
         if !members.contains(&self.id()) {
@@ -84,7 +84,7 @@ impl MembershipCore {
     }
 
     /// Answers a discovery request. `None` means that the sender should retry.
-    pub(super) fn answer(&mut self, request: &DiscoveryRequest<'_>) -> Option<Standing> {
+    pub(super) fn answer(&mut self, request: &DiscoveryRequest<'_>) -> Option<BootstrapReply> {
         let DiscoveryRequest { from, question, address, now } = *request;
         match &self.phase {
             Phase::Discovering(founding) => {
@@ -92,7 +92,7 @@ impl MembershipCore {
                 if own.list.contains(&from) && own.met.get(&from) != Some(&question.store) {
                     self.effects.push(Effect::PeerAppeared);
                 }
-                Some(Standing::Newcomer(own.clone()))
+                Some(BootstrapReply::Newcomer(own.clone()))
             }
             Phase::Entering => None,
             Phase::Member(Known { members, committed: (membership, term) }) => {
@@ -103,7 +103,11 @@ impl MembershipCore {
                 if may_be_member && !is_known && self.strangers.note(from, stranger, now) {
                     self.effects.push(Effect::Warn(notices::empty_directory_notice(from, membership)));
                 }
-                Some(Standing::Member { store: self.store, membership: membership.clone(), term: *term })
+                Some(BootstrapReply::Member {
+                    store: self.store,
+                    membership: membership.clone(),
+                    term: *term,
+                })
             }
         }
     }
@@ -115,7 +119,7 @@ impl MembershipCore {
             Reply::Refused => founding.refused(from),
             Reply::Silent => founding.silent(from),
             Reply::Answered(standing) => {
-                if let Standing::Member { membership, .. } = &standing {
+                if let BootstrapReply::Member { membership, .. } = &standing {
                     self.found.clone_from(membership);
                 }
                 let place = founding.answered(from, standing)?;

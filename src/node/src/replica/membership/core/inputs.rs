@@ -13,7 +13,7 @@ use eraft_env::timers::Moment;
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Hello};
 use eraft_raft::Raft;
-use eraft_raft::founding::{Newcomer, Place, Standing};
+use eraft_raft::bootstrap::{BootstrapReply, Place, UninitializedNode};
 
 /// An event on which the core decides immediately.
 pub(crate) trait Input {
@@ -265,16 +265,16 @@ impl Input for DiscoveryHello<'_> {
 /// A node asks for this node's group. The decision is the answer, or `None` if the sender should retry.
 pub(crate) struct DiscoveryRequest<'a> {
     pub from: NodeId,
-    pub question: &'a Newcomer,
+    pub question: &'a UninitializedNode,
     /// The sender's advertised address.
     pub address: &'a str,
     pub now: Moment,
 }
 
 impl Input for DiscoveryRequest<'_> {
-    type Decision = Option<Standing>;
+    type Decision = Option<BootstrapReply>;
 
-    fn apply(self, core: &mut MembershipCore, _: Step) -> Option<Standing> {
+    fn apply(self, core: &mut MembershipCore, _: Step) -> Option<BootstrapReply> {
         core.answer(&self)
     }
 }

@@ -36,7 +36,7 @@ use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
-use eraft_raft::founding::Founding;
+use eraft_raft::bootstrap::Bootstrap;
 use eraft_raft::{Log, Membership, Raft};
 use inputs::Input;
 pub(crate) use records::Records;
@@ -93,7 +93,7 @@ pub(crate) struct Step(());
 /// The state of a node's search for its group.
 #[cfg_attr(test, derive(Clone, PartialEq, Eq, Hash))]
 enum Phase {
-    Discovering(Founding),
+    Discovering(Bootstrap),
     /// The node is becoming a member. Its record is being written, and until that is durable the node answers no
     /// question about its group.
     Entering,
@@ -116,7 +116,7 @@ impl MembershipCore {
     }
 
     /// A node that has no group yet. `joins` says whether an operator adds it to one.
-    pub fn uninitialized(identity: Identity, store: StoreId, founding: Founding, joins: bool) -> Self {
+    pub fn uninitialized(identity: Identity, store: StoreId, founding: Bootstrap, joins: bool) -> Self {
         let mutants = founding.mutants();
         Self::at(identity, store, Phase::Discovering(founding), joins, mutants)
     }

@@ -8,7 +8,7 @@
 use prost::Message as _;
 
 use eraft_base::types::NodeId;
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_raft::{Entry, Payload};
 
@@ -22,7 +22,7 @@ pub(in crate::replica) fn identities_in(entry: &Entry) -> Option<Identities> {
 }
 
 /// Generates a random identity for a new group.
-pub(in crate::replica) fn draw(surroundings: &Surroundings, node: NodeId) -> Identities {
+pub(in crate::replica) fn draw(surroundings: &Env, node: NodeId) -> Identities {
     let id = surroundings.draws.own_site("group-id", node.0).next().between(1, u64::MAX);
     Identities { group: Some(GroupIdentity { id, epoch: 0, nonce: 0 }), cluster: None, log_version: 0 }
 }

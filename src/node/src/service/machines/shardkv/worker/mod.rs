@@ -43,7 +43,7 @@ use crate::replica::{Decision, Handle, Identity, cluster_name};
 use concerns::Concerns;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::{Client, ClientOptions};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::random::Site;
 use eraft_machine::shardkv::{ShardAnswer, ShardMachine, ShardQuery, ShardReply, TaskId};
 use eraft_proto::shardkv::command;
@@ -139,7 +139,7 @@ pub(crate) struct Worker {
     /// An operator has declared the group's data permanently lost.
     data_lost: bool,
     options: MigrationOptions,
-    surroundings: Surroundings,
+    surroundings: Env,
     handle: Handle<ShardMachine>,
     ctrlers: Arc<Client>,
     sources: Sources,
@@ -170,7 +170,7 @@ fn client_options(identity: &Identity) -> ClientOptions {
 pub(crate) fn ctrlers_client(
     identity: &Identity,
     nodes: BTreeMap<NodeId, SocketAddr>,
-    surroundings: Surroundings,
+    surroundings: Env,
 ) -> Client {
     let options = ClientOptions { nodes, deadline_ms: CTRLERS_DEADLINE_MS, ..client_options(identity) };
     let client = Client::new(options, surroundings, None);
@@ -184,7 +184,7 @@ impl Worker {
         identity: &Identity,
         ctrlers: Arc<Client>,
         options: MigrationOptions,
-        surroundings: Surroundings,
+        surroundings: Env,
         handle: Handle<ShardMachine>,
         data_lost: bool,
     ) -> Self {

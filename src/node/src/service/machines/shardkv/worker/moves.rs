@@ -28,7 +28,7 @@ use eraft_client::{Handover, Outcome, Refused};
 use eraft_env::buggify::Point;
 use eraft_env::park;
 use eraft_env::timers::Moment;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::shardkv::{
     Answered, BEHIND_ALL, Held, Pulled, ShardAnswer, ShardQuery, ShardReply, Task, TaskId, Tasks, TenureId,
     decode_cursor, due_or_begun,
@@ -498,7 +498,7 @@ impl Worker {
         shard: ShardId,
         handover: Handover,
         live: Option<pb::LivePull>,
-    ) -> Result<Content, Failed> {
+    ) -> Result<StateDigest, Failed> {
         let log_version = txn::log_version(&self.handle);
         let (answer, _) = source
             .for_small()
@@ -506,7 +506,7 @@ impl Worker {
             .await
             .into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };
-        let size: Content = whole.and_then(|whole| whole.content).unwrap_or_default().into();
+        let size: StateDigest = whole.and_then(|whole| whole.content).unwrap_or_default().into();
         source.is_there(size);
         match answer {
             pulled::What::NotYet(reason) => Err(Failed { reason, is_refused: true }),

@@ -13,9 +13,9 @@ use tokio::sync::OwnedMutexGuard;
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{GroupId, ShardId};
 use eraft_client::{Client, ClientOptions, Handover, Outcome, named_members};
-use eraft_env::Surroundings;
+use eraft_env::Env;
 use eraft_env::timers::Moment;
-use eraft_machine::Content;
+use eraft_machine::StateDigest;
 use eraft_machine::shardkv::CHUNK_LIMIT;
 
 /// The most time for one attempt to get a chunk. The largest value comes within it at 150 kB a second.
@@ -50,7 +50,7 @@ impl PullLimits {
     }
 
     /// The limits to use after a chunk of `shard` that did not come in time.
-    fn slower(self, shard: Content) -> Self {
+    fn slower(self, shard: StateDigest) -> Self {
         let pair_bytes = shard.bytes / shard.keys.max(1);
         let are_large = pair_bytes >= LARGE_BYTES;
         // A limit above the pairs that fit into a chunk would change nothing.
@@ -94,7 +94,7 @@ pub(super) struct Source {
     /// The options of a client for data that comes soon enough.
     options: ClientOptions,
     origin: Origin,
-    surroundings: Surroundings,
+    surroundings: Env,
     client: Arc<Client>,
     state: Mutex<State>,
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -116,12 +116,7 @@ struct State {
 
 /// Connects to a source, with `attempt_ms` for an attempt and time for one at each node: any of them may be the only one that
 /// is left.
-fn connect(
-    options: &ClientOptions,
-    origin: Origin,
-    surroundings: &Surroundings,
-    attempt_ms: u64,
-) -> Arc<Client> {
+fn connect(options: &ClientOptions, origin: Origin, surroundings: &Env, attempt_ms: u64) -> Arc<Client> {
     let options =
         ClientOptions { deadline_ms: deadline_ms(options, attempt_ms), attempt_ms, ..options.clone() };
     let client = Client::new(options, surroundings.clone(), None);
@@ -136,7 +131,7 @@ fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
 }
 
 impl Source {
-    fn new(options: ClientOptions, origin: Origin, surroundings: Surroundings) -> Self {
+    fn new(options: ClientOptions, origin: Origin, surroundings: Env) -> Self {
         let client = connect(&options, origin, &surroundings, options.attempt_ms);
         let limits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
         let state = Mutex::new(State {
@@ -219,7 +214,7 @@ impl Source {
 
     /// Records that a small request got a response. If the last data request for `shard` timed out, the source is slow,
     /// so later requests are smaller or get a longer timeout.
-    pub fn is_there(&self, shard: Content) {
+    pub fn is_there(&self, shard: StateDigest) {
         let mut state = self.state();
         if state.silent_since.take().is_some() {
             let slower = state.limits.slower(shard);
@@ -258,13 +253,13 @@ pub(super) struct Origin {
 /// The groups that shards come from.
 pub(super) struct Sources {
     options: ClientOptions,
-    surroundings: Surroundings,
+    surroundings: Env,
     known: Mutex<BTreeMap<GroupId, (Addresses, Arc<Source>)>>,
 }
 
 impl Sources {
     /// Creates an empty set. Each source's client uses `options` with that source's nodes.
-    pub fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
+    pub fn new(options: ClientOptions, surroundings: Env) -> Self {
         Self { options, surroundings, known: Mutex::default() }
     }
 
@@ -300,12 +295,12 @@ mod tests {
     const FIRST_MS: u64 = 1_000;
     const FIRST: PullLimits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: FIRST_MS };
 
-    fn shard(keys: u64, bytes: u64) -> Content {
-        Content { hash: 0, keys, bytes }
+    fn shard(keys: u64, bytes: u64) -> StateDigest {
+        StateDigest { hash: 0, keys, bytes }
     }
 
     /// Asks for chunks of a shard until one comes in time. Returns how many did not, and the limits of the one that did.
-    fn find_limits(shard: Content, bytes_per_second: u64) -> (u32, PullLimits) {
+    fn find_limits(shard: StateDigest, bytes_per_second: u64) -> (u32, PullLimits) {
         let mut limits = FIRST;
         for late in 0..20 {
             let pairs = limits.pairs_max.min(shard.keys);

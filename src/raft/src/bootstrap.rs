@@ -36,16 +36,9 @@ use super::mutated;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId, Term};
 
-/// The standard name of [`Founding`].
-pub type Bootstrap = Founding;
-/// The standard name of [`Newcomer`].
-pub type UninitializedNode = Newcomer;
-/// The standard name of [`Standing`].
-pub type BootstrapReply = Standing;
-
 /// The bootstrap status reported by an uninitialized node (one that belongs to no group).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Newcomer {
+pub struct UninitializedNode {
     /// The node's store ID.
     pub store: StoreId,
     /// The node's initial member list, including itself.
@@ -56,9 +49,9 @@ pub struct Newcomer {
 
 /// A node's reply to a bootstrap poll.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Standing {
+pub enum BootstrapReply {
     /// The node is uninitialized.
-    Newcomer(Newcomer),
+    UninitializedNode(UninitializedNode),
     /// The node is a member of a group.
     Member {
         /// The replying node's store ID.
@@ -98,22 +91,23 @@ pub enum Obstacle {
 
 /// The bootstrap state of an uninitialized node, including what it has learned from its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Founding {
+pub struct Bootstrap {
     id: NodeId,
     /// The initial member list with addresses, including this node.
     list: BTreeMap<NodeId, String>,
-    own: Newcomer,
+    own: UninitializedNode,
     /// The uninitialized peers that have seen exactly the same store IDs as this node.
     agreed: BTreeSet<NodeId>,
     obstacles: BTreeMap<NodeId, Obstacle>,
     mutants: Mutants,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Starts the bootstrap protocol for node `id`, whose empty data directory has the ID `store`. `list`
     /// holds the initial members and their addresses.
     pub fn new(id: NodeId, store: StoreId, list: BTreeMap<NodeId, String>, mutants: Mutants) -> Self {
-        let own = Newcomer { store, list: list.keys().copied().collect(), met: [(id, store)].into() };
+        let own =
+            UninitializedNode { store, list: list.keys().copied().collect(), met: [(id, store)].into() };
         let others = list.keys().filter(|node| **node != id);
         let obstacles = others.map(|node| (*node, Obstacle::Silent)).collect();
         Self { id, list, own, agreed: BTreeSet::new(), obstacles, mutants }
@@ -131,7 +125,7 @@ impl Founding {
     }
 
     /// This node's bootstrap status, sent with each poll and in reply to polls from peers.
-    pub fn newcomer(&self) -> &Newcomer {
+    pub fn newcomer(&self) -> &UninitializedNode {
         &self.own
     }
 
@@ -233,16 +227,16 @@ impl Founding {
 
     /// Handles the reply of `from` to the latest poll. Returns this node's initial state if the reply admits
     /// it to a group. The caller must persist the state before the node participates in Raft.
-    pub fn answered(&mut self, from: NodeId, standing: Standing) -> Option<Place> {
+    pub fn answered(&mut self, from: NodeId, standing: BootstrapReply) -> Option<Place> {
         if !self.own.list.contains(&from) {
             // A member that was added later has no part in the bootstrap, but it can report an admission.
-            let Standing::Member { membership, term, .. } = standing else { return None };
+            let BootstrapReply::Member { membership, term, .. } = standing else { return None };
             let is_admitted = membership.store_of(self.id) == Some(self.own.store);
             return is_admitted.then(|| Place { membership, hard: HardState::of_newcomer(self.id, term) });
         }
         let store = match &standing {
-            Standing::Newcomer(newcomer) => newcomer.store,
-            Standing::Member { store, .. } => *store,
+            BootstrapReply::Newcomer(newcomer) => newcomer.store,
+            BootstrapReply::Member { store, .. } => *store,
         };
         if self.own.met.insert(from, store) != Some(store) {
             // Earlier agreements refer to a different set of store IDs, so they no longer count.
@@ -251,10 +245,10 @@ impl Founding {
         self.agreed.remove(&from);
         self.obstacles.remove(&from);
         match standing {
-            Standing::Newcomer(newcomer) if newcomer.list != self.own.list => {
+            BootstrapReply::Newcomer(newcomer) if newcomer.list != self.own.list => {
                 self.obstacles.insert(from, Obstacle::OtherList);
             }
-            Standing::Newcomer(newcomer) => {
+            BootstrapReply::Newcomer(newcomer) => {
                 let agrees = mutate!(self.mutants, newcomer.met == self.own.met && self.has_met_all(),
                     FoundingByPart => true,
                     FoundingStoresNotCompared => true);
@@ -262,7 +256,7 @@ impl Founding {
                     self.agreed.insert(from);
                 }
             }
-            Standing::Member { membership, term, .. } => match membership.store_of(self.id) {
+            BootstrapReply::Member { membership, term, .. } => match membership.store_of(self.id) {
                 Some(store) if store == self.own.store => {
                     return Some(Place { membership, hard: HardState::of_newcomer(self.id, term) });
                 }
@@ -286,14 +280,14 @@ mod tests {
 
     const FOUNDER: NodeId = NodeId(1);
 
-    fn founder_of(nodes: u64) -> Founding {
+    fn founder_of(nodes: u64) -> Bootstrap {
         let list = (1..=nodes).map(|node| (NodeId(node), String::new())).collect();
-        Founding::new(FOUNDER, StoreId(1), list, Mutants::default())
+        Bootstrap::new(FOUNDER, StoreId(1), list, Mutants::default())
     }
 
     /// The reply of an uninitialized node whose member list is `list` and that has seen the nodes `met`.
-    fn empty(node: u64, list: &[u64], met: &[u64]) -> Standing {
-        Standing::Newcomer(Newcomer {
+    fn empty(node: u64, list: &[u64], met: &[u64]) -> BootstrapReply {
+        BootstrapReply::Newcomer(UninitializedNode {
             store: StoreId(node),
             list: list.iter().copied().map(NodeId).collect(),
             met: met.iter().map(|node| (NodeId(*node), StoreId(*node))).collect(),
@@ -326,7 +320,8 @@ mod tests {
             let record =
                 |(id, store)| (NodeId(id), MemberRecord { store: StoreId(store), address: String::new() });
             let membership = Membership::founded([(1, own_store), (4, 4)].into_iter().map(record).collect());
-            founding.answered(NodeId(4), Standing::Member { store: StoreId(4), membership, term: Term(1) })
+            founding
+                .answered(NodeId(4), BootstrapReply::Member { store: StoreId(4), membership, term: Term(1) })
         };
         assert!(answer(7).is_none() && answer(1).is_some());
         assert!(!founding.obstacles().contains_key(&NodeId(4)));
@@ -337,7 +332,7 @@ mod tests {
         let mut founding = founder_of(3);
         let record = |id| (NodeId(id), MemberRecord { store: StoreId(10 * id), address: String::new() });
         let membership = Membership::founded([1, 2, 3].into_iter().map(record).collect());
-        let standing = Standing::Member { store: StoreId(30), membership, term: Term(1) };
+        let standing = BootstrapReply::Member { store: StoreId(30), membership, term: Term(1) };
         assert_eq!(founding.answered(NodeId(3), standing), None);
         founding.silent(NodeId(3));
         assert!(
@@ -359,7 +354,7 @@ mod tests {
     #[test]
     fn a_node_that_does_not_reach_all_others_is_named() {
         let mut founding = founder_of(3);
-        let undecided = |founding: &Founding| founding.undecided().collect::<Vec<_>>();
+        let undecided = |founding: &Bootstrap| founding.undecided().collect::<Vec<_>>();
         assert!(undecided(&founding).is_empty(), "nobody has answered");
         founding.answered(NodeId(3), empty(3, &[1, 2, 3], &[1, 2, 3]));
         founding.answered(NodeId(2), empty(2, &[1, 2, 3], &[1, 2]));
