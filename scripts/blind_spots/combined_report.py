@@ -8,7 +8,12 @@ from .syntax import Kind, SourceFile
 # The files that only parse arguments or print to the terminal. All other code of the commands counts.
 ARGUMENTS_AND_OUTPUT = frozenset(
     f"src/cli/{name}.rs"
-    for name in ("mod", "values", "failure", "manual", "output", "operations", "status/rows", "bench/report")
+    for name in (
+        "mod",
+        *(f"common/{name}" for name in ("values", "failure", "manual", "output", "operations")),
+        "cluster/status/rows",
+        "keys/bench/report",
+    )
 )
 
 

@@ -114,7 +114,7 @@ scripts/same-digests kv=0..20"""
 class ReportTests(unittest.TestCase):
     def test_combined_coverage_counts_a_line_that_either_simulation_executes(self) -> None:
         source = b"fn a() {\n    one();\n    two();\n}\n#[cfg(not(madsim))]\nfn b() {}\n#[cfg(test)]\nfn c() {}\n"
-        files = [SourceFile(path, source) for path in ("src/env/src/lib.rs", "src/cli/output.rs")]
+        files = [SourceFile(path, source) for path in ("src/env/src/lib.rs", "src/cli/common/output.rs")]
         simulated = {"src/env/src/lib.rs": Measured({1: 1, 2: 1, 3: 0, 4: 0}, set())}
         production = {file.path: Measured({1: 1, 2: 0, 3: 1, 4: 0, 6: 0, 8: 1}, set()) for file in files}
         summary, _ = combined_report.render(files, simulated, production)

@@ -3,63 +3,11 @@
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
-mod api;
-mod backup;
-mod bench;
-mod cert;
-mod client;
-mod clone;
-mod compare;
-mod config;
-mod dashboard;
-mod data;
-mod deadlines;
-mod delete_prefix;
-mod drain;
-#[cfg(feature = "mutants")]
-mod embedded;
-mod export;
-mod failure;
-mod gateway;
-mod group;
-mod guards;
-mod import;
-mod inspect;
-mod items;
-mod lease;
-mod listening;
-mod live;
-mod lock;
-mod log;
-mod manual;
-mod member;
-mod members;
-mod nodes;
-mod operations;
-mod output;
-mod placement;
-mod planted;
-mod profile;
-mod recover;
-mod resources;
-mod salvage;
-mod scan;
-mod seat;
-mod secrets;
-mod serve;
-mod settings;
-mod status;
-mod stopped;
-mod stored;
-mod stored_keys;
-mod target;
-mod telemetry;
-mod tls;
-mod txn;
-mod up;
-mod upgrade;
-mod values;
-mod watch;
+mod cluster;
+mod common;
+mod keys;
+mod node;
+mod offline;
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -76,11 +24,11 @@ use crate::process::panics;
 use crate::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
-pub use embedded::{Ended, run_embedded};
-use failure::{Code, Failure};
-use output::{Format, Output};
+pub use common::embedded::{Ended, run_embedded};
+use common::failure::{Code, Failure};
+use common::output::{Format, Output};
 #[cfg(feature = "mutants")]
-pub use planted::main_with_mutants;
+pub use node::planted::main_with_mutants;
 
 const EXAMPLES: &str = "Examples:
   eraft up                                      start a sharded cluster on this machine
@@ -119,9 +67,9 @@ struct Cli {
 enum Command {
     /// Run one node of a cluster.
     #[command(subcommand)]
-    Serve(serve::Serve),
+    Serve(node::serve::Serve),
     /// Serve the HTTP and gRPC APIs from a stateless process in front of a cluster.
-    Gateway(gateway::GatewayArgs),
+    Gateway(node::gateway::GatewayArgs),
     /// Start a local cluster; Ctrl-C shuts it down gracefully.
     #[command(after_help = "Examples:
   eraft up                               three controllers and two groups of three nodes
@@ -135,9 +83,9 @@ Node logs are in the same directory: ctrler/n1.log, g100/n1.log, and so on.
 If a node exits, it is reported but not restarted, and the cluster continues without it.
 Exit codes: 0 stopped by a signal, 2 --data contains a group that these flags would not start, 3 --data or a port is
 in use, or the cluster did not become ready in time, 5 all nodes exited.")]
-    Up(up::Up),
+    Up(node::up::Up),
     #[command(flatten)]
-    Placement(placement::PlacementCommand),
+    Placement(cluster::placement::PlacementCommand),
     /// Show the role, term, replication progress and size of every node.
     #[command(after_help = "Examples:
   eraft status
@@ -150,7 +98,7 @@ SHARDS lists the shards that the node serves, followed by migrating shards and t
 to this group. Leaving: still served here while the new owner copies it. BePulling: frozen until the new owner has
 the rest. GCing and Deleting: the old copy is being removed.
 Exit code 3 if no node responds.")]
-    Status(status::StatusArgs),
+    Status(cluster::status::StatusArgs),
     /// Diagnose problems in a cluster and suggest fixes.
     #[command(after_help = "Examples:
   eraft inspect
@@ -159,7 +107,7 @@ Exit code 3 if no node responds.")]
 Each finding has a severity. critical: data is unavailable or at risk. warning: the cluster is serving, but may stop
 soon or after one more failure. advice: a possible improvement.
 Exit codes: 0 healthy (possibly with advice), 1 operator action is needed, 3 no node responds.")]
-    Inspect(inspect::Inspect),
+    Inspect(cluster::inspect::Inspect),
     /// Serve a live web dashboard for the cluster.
     #[command(after_help = "Examples:
   eraft dashboard                        at http://127.0.0.1:8080/
@@ -168,16 +116,16 @@ Exit codes: 0 healthy (possibly with advice), 1 operator action is needed, 3 no 
 
 The dashboard shows the findings of `eraft inspect`, the nodes, the shards, the load and recent shard configs.
 Press Ctrl-C to stop it. Exit code 3 if it cannot listen on the address.")]
-    Dashboard(dashboard::Dashboard),
+    Dashboard(cluster::dashboard::Dashboard),
     /// Verify, dump or recover the data directory of a stopped node.
     #[command(subcommand)]
-    Data(stopped::Data),
+    Data(offline::stopped::Data),
     /// Check configuration files, and show or change node settings.
     #[command(subcommand)]
-    Config(config::Config),
+    Config(node::config::Config),
     /// Show or change the log levels of running nodes.
     #[command(subcommand)]
-    Log(log::Log),
+    Log(cluster::log::Log),
     /// Profile the CPU and memory use of a running node.
     #[command(after_help = "Examples:
   eraft profile 10.0.0.2:5001
@@ -186,16 +134,16 @@ Press Ctrl-C to stop it. Exit code 3 if it cannot listen on the address.")]
 Prints the functions with the highest self CPU time. --file saves the full call graph in pprof format, for `go tool
 pprof` or https://speedscope.app. A node runs one profile at a time, for at most 60 seconds.
 Exit codes: 1 the node refused the request, 3 the node does not respond.")]
-    Profile(profile::Profile),
+    Profile(cluster::profile::Profile),
     /// Generate a CA and certificates for testing TLS.
     #[command(subcommand)]
-    Cert(cert::Cert),
+    Cert(cluster::cert::Cert),
     /// Manage the members and the leadership of a Raft group.
     #[command(subcommand)]
-    Member(member::Member),
+    Member(cluster::member::Member),
     /// Finish an upgrade that the nodes hold because of --hold-upgrade.
     #[command(subcommand)]
-    Upgrade(upgrade::Upgrade),
+    Upgrade(cluster::upgrade::Upgrade),
     /// Check that all replicas of each group hold the same data.
     #[command(after_help = "Examples:
   eraft compare
@@ -204,7 +152,7 @@ Exit codes: 1 the node refused the request, 3 the node does not respond.")]
 Each node hashes its entire state at the same log index while it continues to serve. A replica that differs from the
 majority is repaired automatically from a snapshot.
 Exit codes: 1 refused, 3 there is no leader or a node did not respond, 5 a replica differs or is corrupt.")]
-    Compare(compare::Compare),
+    Compare(cluster::compare::Compare),
     /// Print the value of a key.
     #[command(after_help = "Examples:
   eraft get greeting
@@ -215,7 +163,7 @@ Exit codes: 1 refused, 3 there is no leader or a node did not respond, 5 a repli
   eraft get greeting --show-version      print the version, a tab and the value
 
 Exit code 1 if the key does not exist. An empty value prints nothing and exits with code 0.")]
-    Get(data::Get),
+    Get(keys::single::Get),
     /// Set a key.
     #[command(after_help = "Examples:
   eraft put greeting hello
@@ -228,19 +176,19 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
 
 A put without --ttl or --lease makes the key permanent. Exit code 1 if the key does not have the version in
 --if-version, or if the lease has ended.")]
-    Put(data::PutWith),
+    Put(keys::single::PutWith),
     /// Append to the value of a key, creating the key if it does not exist.
     #[command(after_help = "Examples:
   eraft append log 'one more line'
   eraft append log --file more.txt")]
-    Append(data::Put),
+    Append(keys::single::Put),
     /// Delete a key; exit code 1 if it does not exist.
     #[command(after_help = "Examples:
   eraft delete greeting
   eraft delete greeting --if-version $V  only if the key has not been written since `eraft get --show-version`
 
 To delete many keys, use `eraft delete-prefix`.")]
-    Delete(data::Delete),
+    Delete(keys::single::Delete),
     /// Delete all keys with a prefix, in batches.
     #[command(after_help = "Examples:
   eraft delete-prefix tmp/ --dry-run     count the keys
@@ -249,7 +197,7 @@ To delete many keys, use `eraft delete-prefix`.")]
 The deletion is not atomic, and a key that is written meanwhile may or may not be deleted. After an error or an
 interruption, run the command again. The exit code is 0 also if no key has the prefix. The nodes write the deletion
 to their audit log. To take it back, see `eraft backup restore --help`.")]
-    DeletePrefix(delete_prefix::DeletePrefix),
+    DeletePrefix(keys::delete_prefix::DeletePrefix),
     /// Compare and swap: set a key only if it has the expected value; exit code 1 otherwise.
     #[command(
         override_usage = "eraft cas [OPTIONS] <KEY> <OLD> <NEW>\n       \
@@ -259,7 +207,7 @@ to their audit log. To take it back, see `eraft backup restore --help`.")]
   eraft cas lock --absent me             only if the key does not exist
   eraft cas page OLD --file new.html"
     )]
-    Cas(data::Cas),
+    Cas(keys::single::Cas),
     /// Execute a transaction: compare keys, and then read and write keys atomically.
     #[command(
         override_usage = "eraft txn [OPTIONS] <OPERATION>...\n       \
@@ -284,10 +232,10 @@ Each executed operation prints a line with its name, the key, the key's version 
 separate the columns. The version is 0 if a get or delete found no key.
 Exit code 1 if a comparison does not hold."
     )]
-    Txn(txn::Txn),
+    Txn(keys::txn::Txn),
     /// Grant, renew and revoke leases, which delete their keys unless they are kept alive.
     #[command(subcommand)]
-    Lease(lease::Lease),
+    Lease(keys::lease::Lease),
     /// Run a command while holding a distributed lock.
     #[command(after_help = "Examples:
   eraft lock migration -- ./migrate.sh
@@ -306,7 +254,7 @@ Once it has found the lock held, `eraft lock` keeps waiting through any outage.
 Waiters are served in the order of their arrival. One that gets SIGKILL can delay the others by up to its --ttl.
 Exit codes: that of the command, or 128 plus the number of the signal that ended it; 1 the lock was not free in time,
 3 the cluster is unavailable and the command was not run, 4 the lock was lost, 126 or 127 the command cannot be run.")]
-    Lock(lock::Lock),
+    Lock(keys::lock::Lock),
     /// Print every write to the keys with a prefix, until Ctrl-C.
     #[command(after_help = "Examples:
   eraft watch --prefix services/
@@ -317,7 +265,7 @@ Each line is put or delete, the key, the version and, for a put, the value. Tabs
 characters are escaped. Writes to one key are in order. The watch continues across failovers and outages.
 The cluster keeps the latest events of a prefix until nobody has watched it for a week.
 Exit codes: 0 stopped by a signal, 1 the events after the cursor are gone, 3 the watch could not start.")]
-    Watch(watch::Watch),
+    Watch(keys::watch::Watch),
     /// List keys and values.
     #[command(after_help = "Examples:
   eraft scan --prefix user: --limit 100
@@ -327,7 +275,7 @@ Exit codes: 0 stopped by a signal, 1 the events after the cursor are gone, 3 the
 
 Each line is KEY, a tab and VALUE, with control characters escaped. Keys are read in pages while writes continue.
 Each page is consistent per shard, but the whole result is not a point-in-time snapshot.")]
-    Scan(scan::Scan),
+    Scan(keys::scan::Scan),
     /// Print keys and values as JSON Lines.
     #[command(after_help = "Examples:
   eraft export > all.jsonl
@@ -336,7 +284,7 @@ Each page is consistent per shard, but the whole result is not a point-in-time s
 Each line looks like {\"key\":\"greeting\",\"value\":\"hello\"}. Data that is not valid UTF-8 is written as
 {\"base64\":\"/wA=\"}. Keys are read shard by shard, in pages, while writes continue. For a point-in-time copy of
 each group, use `eraft backup save`.")]
-    Export(export::Export),
+    Export(keys::export::Export),
     /// Import keys from the output of `eraft export`, `eraft data dump`, etcdctl or Redis dump tools.
     #[command(after_help = "Examples:
   eraft import all.jsonl --endpoints db1:5001
@@ -349,10 +297,10 @@ each group, use `eraft backup save`.")]
 Existing keys are overwritten, unless --missing-only is given; the keys of `eraft data dump` need it or --into-existing
 if the cluster has keys. Keys keep their deadlines, expired keys are skipped, and a key with an unknown deadline is an
 error. Errors are reported with their line number. After an error, it is safe to import the same file again.")]
-    Import(import::Import),
+    Import(keys::import::Import),
     /// Back up all keys to files, or restore a backup into a new cluster.
     #[command(subcommand)]
-    Backup(backup::Backup),
+    Backup(keys::backup::Backup),
     /// Measure throughput and latency.
     #[command(after_help = "Examples:
   eraft bench --clients 50 --seconds 10 --endpoints db1:5001
@@ -360,7 +308,7 @@ error. Errors are reported with their line number. After an error, it is safe to
   eraft bench --clients 5 --keys 5 --history run.jsonl && eraft-check run.jsonl
 
 Ctrl-C stops the benchmark early and prints the results so far. Exit code 3 or 4 if no operation succeeded.")]
-    Bench(bench::Bench),
+    Bench(keys::bench::Bench),
     /// Print a shell completion script.
     #[command(after_help = "Examples:
   eraft completion bash > /etc/bash_completion.d/eraft
@@ -389,7 +337,7 @@ const THREADS_MIN: usize = 2;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    if let Some(code) = lock::run_helper() {
+    if let Some(code) = keys::lock::run_helper() {
         return ExitCode::from(code);
     }
     panics::exit_on_panic();
@@ -406,7 +354,7 @@ fn run() -> Result<(), Failure> {
     let Some(cli) = parse()? else { return Ok(()) };
     let is_server = matches!(cli.command, Command::Serve(_) | Command::Gateway(_));
     let level = cli.log_level.as_deref().unwrap_or(if is_server { "info" } else { "error" });
-    if let Some(meant) = config::meant_level(level) {
+    if let Some(meant) = node::config::meant_level(level) {
         return Err(Failure::usage(format!("--log-level {level}: did you mean {meant}?")));
     }
     let file = if let Command::Serve(serve) = &cli.command { serve.log_file()? } else { None };
@@ -438,9 +386,9 @@ fn run() -> Result<(), Failure> {
 
 async fn execute(command: Command, output: Output) -> Result<(), Failure> {
     match command {
-        Command::Serve(serve::Serve::Kv(serve)) => serve.run(output).await,
-        Command::Serve(serve::Serve::Ctrler(serve)) => serve.run(output).await,
-        Command::Serve(serve::Serve::Shard(serve)) => serve.run(output).await,
+        Command::Serve(node::serve::Serve::Kv(serve)) => serve.run(output).await,
+        Command::Serve(node::serve::Serve::Ctrler(serve)) => serve.run(output).await,
+        Command::Serve(node::serve::Serve::Shard(serve)) => serve.run(output).await,
         Command::Gateway(gateway) => gateway.run(output).await,
         Command::Up(up) => up.run(output).await,
         Command::Placement(placement) => placement.run(output).await,
@@ -475,7 +423,7 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut Cli::command(), "eraft", &mut script);
             output.bytes(&script)
         }
-        Command::Man { directory } => manual::write_pages(described(Cli::command()), &directory)
+        Command::Man { directory } => common::manual::write_pages(described(Cli::command()), &directory)
             .map_err(|error| Failure::from_io(format!("writing to {}", directory.display()), &error)),
     }
 }
@@ -483,7 +431,7 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
 /// The arguments of the running command.
 fn arguments() -> Vec<OsString> {
     #[cfg(feature = "mutants")]
-    if let Some(arguments) = embedded::arguments() {
+    if let Some(arguments) = common::embedded::arguments() {
         return arguments;
     }
     std::env::args_os().collect()
@@ -491,7 +439,7 @@ fn arguments() -> Vec<OsString> {
 
 /// Parses the command line. Returns `None` if it asked for help or the version, which is then printed.
 fn parse() -> Result<Option<Cli>, Failure> {
-    let command = config::with_file(described(Cli::command()))?;
+    let command = node::config::with_file(described(Cli::command()))?;
     let parsed = command
         .clone()
         .try_get_matches()
@@ -537,7 +485,7 @@ fn with_dashes(command: clap::Command, error: clap::Error) -> Result<clap::ArgMa
 
 /// Returns `command` as help and manual describe it.
 fn described(command: clap::Command) -> clap::Command {
-    manual::with_whole_sentences(with_environment(command))
+    common::manual::with_whole_sentences(with_environment(command))
 }
 
 /// The flags that accept a loss of data. They count only on the command line, because a variable or a config file would also apply to
