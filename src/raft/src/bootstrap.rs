@@ -51,7 +51,7 @@ pub struct UninitializedNode {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum BootstrapReply {
     /// The node is uninitialized.
-    UninitializedNode(UninitializedNode),
+    Uninitialized(UninitializedNode),
     /// The node is a member of a group.
     Member {
         /// The replying node's store ID.
@@ -235,7 +235,7 @@ impl Bootstrap {
             return is_admitted.then(|| Place { membership, hard: HardState::of_newcomer(self.id, term) });
         }
         let store = match &standing {
-            BootstrapReply::Newcomer(newcomer) => newcomer.store,
+            BootstrapReply::Uninitialized(newcomer) => newcomer.store,
             BootstrapReply::Member { store, .. } => *store,
         };
         if self.own.met.insert(from, store) != Some(store) {
@@ -245,10 +245,10 @@ impl Bootstrap {
         self.agreed.remove(&from);
         self.obstacles.remove(&from);
         match standing {
-            BootstrapReply::Newcomer(newcomer) if newcomer.list != self.own.list => {
+            BootstrapReply::Uninitialized(newcomer) if newcomer.list != self.own.list => {
                 self.obstacles.insert(from, Obstacle::OtherList);
             }
-            BootstrapReply::Newcomer(newcomer) => {
+            BootstrapReply::Uninitialized(newcomer) => {
                 let agrees = mutate!(self.mutants, newcomer.met == self.own.met && self.has_met_all(),
                     FoundingByPart => true,
                     FoundingStoresNotCompared => true);
@@ -287,7 +287,7 @@ mod tests {
 
     /// The reply of an uninitialized node whose member list is `list` and that has seen the nodes `met`.
     fn empty(node: u64, list: &[u64], met: &[u64]) -> BootstrapReply {
-        BootstrapReply::Newcomer(UninitializedNode {
+        BootstrapReply::Uninitialized(UninitializedNode {
             store: StoreId(node),
             list: list.iter().copied().map(NodeId).collect(),
             met: met.iter().map(|node| (NodeId(*node), StoreId(*node))).collect(),

@@ -126,7 +126,7 @@ impl From<&BootstrapReply> for pb::Batch {
     fn from(standing: &BootstrapReply) -> Self {
         use pb::batch::Content;
         let content = match standing {
-            BootstrapReply::Newcomer(newcomer) => Content::Newcomer(newcomer.into()),
+            BootstrapReply::Uninitialized(newcomer) => Content::Newcomer(newcomer.into()),
             BootstrapReply::Member { store, membership, term } => Content::Belongs(pb::Belongs {
                 store: store.0,
                 membership: Some(membership.into()),
@@ -142,7 +142,7 @@ impl From<&BootstrapReply> for pb::Batch {
 pub fn standing(answer: Bytes) -> Result<BootstrapReply, String> {
     use pb::batch::Content;
     match pb::Batch::decode(answer).map_err(|error| error.to_string())?.content {
-        Some(Content::Newcomer(newcomer)) => Ok(BootstrapReply::Newcomer(newcomer.into())),
+        Some(Content::Newcomer(newcomer)) => Ok(BootstrapReply::Uninitialized(newcomer.into())),
         Some(Content::Belongs(pb::Belongs { store, membership: Some(membership), term, .. })) => {
             let membership = membership.try_into().map_err(|error: Malformed| error.to_string())?;
             let term = Term(reachable(term).map_err(|error| error.to_string())?);

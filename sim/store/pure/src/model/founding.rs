@@ -134,7 +134,7 @@ impl Beginning {
     fn meet_all(&self, state: &mut State, id: NodeId) {
         let others: Vec<_> = state.nodes.iter().filter(|(other, _)| **other != id).collect();
         let newcomers = others.iter().filter_map(|(other, node)| {
-            Some((**other, BootstrapReply::Newcomer(node.founding.as_ref()?.newcomer().clone())))
+            Some((**other, BootstrapReply::Uninitialized(node.founding.as_ref()?.newcomer().clone())))
         });
         let newcomers: Vec<_> = newcomers.collect();
         if let Some(founding) = state.nodes.get_mut(&id).and_then(|node| node.founding.as_mut()) {
@@ -277,7 +277,7 @@ impl Model for Beginning {
                     (Some(group), _) => {
                         BootstrapReply::Member { store: node.store, membership: group.clone(), term: TERM }
                     }
-                    (None, founding) => BootstrapReply::Newcomer(founding.as_ref()?.newcomer().clone()),
+                    (None, founding) => BootstrapReply::Uninitialized(founding.as_ref()?.newcomer().clone()),
                 };
                 state.answers.insert((asker, asked), standing);
             }

@@ -94,7 +94,7 @@ impl<M: 'static> Backup for ClientService<M> {
             }
             Err(leader_address) => {
                 let not_leader = pb::NotLeader { leader_address };
-                copy.send(StateDigest::NotLeader(not_leader)).await.map_err(Status::unavailable)?;
+                copy.send(Content::NotLeader(not_leader)).await.map_err(Status::unavailable)?;
             }
         }
         let frame = |payload| pb::Frame { payload };
@@ -196,7 +196,7 @@ impl Copy {
             identities: Some(self.pipeline.handle.identities()),
             activities,
         };
-        self.send(StateDigest::Opened(opened)).await?;
+        self.send(Content::Opened(opened)).await?;
         park!(self.pipeline.surroundings.buggify, ParkBackupOpened);
         for (shard, prefix) in served {
             let known: Vec<_> = (1..).zip(known).filter(|(_, range)| range.shard == shard).collect();
@@ -285,7 +285,7 @@ impl Copy {
 
     async fn send_chunk(&mut self, mut chunk: pb::Chunk) -> Result<(), String> {
         chunk.checksum = checksum(&chunk);
-        self.send(StateDigest::Chunk(chunk)).await
+        self.send(Content::Chunk(chunk)).await
     }
 
     /// Returns the data that was read. If the state is unreadable, the node exits, unless the cause is a shortage.
@@ -300,7 +300,7 @@ impl Copy {
         }
     }
 
-    async fn send(&mut self, content: StateDigest) -> Result<(), String> {
+    async fn send(&mut self, content: Content) -> Result<(), String> {
         let clock = &self.pipeline.surroundings.clock;
         for frame in self.splitter.split(&pb::Piece { content: Some(content) }) {
             match clock.timeout(self.silence_max, self.frames.send(frame)).await {

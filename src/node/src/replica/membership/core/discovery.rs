@@ -92,7 +92,7 @@ impl MembershipCore {
                 if own.list.contains(&from) && own.met.get(&from) != Some(&question.store) {
                     self.effects.push(Effect::PeerAppeared);
                 }
-                Some(BootstrapReply::Newcomer(own.clone()))
+                Some(BootstrapReply::Uninitialized(own.clone()))
             }
             Phase::Entering => None,
             Phase::Member(Known { members, committed: (membership, term) }) => {

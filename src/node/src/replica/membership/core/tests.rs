@@ -39,7 +39,7 @@ fn notice_reports_an_empty_directory_only_for_a_member_with_another_one() {
     let identity =
         Identity { cluster_id: "c".into(), service: Service::Kv, id: NodeId(2), nodes: nodes.clone() };
     let list = nodes.iter().map(|(id, address)| (*id, address.to_string())).collect();
-    let founding = Founding::new(NodeId(2), StoreId(2), list, Mutants::default());
+    let founding = Bootstrap::new(NodeId(2), StoreId(2), list, Mutants::default());
     let mut core = MembershipCore::uninitialized(identity, StoreId(2), founding, false);
     let came = Stranger { store: StoreId(1), address: String::new() };
     core.strangers.note(NodeId(1), came, Moment::default());
@@ -70,7 +70,7 @@ fn identity(id: u64) -> Identity {
 
 /// What n2, whose data directory is 12, knows in a group of these members. Their directories are 11, 12 and so on.
 pub(super) fn second_of(members: &[u64], removed: &[u64]) -> MembershipCore {
-    let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
+    let founding = Bootstrap::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
     let mut core = MembershipCore::uninitialized(identity(2), StoreId(12), founding, false);
     let record = |id: &u64| (NodeId(*id), MemberRecord { store: StoreId(10 + id), address: String::new() });
     let removed = removed.iter().copied().map(NodeId).collect();
@@ -184,7 +184,7 @@ fn notice_names_a_member_that_returns_after_a_forced_recovery() {
 /// told for ever that it does not lead.
 #[test]
 fn addresses_of_an_uninitialized_node_are_only_those_of_a_group_that_knows_it() {
-    let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
+    let founding = Bootstrap::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
     let mut waiting = MembershipCore::uninitialized(identity(2), StoreId(12), founding, false);
     let mut told = |ports: &[(u64, u16)], removed: &[u64]| {
         let record = |(id, port): &(u64, u16)| {

@@ -437,7 +437,7 @@ impl World {
             Identity { cluster_id: directory.cluster_name.clone(), service, id: NodeId(machine.1), nodes };
         let phase = match &directory.members {
             Some(members) => Phase::Member(known(members)),
-            None => Phase::Discovering(Founding::new(identity.id, directory.store, addresses, mutants)),
+            None => Phase::Discovering(Bootstrap::new(identity.id, directory.store, addresses, mutants)),
         };
         let record = pb::GroupRecord {
             identities: Some(directory.identities),
