@@ -40,48 +40,48 @@ demo: $(if $(BIN),,setup) ## find a bug in simulation, then fail over a real clu
 WITH_SIMULATOR := $(filter simulator,$(or $(PART),simulator))
 
 test: setup ## run the quick tests, or incrementally those of PART=store, simulator, testbed, checker or etcd
-	@scripts/timed "tests, quick" scripts/cargo-tests quick
+	@scripts/test/timed "tests, quick" scripts/test/cargo-tests quick
 ifneq ($(WITH_SIMULATOR),)
-	@scripts/timed "tests, madsim" scripts/cargo-tests units
+	@scripts/test/timed "tests, madsim" scripts/test/cargo-tests units
 endif
 
 drills: setup ## run the directed simulation tests, or those of one module: make drills ONLY=replica
-	@scripts/cargo-tests sim drills::$(ONLY)
+	@scripts/test/cargo-tests sim drills::$(ONLY)
 
 # The campaigns of the tests use the binaries that the tests have built.
 WITH_TEST_BUILDS := --no-print-directory SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 
 test-ci: test ## the first tier: `make test`, real processes, the simulator's tests, the regression corpus and a short campaign
-	@AHEAD=$(WITH_SIMULATOR) scripts/timed "tests, long" scripts/cargo-tests long
+	@AHEAD=$(WITH_SIMULATOR) scripts/test/timed "tests, long" scripts/test/cargo-tests long
 ifneq ($(WITH_SIMULATOR),)
-	@scripts/timed "tests, simulator" scripts/cargo-tests sim
-	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
+	@scripts/test/timed "tests, simulator" scripts/test/cargo-tests sim
+	@scripts/test/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
 endif
 # These cases need the programs of three parts.
 ifeq ($(PART),)
-	@scripts/timed "clients" tests/clients/run target/debug --seeds 3..4 --case writes --case lock-kept
+	@scripts/test/timed "clients" tests/clients/run target/debug --seeds 3..4 --case writes --case lock-kept
 endif
-	@scripts/timed "remaining targets" scripts/cargo-tests rest
+	@scripts/test/timed "remaining targets" scripts/test/cargo-tests rest
 
 ifneq ($(and $(PART),$(filter test-all,$(MAKECMDGOALS))),)
 $(error `make test-all` needs the builds of all parts; omit PART, or use `make test-ci PART=$(PART)`)
 endif
 test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mutants, and the installation and deployment checks
-	@scripts/timed "documentation" scripts/cargo-tests docs
-	@scripts/timed "previous release" scripts/build-release $(PREVIOUS_RELEASE)
-	@ERAFT_RELEASED_PREVIOUS=$$PWD/target/released/$(PREVIOUS_RELEASE)/eraft scripts/timed "tests, nightly" scripts/cargo-tests nightly
-	@scripts/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
-	@scripts/timed "no mutants" scripts/no-mutants
-	@scripts/timed "testbed tutorials" scripts/tutorial-check
-	@scripts/timed "protocol tutorial" scripts/protocol-tutorial
-	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
-	@PATH=$$PWD/target/debug:$$PATH scripts/timed "eraft as a program" testbed-programs fuzz examples/programs/eraft/cluster.toml --seeds 0..6
-	@scripts/timed "clients, all cases" tests/clients/run target/debug --seeds 0..8
-	@scripts/timed "install, quick" scripts/install-check quick
-	@scripts/timed "deployment" scripts/deploy-check
+	@scripts/test/timed "documentation" scripts/test/cargo-tests docs
+	@scripts/test/timed "previous release" scripts/release/build-release $(PREVIOUS_RELEASE)
+	@ERAFT_RELEASED_PREVIOUS=$$PWD/target/released/$(PREVIOUS_RELEASE)/eraft scripts/test/timed "tests, nightly" scripts/test/cargo-tests nightly
+	@scripts/test/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
+	@scripts/test/timed "no mutants" scripts/test/no-mutants
+	@scripts/test/timed "testbed tutorials" scripts/test/tutorial-check
+	@scripts/test/timed "protocol tutorial" scripts/test/protocol-tutorial
+	@SEEDS=30 scripts/test/timed "redb, power losses" scripts/compatibility redb
+	@PATH=$$PWD/target/debug:$$PATH scripts/test/timed "eraft as a program" testbed-programs fuzz examples/programs/eraft/cluster.toml --seeds 0..6
+	@scripts/test/timed "clients, all cases" tests/clients/run target/debug --seeds 0..8
+	@scripts/test/timed "install, quick" scripts/test/install-check quick
+	@scripts/test/timed "deployment" scripts/deploy/check
 
 install-check: setup ### test every way to install or depend on the packages, outside the checkout
-	@scripts/install-check
+	@scripts/test/install-check
 
 fuzz-ci:
 	$(SIM) corpus run
@@ -121,24 +121,24 @@ etcd-differential: setup ### compare the answers of eraft-etcd to 100,000 reques
 	DIFFERENTIAL_REQUESTS=$${DIFFERENTIAL_REQUESTS:-100000} cargo test -p eraft-etcd --lib differential
 
 adapters: ### find, shrink and draw known bugs of published crates, and run their controls
-	@scripts/adapters
+	@scripts/test/adapters
 
 programs: ### find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
-	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md docs/testbed/TUTORIAL_COMPOSE.md
+	@scripts/test/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md docs/testbed/TUTORIAL_COMPOSE.md
 
 clients: setup ### run the Python and Go clients under the testbed, with 200 seeds of each case; needs go
-	@scripts/cargo-tests quick --no-run
+	@scripts/test/cargo-tests quick --no-run
 	@tests/clients/run target/debug
 
 crash-states: ### check the disk model against forced shutdowns of ext4 and XFS images (needs root)
-	@scripts/compare-crash-states
+	@scripts/test/compare-crash-states
 
 compatibility: ### run SQLite, LMDB, redb, fjall, quinn, smol and 100,000 call sequences on the simulated kernel
 	@scripts/compatibility
 
 etcd-suites: ### run the test suites of the Python clients aetcd and etcd3gw against eraft-etcd; needs etcdctl
-	@scripts/etcd-suites
+	@scripts/test/etcd-suites
 
 torture: setup ## kill, pause and partition real processes: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
 	cargo build --release -p eraft-torture
@@ -153,11 +153,11 @@ lab: setup ### run the test suites ported from eRaft: 50 seeds each, 500 for Fig
 	cargo sim-release fuzz scenarios/lab/TestFigure8*.toml --seeds 0..500 --keep-going
 
 lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
-	@scripts/timed "fmt" $(MAKE) --no-print-directory fmt
-	@scripts/timed "clippy, real" $(MAKE) --no-print-directory clippy-real
-	@scripts/timed "clippy, simulated" $(MAKE) --no-print-directory clippy-sim
-	@scripts/timed "docs" $(MAKE) --no-print-directory docs
-	@scripts/timed "deny" $(MAKE) --no-print-directory deny
+	@scripts/test/timed "fmt" $(MAKE) --no-print-directory fmt
+	@scripts/test/timed "clippy, real" $(MAKE) --no-print-directory clippy-real
+	@scripts/test/timed "clippy, simulated" $(MAKE) --no-print-directory clippy-sim
+	@scripts/test/timed "docs" $(MAKE) --no-print-directory docs
+	@scripts/test/timed "deny" $(MAKE) --no-print-directory deny
 
 fmt:
 	cargo fmt --all --check
@@ -181,7 +181,7 @@ advisories: ### check the dependencies against the RustSec database, which cargo
 	cargo deny --locked check advisories
 
 cross-check: ### run the simulator, the checker and a node on emulated aarch64, and type-check for macOS
-	@scripts/cross-check
+	@scripts/test/cross-check
 
 manual: ## build the searchable manual with rustdoc in target/manual, and check its links; needs mdbook and lychee
 	@scripts/manual
@@ -195,10 +195,10 @@ bench: ## run a benchmark: make bench NAME=etcd; NAME=list shows them all
 	@$(MAKE) --no-print-directory bench-$(NAME)
 
 release: setup ## build the release binary, without mutants: target/release/eraft
-	. scripts/optimized && cargo build --release $$FULL_SPEED -p eraft
+	. scripts/lib/optimized && cargo build --release $$FULL_SPEED -p eraft
 
 deb: release ## build a Debian package in target/
-	@scripts/package-deb
+	@scripts/deploy/package-deb
 
 # Zig links against the symbols of an older glibc than this machine's. The pyproject.toml files have the settings of the wheels.
 DIST_TARGET := x86_64-unknown-linux-gnu
@@ -215,7 +215,7 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	GLIBC=2.28 scripts/build-sim-pgo
 	cd sim/testbed && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
 	cd checker && maturin build --release --locked --zig --target $(DIST_TARGET) --out $(CURDIR)/target/dist
-	. scripts/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
+	. scripts/lib/optimized && CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=none \
 	  cargo zigbuild --release $$FULL_SPEED $(KEEP_SYMBOLS) --locked --target $(DIST_TARGET).2.28 -p eraft -p eraft-etcd
 	for name in eraft eraft-check eraft-etcd eraft-testbed; do \
 	  $(call archive,$$name) -C target/$(DIST_TARGET)/release $$name || exit; done
@@ -223,10 +223,10 @@ dist: setup ## build archives and wheels for glibc 2.28 or later in target/dist;
 	cd target/dist && sha256sum *.tar.gz *.whl >SHA256SUMS
 
 dist-check: ### install the results of `make dist` as a user would, and run them on glibc 2.28; needs micromamba
-	@scripts/install-check dist
+	@scripts/test/install-check dist
 
 deploy-check: ### validate the files in deploy/
-	@scripts/deploy-check
+	@scripts/deploy/check
 
 mutants: setup ## measure how quickly each layer detects each mutant
 	cargo sim-release mutants

@@ -1,6 +1,6 @@
 //! Moves one large shard, idle and under load, with a baseline and with this build, and prints both side by side.
 //!
-//! `BASELINE=/path/to/eraft SHARD_MB=200 scripts/bench-shards live` runs it. Without `BASELINE`, the baseline is this build
+//! `BASELINE=/path/to/eraft SHARD_MB=200 scripts/bench/shards live` runs it. Without `BASELINE`, the baseline is this build
 //! with `--no-live-migration`. The cluster has two groups of three nodes.
 
 #[cfg(all(not(madsim), target_os = "linux"))]

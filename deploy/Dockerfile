@@ -4,7 +4,7 @@ FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /eraft
 COPY . .
-RUN . scripts/optimized && cargo build --release "$FULL_SPEED" --locked -p eraft && strip --strip-debug target/release/eraft && mkdir /data
+RUN . scripts/lib/optimized && cargo build --release "$FULL_SPEED" --locked -p eraft && strip --strip-debug target/release/eraft && mkdir /data
 
 FROM rust:1-bookworm AS kubectl
 # kubectl must be within one minor version of the Kubernetes API server.

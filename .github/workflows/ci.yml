@@ -31,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # scripts/lint-scripts and scripts/build-release need earlier releases
+          fetch-depth: 0 # scripts/lint-scripts and scripts/release/build-release need earlier releases
       - uses: mamba-org/setup-micromamba@v3
       # The oldest supported Rust. The version is fixed, because each new Clippy adds warnings.
       - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
@@ -56,7 +56,7 @@ jobs:
       - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools && rustup default 1.100
       - run: sim=$(scripts/build-sim-pgo) && echo "FAST_SIM=$sim" >>"$GITHUB_ENV"
       - name: Check that `cargo sim` replays the runs of this build
-        run: cargo sim --version && scripts/bench-sim-builds target/sim/sim/eraft-sim "$FAST_SIM"
+        run: cargo sim --version && scripts/bench/sim-builds target/sim/sim/eraft-sim "$FAST_SIM"
       - name: Fuzz new seeds
         # Each run of the workflow has its own range of a million seeds.
         run: |

@@ -1,4 +1,4 @@
-//! Tests of the binary under the conditions of a container. `scripts/image-check` covers the read-only root file system.
+//! Tests of the binary under the conditions of a container. `scripts/deploy/image-check` covers the read-only root file system.
 #![cfg(target_os = "linux")]
 
 use std::fs;

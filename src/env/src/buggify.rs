@@ -16,7 +16,7 @@
 //! The points named `park.*` lie between two steps of an activity, and are marked with `park!`. The simulator holds the
 //! activity there until another event has happened, as a busy runtime could.
 
-/// Generates [`Point`] with its names and descriptions from one list. `scripts/no-mutants` extracts the names
+/// Generates [`Point`] with its names and descriptions from one list. `scripts/test/no-mutants` extracts the names
 /// from that list, so each name must be on the same line as its variant.
 macro_rules! points {
     ($($point:ident = $name:literal, $about:literal;)+) => {

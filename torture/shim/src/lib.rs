@@ -2,7 +2,7 @@
 //!
 //! With [`record`], the shim logs the file operations of a process for the durability tests. With [`inject_faults`], it
 //! injects disk and clock faults for `eraft-torture`. `shim.c` defines the file formats of both, and a third mode that
-//! throttles writes for `scripts/bench-shards`.
+//! throttles writes for `scripts/bench/shards`.
 //!
 //! The shim is compiled at run time, so building this crate does not require a C compiler.
 

@@ -22,7 +22,7 @@
  * The control file also holds the synced length of each file. The tool simulates a power failure by truncating the
  * files to these lengths.
  *
- * Throttling, for scripts/bench-shards:
+ * Throttling, for scripts/bench/shards:
  *
  *   ERAFT_SHIM_THROTTLED_DIR=DIR        the writes of each process to the files under DIR share one queue,
  *   ERAFT_SHIM_BYTES_PER_SECOND=N       which is served at this rate

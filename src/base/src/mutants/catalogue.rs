@@ -1,6 +1,6 @@
 //! The list of all mutants.
 //!
-//! `scripts/no-mutants` extracts the names from this file, so each entry must have its group, its name and
+//! `scripts/test/no-mutants` extracts the names from this file, so each entry must have its group, its name and
 //! the words `caught by` or `found by` on one line.
 
 #[cfg(feature = "mutants")]

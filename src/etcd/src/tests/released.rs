@@ -1,4 +1,4 @@
-//! Opens the data directory and the snapshot of each release, which `scripts/keep-format` wrote.
+//! Opens the data directory and the snapshot of each release, which `scripts/release/keep-format` wrote.
 
 use std::process::Command;
 
