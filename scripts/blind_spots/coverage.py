@@ -17,7 +17,16 @@ from .coverage_report import Measured
 from .process import in_parallel, model_names, simulate
 from .syntax import ALL_BUILDS, read_crate
 from .verdict import detection_of
-from .workspace import ROOT, Failure, build_production, build_simulator, compile_failure, mirror, read_files, regression_artifacts
+from .workspace import (
+    ROOT,
+    Failure,
+    build_production,
+    build_simulator,
+    compile_failure,
+    mirror,
+    read_files,
+    regression_artifacts,
+)
 
 STATE = ROOT / "target/coverage"
 SIMULATOR = STATE / "eraft-sim"
@@ -43,7 +52,7 @@ def llvm_tool(name: str) -> str:
     chosen = os.environ.get("LLVM_BIN")
     for candidate in [f"{chosen}/{name}"] if chosen else [str(component / name), f"{name}-{major}", name]:
         if shutil.which(candidate):
-            version = subprocess.run([candidate, "--version"], capture_output=True, text=True).stdout
+            version = subprocess.run([candidate, "--version"], capture_output=True, text=True, check=False).stdout
             if f"version {major}." in version:
                 return candidate
     places = f"LLVM_BIN ({chosen})" if chosen else "the Rust toolchain or on PATH"
@@ -130,7 +139,7 @@ def run_production(scale: float, jobs: int) -> None:
     seeds = f"0..{math.ceil(PRODUCTION_SEEDS * scale)}"
     command = [str(PRODUCTION), "fuzz", "--seeds", seeds, "--jobs", str(jobs), "--keep-going", "--check-determinism", "0"]
     environment = os.environ | {"LLVM_PROFILE_FILE": str(PROFILES / PRODUCTION.name / "%m.profraw")}
-    result = subprocess.run([*command, "--out", str(STATE / "failures")], env=environment, capture_output=True, text=True)
+    result = subprocess.run([*command, "--out", str(STATE / "failures")], env=environment, capture_output=True, text=True, check=False)
     if result.returncode:
         print(f"warning: the production build has failed:\n{result.stdout}{result.stderr}", file=sys.stderr)
 

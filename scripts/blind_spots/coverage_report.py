@@ -120,8 +120,10 @@ def render(files: list[SourceFile], measured: dict[str, Measured], reasons: list
     summary = [
         f"Line coverage of eraft-sim: {percent(total - missed, total)} ({total - missed} of {total} executable lines compiled into the simulator)",
         f"  {missed:6} lines never ran: {missed - size(unexplained)} with a reason, {size(unexplained)} without",
-        f"  {unlinked:6} of them are not linked, because nothing in the simulator calls them; "
-        f"coverage of the linked lines is {percent(total - missed, total - unlinked)}",
+        (
+            f"  {unlinked:6} of them are not linked, because nothing in the simulator calls them; "
+            f"coverage of the linked lines is {percent(total - missed, total - unlinked)}"
+        ),
         "Not in the denominator:",
         f"  {mutant_lines:6} executable lines of mutants (`mutate!` arms and their support code)",
         f"  {absent:6} source lines that are not compiled into the simulator",

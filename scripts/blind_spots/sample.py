@@ -10,7 +10,16 @@ from dataclasses import asdict, dataclass
 from .operators import Mutation, mutations_of, number_of
 from .schemata import Rewritten
 from .syntax import SourceFile, read_crate
-from .workspace import HERE, ROOT, Failure, Json, build_simulator, compile_failure, mirror, read_files
+from .workspace import (
+    HERE,
+    ROOT,
+    Failure,
+    Json,
+    build_simulator,
+    compile_failure,
+    mirror,
+    read_files,
+)
 
 STATE = ROOT / "target/mutations"
 SIMULATOR = STATE / "eraft-sim"

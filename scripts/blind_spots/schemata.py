@@ -3,7 +3,15 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from .operators import Arm, Body, Comparison, Expression, IteratorBody, Mutation, number_of
+from .operators import (
+    Arm,
+    Body,
+    Comparison,
+    Expression,
+    IteratorBody,
+    Mutation,
+    number_of,
+)
 from .syntax import Span
 
 SWITCH_MODULE = "::eraft_base::switch"

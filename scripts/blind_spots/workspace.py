@@ -73,7 +73,7 @@ def build_binary(name: str, arguments: list[str], source: Path, wrapper: str) ->
     command = ["cargo", *arguments, "--quiet", "--message-format", "json"]
     environment = {name: value for name, value in os.environ.items() if name not in ("RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS")}
     environment["RUSTC_WORKSPACE_WRAPPER"] = str(HERE / wrapper)
-    result = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True)
+    result = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True, check=False)
     build = Build()
     for message in map(json.loads, result.stdout.splitlines()):
         if message["reason"] == "compiler-message" and message["message"]["level"] == "error":
