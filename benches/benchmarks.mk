@@ -3,7 +3,7 @@ BENCHMARKS := $(shell sed -n 's/^bench-\([a-z]*\):.*/\1/p' benches/benchmarks.mk
 .PHONY: $(BENCHMARKS:%=bench-%)
 
 bench-list: ## show this list
-	@$(call describe,benches/benchmarks.mk,##) | sed 's/^bench-//'
+	@$(call describe,benches/benchmarks.mk) | sed 's/^bench-//'
 
 bench-basic: setup ## measure throughput, latency and simulator speed; the default
 	@scripts/bench/basic

@@ -72,7 +72,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v3
-      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny && PATH=$RUNNER_TEMP/deny/bin:$PATH make advisories
+      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny
+      - run: PATH=$RUNNER_TEMP/deny/bin:$PATH cargo deny --locked check advisories
 
   other-platforms:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

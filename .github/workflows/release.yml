@@ -18,7 +18,7 @@ jobs:
       - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools && rustup default 1.100
       - name: Check that the tag names this version
         run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid | sed 's/.*[#@]//')"
-      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny && PATH=$RUNNER_TEMP/deny/bin:$PATH make deny
+      - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny && PATH=$RUNNER_TEMP/deny/bin:$PATH scripts/lint deny
       - run: make dist
       - run: make dist-check
       - name: Try the Action with the new archive

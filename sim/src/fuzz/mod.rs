@@ -344,7 +344,8 @@ impl Tally {
     fn summary_of(mut self, head: &Head, elapsed: Duration) -> Summary {
         if head.is_default_campaign() {
             // The user has not chosen these scenarios, and a short campaign would by chance miss one of their rare events. The
-            // summary shows what each layer covered, and `make fuzz-scenarios` checks each scenario for vacuity.
+            // summary shows what each layer covered, and `scripts/test/campaigns scenarios` checks each
+            // scenario for vacuity.
             self.scenarios.clear();
         }
         Summary { planned: head.planned(), ..self.summary(head.mutant.as_deref(), elapsed) }
