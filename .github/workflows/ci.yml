@@ -29,7 +29,7 @@ jobs:
       TIER: ${{ matrix.part && 'test-ci' || 'test-all' }}
       ERAFT_CI_CACHE: "" # rust-cache keeps the dependencies instead
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # scripts/lint-scripts and scripts/release/build-release need earlier releases
       - uses: mamba-org/setup-micromamba@v3
@@ -39,7 +39,7 @@ jobs:
         with:
           key: ${{ matrix.part || 'all' }}
       - run: .ci/run "$TIER"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: failing-seeds-${{ matrix.part || 'all' }}
@@ -52,7 +52,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools && rustup default 1.100
       - run: sim=$(scripts/build-sim-pgo) && echo "FAST_SIM=$sim" >>"$GITHUB_ENV"
       - name: Check that `cargo sim` replays the runs of this build
@@ -61,7 +61,7 @@ jobs:
         # Each run of the workflow has its own range of a million seeds.
         run: |
           "$FAST_SIM" fuzz --seeds "$((GITHUB_RUN_NUMBER * 1000000)).." --seconds 1800 --keep-going --github
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: failure()
         with: { name: failing-seeds-new, path: artifacts }
 
@@ -70,7 +70,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
       - run: micromamba create -q -y -p "$RUNNER_TEMP/deny" -c conda-forge cargo-deny
       - run: PATH=$RUNNER_TEMP/deny/bin:$PATH cargo deny --locked check advisories
@@ -80,7 +80,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: rustup toolchain install 1.100 --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin && rustup default 1.100
       - run: sudo apt-get update && sudo apt-get install -y qemu-user g++-aarch64-linux-gnu
       - run: make cross-check

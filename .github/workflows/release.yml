@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools && rustup default 1.100
       - name: Check that the tag names this version
@@ -29,7 +29,7 @@ jobs:
           sed -i 's/"sh add.sh"/"flock log sh add.sh"/' test.toml
       - uses: ./.github/actions/campaign
         with: { seconds: "30" }
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with: { name: dist, path: target/dist }
 
   draft:
@@ -38,7 +38,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with: { name: dist, path: dist }
       - env:
           GH_TOKEN: ${{ github.token }}

@@ -21,11 +21,11 @@ jobs:
         run: |
           day=$(( $(date -u +%s) / 86400 ))
           echo "first=$((day * 1000000))" >>"$GITHUB_OUTPUT"
-      - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@stable
+      - uses: actions/checkout@v7
+      - uses: dtolnay/rust-toolchain@1.100
         with: { components: llvm-tools }
       - run: sim=$(scripts/build-sim-pgo) && cp "$sim" .
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with: { name: simulator, path: eraft-sim, overwrite: true }
   shard:
     needs: build
@@ -35,8 +35,8 @@ jobs:
       fail-fast: false
       matrix: { part: [1, 2, 3, 4, 5, 6, 7, 8] }
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v7
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: { name: simulator, path: bin }
       - run: chmod +x bin/eraft-sim && echo "$PWD/bin" >>"$GITHUB_PATH"
       - name: fuzz
@@ -47,7 +47,7 @@ jobs:
           eraft-sim fuzz --seeds "$FIRST..$((FIRST + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \
             --summary out/summary-${{ matrix.part }}.json --github
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: always()
         with: { name: "shard-${{ matrix.part }}", path: out, overwrite: true }
   whole:
@@ -55,14 +55,14 @@ jobs:
     if: always()
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v7
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: { name: simulator, path: bin }
       - run: chmod +x bin/eraft-sim && echo "$PWD/bin" >>"$GITHUB_PATH"
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with: { pattern: "shard-*", path: shards }
       - run: eraft-sim merge shards/shard-* --junit fuzz.xml --summary summary.json
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: whole

@@ -20,12 +20,12 @@ jobs:
       fail-fast: false
       matrix: { part: [1, 2, 3, 4, 5, 6, 7, 8] }
     steps:
-      - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@stable
+      - uses: actions/checkout@v7
+      - uses: dtolnay/rust-toolchain@1.100
       - run: >-
           cargo test --release --test sim -- fuzz --seeds ${{ needs.seeds.outputs.first }}.. --seconds 1800
           --shard ${{ matrix.part }}/8 --keep-going --github --out part-${{ matrix.part }}
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: always()
         with: { name: "part-${{ matrix.part }}", path: "part-${{ matrix.part }}" }
   merge:
@@ -33,10 +33,10 @@ jobs:
     if: always()
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
-      - uses: dtolnay/rust-toolchain@stable
-      - uses: actions/download-artifact@v7
+      - uses: actions/checkout@v7
+      - uses: dtolnay/rust-toolchain@1.100
+      - uses: actions/download-artifact@v8
       - run: cargo test --test sim -- merge part-* --junit fuzz.xml
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         if: always()
         with: { name: report, path: fuzz.xml }

@@ -46,7 +46,7 @@ runs:
           cargo install --locked --path sim/testbed --features programs --root "$root"
         fi
         echo "$root/bin" >>"$GITHUB_PATH"
-    - uses: actions/cache/restore@v5
+    - uses: actions/cache/restore@v6
       with:
         path: ${{ inputs.name }}-corpus
         key: ${{ inputs.name }}-corpus-${{ github.run_id }}-${{ github.run_attempt }}
@@ -65,12 +65,12 @@ runs:
           --out "$NAME-report" --junit "$NAME-report/junit.xml" "${arguments[@]}"
     # A failed campaign has added its failure to the corpus, so the next one runs it first.
     - if: always() && steps.campaign.outcome != 'skipped'
-      uses: actions/cache/save@v5
+      uses: actions/cache/save@v6
       with:
         path: ${{ inputs.name }}-corpus
         key: ${{ inputs.name }}-corpus-${{ github.run_id }}-${{ github.run_attempt }}
     - if: always() && steps.campaign.outcome != 'skipped'
-      uses: actions/upload-artifact@v6
+      uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.name }}-report
         path: ${{ inputs.name }}-report
