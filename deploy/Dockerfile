@@ -1,12 +1,12 @@
 # The eraft server and CLI. Build from the repository root: docker build -f deploy/Dockerfile -t eraft .
 # With --target scaler -t eraft-scaler, it builds the image of the autoscaler.
-FROM rust:1-bookworm AS build
+FROM rust:1.100-trixie AS build
 RUN apt-get update && apt-get install -y --no-install-recommends cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /eraft
 COPY . .
 RUN . scripts/lib/optimized && cargo build --release "$FULL_SPEED" --locked -p eraft && strip --strip-debug target/release/eraft && mkdir /data
 
-FROM rust:1-bookworm AS kubectl
+FROM rust:1.100-trixie AS kubectl
 # kubectl must be within one minor version of the Kubernetes API server.
 ARG KUBECTL_VERSION=v1.34.3
 RUN url=https://dl.k8s.io/release/$KUBECTL_VERSION/bin/linux/$(dpkg --print-architecture)/kubectl \

@@ -1,5 +1,5 @@
 # The simulator and its scenarios. Build from the repository root: docker build -f deploy/fuzz/Dockerfile -t eraft-sim .
-FROM rust:1-bookworm AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /eraft
 COPY . .
 # The simulation build does not include LevelDB, so it needs no CMake.
