@@ -1,5 +1,6 @@
 """Moves money between accounts, and checks that the total never changes and that each transfer happens exactly once.
 
+    pip install ../../clients/python
     sleep 10 | python3 bank.py http 127.0.0.1:5001 127.0.0.1:5004
 
 Each attempt goes to a random one of the addresses. One HTTP and one gRPC program can run at the same time. The program prints
@@ -16,8 +17,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from eraft_retry import NotExecuted, Unknown
-from eraft_types import Compare, Op
+from eraft import Compare, NotExecuted, Op, Unknown
 
 ACCOUNTS = [f"account/{number}" for number in range(16)]
 OPENING_BALANCE = 100
@@ -27,7 +27,7 @@ parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.R
 parser.add_argument("protocol", choices=["http", "grpc"])
 parser.add_argument("addresses", nargs="+")
 args = parser.parse_args()
-Client = importlib.import_module(f"eraft_{args.protocol}").Client
+Client = importlib.import_module("eraft_grpc" if args.protocol == "grpc" else "eraft").Client
 stop = threading.Event()
 
 

@@ -1,6 +1,6 @@
 """A client for eraft's typed gRPC API. Generate its stubs first, in the root of the repository:
 
-    pip install grpcio grpcio-tools
+    pip install ./clients/python grpcio grpcio-tools
     python3 -m grpc_tools.protoc -I proto --python_out=examples/python --grpc_python_out=examples/python api.proto
 
 Keys are strings or bytes, and values are bytes. Failed calls are retried, and each write takes effect at most once.
@@ -14,8 +14,10 @@ from typing import Any
 import api_pb2 as api
 import api_pb2_grpc
 import grpc
-from eraft_retry import Moment, NotExecuted, Unknown, retry
-from eraft_types import Compare, Item, Key, Op, Result, fields, to_bytes
+from eraft import Compare, Item, NotExecuted, Op, Result, Unknown
+from eraft.retry import Moment, retry
+
+Key = str | bytes
 
 # Longer than a node's own request timeout, so that the node can report the outcome.
 ATTEMPT_SECONDS = 15
@@ -32,22 +34,22 @@ class Client:
 
     def get(self, key: Key) -> bytes | None:
         """Returns the value, or None if the key does not exist."""
-        response = self._call("Get", api.GetRequest(key=to_bytes(key)))
+        response = self._call("Get", api.GetRequest(key=_bytes(key)))
         return response.value if response.found else None
 
     def get_item(self, key: Key) -> Item | None:
         """Like `get`, but also returns the key's version."""
-        return _item(self._call("GetEntry", api.GetEntryRequest(key=to_bytes(key))).entry)
+        return _item(self._call("GetEntry", api.GetEntryRequest(key=_bytes(key))).entry)
 
     def put(self, key: Key, value: bytes) -> None:
-        self._write("Put", api.PutRequest(key=to_bytes(key), value=value))
+        self._write("Put", api.PutRequest(key=_bytes(key), value=value))
 
     def append(self, key: Key, value: bytes) -> None:
-        self._write("Append", api.AppendRequest(key=to_bytes(key), value=value))
+        self._write("Append", api.AppendRequest(key=_bytes(key), value=value))
 
     def delete(self, key: Key) -> bool:
         """Returns whether the key existed."""
-        return bool(self._write("Delete", api.DeleteRequest(key=to_bytes(key))).deleted)
+        return bool(self._write("Delete", api.DeleteRequest(key=_bytes(key))).deleted)
 
     def compare_and_set(self, key: Key, expected: bytes | None, value: bytes) -> bool:
         """Sets the key if its value is `expected`, where None is a missing key. Returns whether it did."""
@@ -55,12 +57,12 @@ class Client:
             condition = api.Condition(exists=False)
         else:
             condition = api.Condition(etag=hashlib.sha256(expected).hexdigest())
-        return self._write("Put", api.PutRequest(key=to_bytes(key), value=value, condition=condition)) is not None
+        return self._write("Put", api.PutRequest(key=_bytes(key), value=value, condition=condition)) is not None
 
     def transact(self, compare: Iterable[Compare] = (), then: Iterable[Op] = (), otherwise: Iterable[Op] = ()) -> Result:
         """Atomically executes `then` if all comparisons hold, and `otherwise` if one does not."""
         request = api.TransactRequest(
-            compare=map(fields, compare), then=map(_operation, then), otherwise=map(_operation, otherwise)
+            compare=map(_fields, compare), then=map(_operation, then), otherwise=map(_operation, otherwise)
         )
         response = self._write("Transact", request)
         return Result(response.succeeded, [_item(entry) for entry in response.results])
@@ -100,8 +102,17 @@ class Client:
             raise NotExecuted(code, error.details(), temporary=error.code() in TEMPORARY) from error
 
 
+def _bytes(key: Key) -> bytes:
+    return key.encode() if isinstance(key, str) else key
+
+
+def _fields(element: Compare | Op) -> dict[str, Any]:
+    """Returns the fields that are set, with the key as bytes."""
+    return {name: value for name, value in vars(element).items() if value is not None} | {"key": _bytes(element.key)}
+
+
 def _operation(op: Op) -> Any:
-    operation = fields(op)
+    operation = _fields(op)
     kind = operation.pop("op").upper()
     return api.Operation(kind=kind, **operation)
 

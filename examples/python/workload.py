@@ -1,5 +1,6 @@
 """Runs concurrent clients against a cluster, and appends their operations to a history for `eraft-check`.
 
+    pip install ../../clients/python
     echo '{"format":"eraft-history","version":1,"model":"kv"}' > history.jsonl
     sleep 10 | python3 workload.py http 127.0.0.1:5001 history.jsonl
     eraft-check history.jsonl
@@ -23,7 +24,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from eraft_retry import NotExecuted, Unknown
+from eraft import NotExecuted, Unknown
 
 THREADS = 4
 KEYS = 4
@@ -41,7 +42,7 @@ history = os.open(args.history, os.O_WRONLY | os.O_APPEND)
 stop = threading.Event()
 
 
-class Worker(importlib.import_module(f"eraft_{args.protocol}").Client):
+class Worker(importlib.import_module("eraft_grpc" if args.protocol == "grpc" else "eraft").Client):
     """A client that records its operations and loses some replies."""
 
     def __init__(self, number):

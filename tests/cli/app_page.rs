@@ -68,7 +68,7 @@ fn application_page_code_blocks_print_the_output_shown() {
             }
             "python" => {
                 let mut command = python();
-                command.args(["-S", "-c"]).arg(code).env("PYTHONPATH", format!("{ROOT}/examples/python"));
+                command.args(["-S", "-c"]).arg(code).env("PYTHONPATH", format!("{ROOT}/clients/python"));
                 (command, "python3:http")
             }
             "go" => {

@@ -186,6 +186,11 @@ fn wait_for_progress(history: &Path) {
     });
 }
 
+/// Returns a `PYTHONPATH` with the client and the gRPC stubs in `home`.
+fn python_path(home: &Path) -> String {
+    format!("{ROOT}/clients/python:{}", home.display())
+}
+
 fn generate_stubs(home: &Path) {
     // The copy shows that this one file is enough.
     fs::copy(format!("{ROOT}/proto/api.proto"), home.join("api.proto")).unwrap();
@@ -208,10 +213,11 @@ fn python_clients_behind_haproxy_stay_linearizable_through_failovers_and_shard_m
 
     let mut cluster = Cluster::start(home);
     let _haproxy = start_haproxy(&cluster, &proxy, &log);
+    let modules = python_path(home);
     let mut workloads = [
         // -S hides all installed packages.
-        Workload::start(python().arg("-S"), "http", &proxy, &history),
-        Workload::start(python().env("PYTHONPATH", home), "grpc", &proxy, &history),
+        Workload::start(python().arg("-S").env("PYTHONPATH", &modules), "http", &proxy, &history),
+        Workload::start(python().env("PYTHONPATH", &modules), "grpc", &proxy, &history),
     ];
     wait_for_progress(&history);
 
@@ -284,7 +290,8 @@ fn python_transfers_keep_the_total_in_the_cluster_and_in_backups_through_kills_a
     let mut gateways = BTreeMap::from([0, 1].map(|nth| (nth, start_gateway(nth))));
     let banks = ["http", "grpc"].map(|protocol| {
         let mut python = python();
-        python.env("PYTHONPATH", home).arg(format!("{ROOT}/examples/python/bank.py")).arg(protocol);
+        python.env("PYTHONPATH", python_path(home));
+        python.arg(format!("{ROOT}/examples/python/bank.py")).arg(protocol);
         Workload::spawn(python.args([0, 1].map(|nth| addresses(port + nth, 1))), "running\n")
     });
     let wait_for_transfers = || {
@@ -455,7 +462,7 @@ fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
 fn python_watch_of_1024_shards_passes_through_a_default_nginx() {
     const WATCH: &str = r#"
 import sys
-from eraft_http import Client
+from eraft import Client
 db, keys = Client(sys.argv[1]), {key.encode() for key in sys.argv[2:]}
 batches = db.watch_prefix("k")
 next(batches)
@@ -495,7 +502,7 @@ print(len(cursor) > 8192)
         .collect();
     assert_eq!(keys.len(), 1_024);
     run(python()
-        .env("PYTHONPATH", format!("{ROOT}/examples/python"))
+        .env("PYTHONPATH", format!("{ROOT}/clients/python"))
         .args(["-c", WATCH, &proxy])
         .args(keys.values()))
     .printed("True\n");

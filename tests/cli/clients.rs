@@ -53,7 +53,7 @@ fn run_suite(suite: &mut Command) {
 fn python_client_passes_its_tests_and_records_a_linearizable_history() {
     if installed(&["python3:http"]) {
         let mut suite = python();
-        suite.args(["-S", "tests/clients/test_client.py"]).env("PYTHONPATH", "examples/python");
+        suite.args(["-S", "tests/clients/test_client.py"]).env("PYTHONPATH", "clients/python");
         run_suite(suite.current_dir(ROOT));
     }
 }
@@ -69,10 +69,10 @@ fn go_client_passes_its_tests_and_records_a_linearizable_history() {
 
 #[test]
 #[ignore = "slow"]
-fn python_modules_work_when_the_three_released_files_are_copied() {
+fn python_package_works_when_its_folder_is_copied_into_another_package() {
     const PROGRAM: &str = "
 import sys
-from eraft_http import Client
+from vendor.eraft import Client
 db = Client(address=sys.argv[1], retry_seconds=60)
 with db.lock('job', b'mine') as lock:
     db.close()
@@ -82,9 +82,9 @@ with db.lock('job', b'mine') as lock:
         return;
     }
     let home = tempfile::tempdir().unwrap();
-    for file in ["eraft_http.py", "eraft_retry.py", "eraft_types.py"] {
-        fs::copy(format!("{ROOT}/examples/python/{file}"), home.path().join(file)).unwrap();
-    }
+    let vendor = home.path().join("vendor");
+    fs::create_dir(&vendor).unwrap();
+    succeed(Command::new("cp").arg("-R").arg(format!("{ROOT}/clients/python/eraft")).arg(&vendor));
     let node = Single::start(&home.path().join("db"));
     run(python().args(["-S", "-c", PROGRAM, &addresses(node.port, 1)]).current_dir(home.path()))
         .printed("b'mine' True True\n");

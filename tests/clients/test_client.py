@@ -28,7 +28,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from unittest import mock
 
-import eraft_http
 from eraft import (
     Cancelled,
     Client,
@@ -37,6 +36,7 @@ from eraft import (
     NotExecuted,
     Op,
     Unknown,
+    _client,
     tls_context,
 )
 
@@ -227,7 +227,7 @@ class ClientTest(unittest.TestCase):
 
     def test_recorder_has_one_finished_operation_for_all_polls_of_a_waiter(self):
         path = Path(os.environ["HISTORY"] + ".waiter")
-        with self.db.lock(self.key, ttl=600), mock.patch.object(eraft_http, "POLL_SECONDS", 0.05):
+        with self.db.lock(self.key, ttl=600), mock.patch.object(_client, "POLL_SECONDS", 0.05):
             db = Client(NODE, history=path)
             with self.assertRaises(TimeoutError), db.lock(self.key, ttl=600, timeout=0.3):
                 pass
@@ -566,7 +566,7 @@ class ClientTest(unittest.TestCase):
     def test_slow_transfers_need_one_attempt(self):
         server = self.mock_server()
         db = Client(f"127.0.0.1:{server.server_port}")
-        with mock.patch.object(eraft_http, "FIRST_ATTEMPT_SECONDS", 0.8):
+        with mock.patch.object(_client, "FIRST_ATTEMPT_SECONDS", 0.8):
             db.put(self.key, bytes(1 << 20))
             self.assertEqual((len(db.get(self.key)), len(server.paths)), (1 << 20, 2))
 
@@ -598,7 +598,7 @@ class ClientTest(unittest.TestCase):
                 self.assertEqual([found for found, _ in self.db.scan(key)], [next(batches)[0][0].key])
         self.assertRaisesRegex(TypeError, "a key must be", self.db.scan, None)
 
-    @mock.patch.multiple(eraft_http, POLL_SECONDS=0.1, CONFIRM_SECONDS=0.1, STALE_SECONDS=0.5)
+    @mock.patch.multiple(_client, POLL_SECONDS=0.1, CONFIRM_SECONDS=0.1, STALE_SECONDS=0.5)
     def test_mirror_says_that_it_is_stale_although_its_polls_succeed(self):
         failures = []
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import IO, Any
 
-from eraft_types import Compare, Item, Op, Result, to_bytes
+from ._types import Compare, Item, Op, Result, to_bytes
 
 if sys.platform != "win32":
     import fcntl

@@ -1,10 +1,4 @@
-"""A client for eraft's HTTP API that needs only the standard library.
-
-Keys are strings or bytes, and values are bytes. Failed requests are retried at the next address, and each write takes effect at
-most once. Threads can share a client.
-
-To use it without an installation, copy this file with eraft_retry.py and eraft_types.py. Recording also needs eraft_history.py.
-"""
+"""The client's calls, and the failover of their requests."""
 
 import hashlib
 import http.client
@@ -27,11 +21,13 @@ from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 from urllib.parse import quote, urlencode, urlsplit
 from weakref import WeakSet
 
-from eraft_retry import (
+from ._history import Recorder
+from ._types import Compare, Item, Key, Op, Result, fields, to_bytes, to_value
+from .retry import (
     REPEAT_SECONDS,
     Cancelled,
     Moment,
@@ -43,10 +39,6 @@ from eraft_retry import (
     now,
     retry,
 )
-from eraft_types import Compare, Item, Key, Op, Result, fields, to_bytes, to_value
-
-if TYPE_CHECKING:
-    from eraft_history import Recorder
 
 # A node that is silent is left after this time. Each timeout doubles the next attempt's, in case the cluster is only slow.
 FIRST_ATTEMPT_SECONDS = 2
@@ -347,11 +339,7 @@ class Client:
         self._poll_seconds = POLL_SECONDS if len(addresses) == 1 else TURN_SECONDS
         self._deadlines = _Deadlines()
         self._closes = 0
-        self._recorder: Recorder | None = None
-        if history is not None:
-            import eraft_history
-
-            self._recorder = eraft_history.Recorder(history, self._read_for_history)
+        self._recorder = None if history is None else Recorder(history, self._read_for_history)
 
     @property
     def addresses(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""The types of transactions that the HTTP and gRPC example clients share."""
+"""The data types of keys, values and transactions."""
 
 from dataclasses import dataclass
 from typing import Any, Literal
