@@ -6,10 +6,12 @@ Keys are strings or bytes, and values are bytes. Failed requests are retried at 
 most once. Threads can share a client.
 """
 
-from ._client import Client, Event, Lease, Lock, tls_context
+from ._client import Client
+from ._errors import Cancelled, NotExecuted, Unknown
 from ._history import History
-from ._types import Compare, Item, Op, Result
-from .retry import Cancelled, NotExecuted, Unknown
+from ._lease import Lease, Lock
+from ._tls import tls_context
+from ._types import Compare, Event, Item, Op, Result
 
 __all__ = [
     "Cancelled",

@@ -1,9 +1,12 @@
-"""The data types of keys, values and transactions."""
+"""The data types of keys, values, transactions and events."""
 
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Literal
 
 Key = str | bytes
+# A time to live, where a number means seconds.
+Ttl = float | timedelta
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,15 @@ class Result:
     results: list[Item | None]
 
 
+@dataclass(frozen=True)
+class Event:
+    """A write under a watched prefix. The value is None if the key was deleted or has expired."""
+
+    key: bytes
+    version: int
+    value: bytes | None = None
+
+
 def to_bytes(key: Key) -> bytes:
     """Returns a key's bytes. Text is encoded as UTF-8, and a buffer such as a `bytearray` is copied."""
     try:
@@ -64,6 +76,5 @@ def to_value(value: Any) -> bytes:
         raise TypeError(f"a value must be bytes, not {type(data).__name__}") from None
 
 
-def fields(element: Compare | Op) -> dict[str, Any]:
-    """Returns the fields that are set, with the key as bytes."""
-    return {name: value for name, value in vars(element).items() if value is not None} | {"key": to_bytes(element.key)}
+def has_value(key: Key, value: bytes | None) -> Compare:
+    return Compare(key, exists=False) if value is None else Compare(key, value=to_value(value))

@@ -1,80 +1,20 @@
-"""The errors, the clocks and the retry policy that the HTTP and gRPC clients share."""
+"""The retry policy for writes with idempotency keys. A client with another transport, such as gRPC, can use it too."""
 
 import random
 import time
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import TypeVar
+
+from ._clock import Moment
+from ._errors import NotExecuted, NotSent, TooOld, Unknown
+
+__all__ = ["Moment", "retry"]
 
 # The cluster remembers an idempotency key for 10 minutes. A pause between the last check of a write's age and its sending lasts at most
 # 2 minutes, after which a node closes the idle connection. One more minute is for the write's execution.
 REPEAT_SECONDS = 7 * 60
 
 T = TypeVar("T")
-
-
-class NotExecuted(Exception):
-    """eraft returned an error code that proves that the request changed nothing."""
-
-    def __init__(self, code: str, detail: str, temporary: bool) -> None:
-        super().__init__(f"{code}: {detail}")
-        self.code = code
-        self.temporary = temporary
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self.code, str(self).removeprefix(f"{self.code}: "), self.temporary)
-
-
-class Cancelled(NotExecuted):
-    """A call that was waiting has been ended by its `cancel` event, or by the client's `close`."""
-
-
-class Unknown(Exception):
-    """The request may have taken effect, or may still take effect."""
-
-    idempotency_key: str | None = None
-    repeat: Callable[[], Any] | None = None
-
-    def retry(self) -> Any:
-        """Continues the failed call with the same idempotency key, and returns its result. The write takes effect at most once.
-
-        Raises `Unknown` if the outcome is still unknown. Its `repeat` is None if the call is too old to be repeated, or if
-        the retry was rejected permanently.
-        """
-        if self.repeat is None:
-            raise self
-        return self.repeat()
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # `repeat` holds connections, which cannot be sent to another process.
-        return type(self), self.args, {"idempotency_key": self.idempotency_key}
-
-
-class NotSent(Unknown):
-    """No connection could be opened. Callers get an `Unknown`, as for any other network error."""
-
-
-class TooOld(Unknown):
-    """The cluster may forget the write's idempotency key before a further attempt arrives."""
-
-
-def now() -> float:
-    """Reads a clock that keeps running while the machine is suspended, which `time.monotonic` does not on Linux and macOS."""
-    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    return time.monotonic() if clock is None else time.clock_gettime(clock)
-
-
-class Moment(NamedTuple):
-    """A time on two clocks. The wall clock can be set back, but it alone shows that a virtual machine was saved and restored."""
-
-    steady: float
-    wall: float
-
-    @staticmethod
-    def now() -> "Moment":
-        return Moment(now(), time.time())
-
-    def age(self) -> float:
-        return max(now() - self.steady, time.time() - self.wall)
 
 
 def check_age(began: Moment | None) -> None:
