@@ -44,8 +44,9 @@
 //! | [`errors`] | Machine-readable error codes |
 //! | [`raft`] | The Raft protocol, as a function from inputs to effects |
 //! | [`machine`] | State machines: key-value store, shards, controller, [custom state machines] |
-//! | [`mod@env`] | A node's environment: clock, peer connections, randomness, observers |
+//! | [`mod@env`] | A node's environment: clock, peer connections, randomness |
 //! | [`storage`] | Storage engines (LevelDB, in-memory) and their conformance test suite |
+//! | [`observe`] | The hook through which metrics, logs and the simulator observe a node |
 //! | [`replica`] | The I/O shell around the core: event loop, persistence, snapshots, peer streams |
 //! | [`client`], [`history`] | The client, and history recording for the linearizability checker |
 //! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
@@ -86,7 +87,7 @@ pub use eraft_node::process;
 #[doc(hidden)] // shared with the simulator
 pub use eraft_node::process;
 #[doc(inline)]
-pub use eraft_node::{replica, service};
+pub use eraft_node::{observe, replica, service};
 #[cfg(not(madsim))]
 #[doc(inline)]
 pub use eraft_ops as ops;

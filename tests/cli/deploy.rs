@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use eraft::env::observe::{Measured, Observer as _};
+use eraft::observe::{Measured, Observer as _};
 use eraft::process::admin::Metrics;
 use eraft::proto::admin::{MemberStatus, ShardStatus, Status};
 use eraft::types::{NodeId, ShardId};

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use eraft::client::{Client, ClientOptions};
-use eraft::env::observe::NoObserver;
 use eraft::machine::kv::KvMachine;
+use eraft::observe::NoObserver;
 use eraft::proto::admin::Status;
 use eraft::replica::{Options, Service};
 use eraft::service::node::{NodeError, NodeOptions, serve};

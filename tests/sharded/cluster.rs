@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use eraft::client::{Client, ClientOptions, Outcome, Which};
-use eraft::env::observe::NoObserver;
 use eraft::history::Recorder;
 use eraft::machine::ctrler::{Config, CtrlerMachine};
 use eraft::machine::view::{KeyRange, PageLimit};
+use eraft::observe::NoObserver;
 use eraft::proto::admin::Status;
 use eraft::proto::ctrler as pb;
 use eraft::proto::ctrler::change::Change;

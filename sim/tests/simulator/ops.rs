@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft::env::Env;
-use eraft::env::observe::NoObserver;
 use eraft::env::random::Draws;
 use eraft::machine::kv::KvMachine;
+use eraft::observe::NoObserver;
 use eraft::replica::{Identity, Service};
 use eraft::service::node::{NodeOptions, serve};
 use eraft::storage::memory::MemoryVolume;

@@ -99,3 +99,11 @@ impl Position {
         (self.term, self.index) >= (other.term, other.index)
     }
 }
+
+/// The ID of a log store write. IDs increase monotonically.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct WriteId(pub u64);
+
+/// The ID of a proposal, read, leadership transfer or membership change. Chosen by the shell.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct RequestId(pub u64);

@@ -4,17 +4,18 @@
 //! step. Claims travel through [`Buggify`](crate::buggify::Buggify), so production builds compile them out. The simulator matches
 //! these enums exhaustively, so a new variant needs a rule.
 
-use eraft_base::types::{Index, NodeId};
+use std::any::Any;
+
+use eraft_base::types::{Index, NodeId, RequestId, WriteId};
 use eraft_proto::kv::{Execute, Reply};
-use eraft_raft::{Message, RequestId, WriteId};
 
 /// An assertion of a driver or a client.
 #[derive(Clone, Copy, Debug)]
 pub enum Claim<'a> {
     /// The core's writes up to this one are durable.
     LogWritten(WriteId),
-    /// `message` may leave the node.
-    MessageSent { to: NodeId, message: &'a Message },
+    /// This Raft message may leave the node. Its type is erased, so that an edit of Raft rebuilds neither the client nor the storage.
+    MessageSent { to: NodeId, message: &'a dyn Any },
     /// The state at `applied` may answer the linearizable read `id`.
     ReadServed { id: RequestId, applied: Index },
     /// The client has drawn this conclusion from its attempts to execute `write`.

@@ -1,4 +1,4 @@
-//! The environment of a node: time, randomness, links to other nodes, and observers.
+//! The environment of a node: time, randomness, and links to other nodes.
 //!
 //! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
 //! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
@@ -17,7 +17,6 @@ pub mod frames;
 pub mod hello;
 pub mod link;
 pub mod names;
-pub mod observe;
 #[doc(hidden)]
 pub mod permissions;
 #[cfg(not(madsim))]

@@ -1,4 +1,4 @@
-//! The events that a node reports to its observers. `eraft-env` re-exports them as `observe::Event`.
+//! The events that a node reports to its observers. `eraft-node` re-exports them as `observe::Event`.
 //!
 //! This crate depends on no runtime, so the simulator's invariants build without one.
 

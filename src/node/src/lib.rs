@@ -8,6 +8,7 @@
 //! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
 //! | `process` | Running a node as a process: logging, signals, the admin port. Not part of simulation builds |
 
+pub mod observe;
 #[cfg(not(madsim))]
 pub mod process;
 #[cfg(madsim)]

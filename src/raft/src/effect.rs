@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::membership::{MemberRecord, Membership};
 use super::message::{Entry, Message};
 use eraft_base::types::{Index, NodeId, Position, Term};
+pub(crate) use eraft_base::types::{RequestId, WriteId};
 
 /// The timers that the core uses. The shell chooses their durations. Re-arming or disarming a timer cancels
 /// its previous deadline.
@@ -23,14 +24,6 @@ pub enum Timer {
     /// The leader's heartbeat interval.
     Heartbeat,
 }
-
-/// The ID of a log store write. IDs increase monotonically.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct WriteId(pub u64);
-
-/// The ID of a proposal, read, leadership transfer or membership change. Chosen by the shell.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct RequestId(pub u64);
 
 /// The current term and vote, which must survive a crash along with the log (Raft, figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -118,8 +118,8 @@ mod transfer;
 pub mod wire;
 mod writes;
 
-pub use effect::{Base, Effect, HardState, Input, Persist, Refusal, RequestId, Timer, WriteId};
-pub use eraft_base::types::Position;
+pub use effect::{Base, Effect, HardState, Input, Persist, Refusal, Timer};
+pub use eraft_base::types::{Position, RequestId, WriteId};
 pub use log::{Log, LogError};
 pub use membership::{MemberRecord, Membership};
 pub use message::{Body, ENTRY_OVERHEAD_BYTES, Entry, Message, Payload};

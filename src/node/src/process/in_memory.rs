@@ -7,12 +7,12 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::surroundings;
+use crate::observe::NoObserver;
 use crate::replica::{Identity, Service};
 use crate::service::Served;
 use crate::service::node::NodeError;
 use crate::service::node::{NodeOptions, serve};
 use eraft_base::types::NodeId;
-use eraft_env::observe::NoObserver;
 use eraft_storage::memory::MemoryVolume;
 
 /// Starts a group of `count` nodes that run `machine` in this process, on free ports of 127.0.0.1. Returns their

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::observe::{Measured, Observer};
 use eraft_base::types::NodeId;
-use eraft_env::observe::{Measured, Observer};
 use eraft_env::timers::{Clock, Moment};
 use eraft_proto::raft as pb;
 

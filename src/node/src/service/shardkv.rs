@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
 
 use super::machines::shardkv::worker::{Worker, ctrlers_client};
+use crate::observe::Observer;
 use crate::replica::{Handle, Identity, Service};
 use crate::service::error::NodeError;
 use crate::service::node::{Asked, Ctrlers, Node, NodeOptions, serve_with};
@@ -17,7 +18,6 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_client::Client;
 use eraft_env::Env;
 use eraft_env::names::written;
-use eraft_env::observe::Observer;
 use eraft_env::timers::Clock;
 use eraft_machine::kv::KvLimits;
 use eraft_machine::shardkv::ShardMachine;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use eraft_base::types::NodeId;
 use eraft_env::Env;
-use eraft_env::observe::Observer;
 use eraft_machine::application::ApplicationMachine;
 use eraft_machine::kv::KvLimits;
 use eraft_machine::session::SessionLimits;
+use eraft_node::observe::Observer;
 use eraft_node::service::RateLimiter;
 use eraft_node::service::node::{self, Asked, Node, NodeError, NodeOptions};
 use eraft_proto::kv as pb;

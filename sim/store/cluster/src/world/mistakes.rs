@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft_base::types::NodeId;
-use eraft_env::observe::{Both, Event, Observer};
 use eraft_env::random::Draw;
+use eraft_node::observe::{Both, Event, Observer};
 use eraft_node::replica::Identity;
 use eraft_node::replica::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_raft::Input;

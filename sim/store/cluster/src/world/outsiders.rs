@@ -12,7 +12,7 @@ use bytes::Bytes;
 use eraft_base::types::{NodeId, ShardId, Term};
 use eraft_env::frames::Joiner;
 use eraft_env::link::{Channel, Frames, Hook, Party, Route};
-use eraft_env::observe::{Event, Observer};
+use eraft_node::observe::{Event, Observer};
 use eraft_proto::kv::{Request, request};
 use eraft_proto::shardkv::Command;
 use eraft_proto::shardkv::command::Operation;

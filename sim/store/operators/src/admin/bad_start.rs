@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
-use eraft_env::observe::NoObserver;
 use eraft_env::random::Draw;
+use eraft_node::observe::NoObserver;
 use eraft_node::replica::{APPLIED_KEY, Identity, Service};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;

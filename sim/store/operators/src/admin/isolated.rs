@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::Admin;
 use crate::world::{faultless, lock};
-use eraft_env::observe::Observer;
 use eraft_env::random::Draws;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::kv::KvMachine;
+use eraft_node::observe::Observer;
 use eraft_node::replica::{Handle, Identity};
 use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
 use eraft_storage::Volume;

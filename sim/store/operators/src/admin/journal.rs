@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::types::{NodeId, ShardId};
-use eraft_env::observe::{Event, Observer};
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
+use eraft_node::observe::{Event, Observer};
 use eraft_proto::admin::Status;
 use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_proto::txn::{self, KeyRecord};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
-use eraft_env::observe::Observer;
 use eraft_env::timers::Clock;
 use eraft_machine::StateMachine;
+use eraft_node::observe::Observer;
 use eraft_node::process::admin::Watch;
 use eraft_node::process::{Drain, drain_of, lead_while_open, take_leave};
 use eraft_node::replica::{Handle, Options, Tuning};

@@ -6,7 +6,7 @@
 use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
 
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Body, Input, Position, Raft, Timer};
 use xxhash_rust::xxh3::xxh3_64;
 

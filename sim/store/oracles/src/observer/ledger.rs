@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eraft_base::types::Index;
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Input, Payload};
 
 /// Where a command of the script is.

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use eraft_env::observe::{Both, Observer};
+use eraft_node::observe::{Both, Observer};
 use eraft_node::process::{LogObserver, SlowAfter};
 use eraft_node::replica::Service;
 use tracing::instrument::{Instrument as _, Instrumented};

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use eraft_base::types::{NodeId, Term};
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::Role;
 
 use super::failovers::Failovers;

@@ -43,8 +43,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, Term};
-use eraft_env::observe::{Event, Observer};
 use eraft_machine::ctrler::Config;
+use eraft_node::observe::{Event, Observer};
 use eraft_raft::{Membership, Raft};
 use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::exemptions::Exemption;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 use eraft_env::link::Party;
-use eraft_env::observe::Event;
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_raft::{Effect, Input, Payload};
 use tokio::sync::oneshot;
 

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{GroupId, Index, NodeId, ShardId};
-use eraft_env::observe::Event;
 use eraft_machine::ctrler::shard_of;
 use eraft_machine::kv::key_of;
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};

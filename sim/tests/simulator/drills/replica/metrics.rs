@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use eraft::env::buggify::Point;
-use eraft::env::observe::Measured;
 use eraft::env::spans::SpanKind;
 use eraft::env::trace::TraceId;
+use eraft::observe::Measured;
 use eraft::proto::api::key_value_client::KeyValueClient;
 use eraft::proto::kv::request::Operation;
 use eraft::proto::kv::{self, RefusedReason};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use eraft::env::observe::NoObserver;
 use eraft::machine::kv::KvMachine;
+use eraft::observe::NoObserver;
 use eraft::proto::raft as pb;
 use eraft::raft::{Entry, HardState, Payload};
 use eraft::replica::{APPLIED_KEY, Decision, Denial, FORMAT_VERSION, Options, Replica, Setup};

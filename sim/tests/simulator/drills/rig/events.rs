@@ -3,9 +3,9 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use eraft::env::observe::{Event, Measured, Observer};
 use eraft::env::timers::Clock;
 use eraft::env::trace::SlowRequest;
+use eraft::observe::{Event, Measured, Observer};
 use eraft::raft::{HardState, Input, Membership, Position, Timer};
 use eraft::types::NodeId;
 

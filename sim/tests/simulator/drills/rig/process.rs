@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::observe::{Both, NoObserver, Observer};
 use eraft::env::{BoxFuture, Env};
 use eraft::machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use eraft::machine::kv::{KvLimits, KvMachine};
+use eraft::observe::{Both, NoObserver, Observer};
 use eraft::replica::Handle;
 use eraft::service::node::{Asked, Node, NodeOptions, serve_with};
 use eraft::service::shardkv::{self, GroupOptions, MigrationOptions};

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eraft::env::BoxFuture;
-use eraft::env::observe::{Event, Observer};
 use eraft::env::timers::Clock;
+use eraft::observe::{Event, Observer};
 use eraft::process::Drain;
 use eraft::proto::admin::{Process, ProfileReply, Setting, Status};
 use eraft::service::Controls;

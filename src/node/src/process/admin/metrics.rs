@@ -23,9 +23,9 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::vitals::{TIMED, Vitals};
+use crate::observe::{Event, Measured, Observer};
 use crate::service::traffic;
 use eraft_base::types::{NodeId, ShardId};
-use eraft_env::observe::{Event, Measured, Observer};
 use eraft_machine::shardkv::ShardState;
 use eraft_proto::admin::Status;
 use eraft_proto::status::NodeRole;

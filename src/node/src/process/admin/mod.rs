@@ -24,9 +24,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 use super::drain_state::DrainState;
+use crate::observe::Observer as _;
 use crate::service::admin::health::{ANSWER_MAX, Question, Said, checks, told};
 use eraft_env::BoxFuture;
-use eraft_env::observe::Observer as _;
 use eraft_proto::admin::Status;
 
 pub use self::debug::pages as debug_pages;

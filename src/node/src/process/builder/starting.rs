@@ -14,6 +14,7 @@ use super::join::{self, Joined};
 use super::running::{Addresses, RunningNode, Supervisor};
 use super::volume::ClosableVolume;
 use super::{Group, NodeBuilder, StartError};
+use crate::observe::{Both, Observer};
 use crate::process::admin::{self, Metrics, Watch};
 use crate::process::disk_plan::{self, DiskPlan, DiskSettings};
 use crate::process::logging::{LogObserver, SlowAfter};
@@ -29,7 +30,6 @@ use crate::service::{Controls, CustomService, RateLimiter, Served, status, upgra
 use eraft_base::types::NodeId;
 use eraft_client::look_up;
 use eraft_env::names::written;
-use eraft_env::observe::{Both, Observer};
 use eraft_env::{BoxFuture, Env};
 use eraft_storage::Volume;
 use eraft_storage::leveldb::{Compression, LevelDbVolume};

@@ -8,10 +8,10 @@ use tracing::Level;
 
 #[cfg(not(madsim))]
 use super::lines::name_term;
+use crate::observe::{Event, Observer};
 use crate::replica::Service;
 use crate::service::command_of;
 use eraft_base::types::NodeId;
-use eraft_env::observe::{Event, Observer};
 use eraft_env::trace::{SlowRequest, Spent};
 use eraft_raft::{Body, Effect, Entry, Payload, Raft};
 

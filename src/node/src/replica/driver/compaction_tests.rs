@@ -9,10 +9,10 @@ use super::super::Observed;
 use super::super::testing::context;
 use super::super::tests::{open_session, replica_on, soon};
 use super::*;
+use crate::observe::Observer;
 use crate::replica::outcome::Decision;
 use crate::replica::{Options, Tuning};
 use eraft_base::types::{NodeId, Term};
-use eraft_env::observe::Observer;
 use eraft_raft::{Base, Config, Entry, Membership, Payload, Position};
 use eraft_storage::memory::MemoryVolume;
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::observe::{Event as Observed, Measured, Observer};
 use crate::replica::options::{Options, ms};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
 use eraft_env::Env;
 use eraft_env::buggify::Point;
 use eraft_env::claims::Claim;
-use eraft_env::observe::{Event as Observed, Measured, Observer};
 use eraft_env::timers::Moment;
 use eraft_storage::Volume;
 

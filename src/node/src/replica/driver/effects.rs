@@ -3,6 +3,7 @@
 use super::applier::Progress;
 use super::timers::Alarm;
 use super::{Driver, fence};
+use crate::observe::Event as Observed;
 use crate::replica::event::StateStore;
 use crate::replica::membership::fencing::adopt::identities_in;
 use crate::replica::outcome::ReplicaError;
@@ -10,7 +11,6 @@ use crate::replica::stores::sum::MARK;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::claims::Claim;
-use eraft_env::observe::Event as Observed;
 use eraft_raft::{Base, Effect, Entry, Message, Payload, Persist};
 
 impl Driver {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::context::Context;
 use super::in_flight::InFlight;
+use crate::observe::Measured;
 use crate::replica::stores::log_store::LogStore;
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 use eraft_env::claims::Claim;
-use eraft_env::observe::Measured;
 use eraft_env::timers::Moment;
 use eraft_raft::{Message, Persist, WriteId};
 use eraft_storage::StorageError;

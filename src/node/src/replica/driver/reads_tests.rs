@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::tests::{propose, replica_on, soon};
 use super::*;
+use crate::observe::Observer;
 use crate::replica::Options;
 use crate::replica::outcome::Decision;
 use eraft_base::types::NodeId;
-use eraft_env::observe::Observer;
 use eraft_machine::kv::{KvMachine, KvQuery};
 use eraft_raft::Config;
 use eraft_storage::memory::MemoryVolume;

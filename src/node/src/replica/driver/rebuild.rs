@@ -12,12 +12,12 @@
 
 use super::Driver;
 use super::timers::Alarm;
+use crate::observe::Event as Observed;
 use crate::replica::outcome::ReplicaError;
 use crate::replica::space::{Remedy, Shortage};
 use crate::replica::stores::pointer::Trust;
 use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
-use eraft_env::observe::Event as Observed;
 use eraft_raft::{Input, Position, Raft, Timer};
 
 impl Driver {

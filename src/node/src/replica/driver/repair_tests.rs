@@ -3,6 +3,7 @@
 use super::space_tests::{append, deliver, deliver_from, driver_of};
 use super::tests::{replica_on, soon};
 use super::*;
+use crate::observe::NoObserver;
 use crate::replica::machine::AnyQuery;
 use crate::replica::outcome::{Decision, Denial};
 use crate::replica::space::{Remedy, Shortage};
@@ -11,7 +12,6 @@ use crate::replica::stores::pointer::{StatePointer, Trust};
 use crate::replica::{Options, recover};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
-use eraft_env::observe::NoObserver;
 use eraft_machine::StateDigest;
 use eraft_machine::kv::KvQuery;
 use eraft_proto::raft as pb;

@@ -8,6 +8,7 @@ use futures_util::StreamExt as _;
 
 use super::tests::replica_on;
 use super::*;
+use crate::observe::NoObserver;
 use crate::replica::handle::Handle;
 use crate::replica::snapshots::{Receiving, checksum, receive};
 use crate::replica::space::{Remedy, Shortage};
@@ -15,7 +16,6 @@ use crate::replica::stores::state::Summary;
 use crate::replica::{Options, Replica, Start};
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::frames::Splitter;
-use eraft_env::observe::NoObserver;
 use eraft_machine::StateDigest;
 use eraft_machine::kv::KvMachine;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};

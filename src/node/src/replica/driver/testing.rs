@@ -3,13 +3,13 @@
 use tokio::sync::Mutex;
 
 use super::*;
+use crate::observe::NoObserver;
 use crate::replica::Options;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::NodeId;
 use eraft_env::Env;
 use eraft_env::buggify::Buggify;
 use eraft_env::link::Link;
-use eraft_env::observe::NoObserver;
 use eraft_env::random::Draws;
 use eraft_env::timers::Clock;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};

@@ -10,6 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::testing::{TestDisk, surroundings};
 use super::*;
+use crate::observe::Observer;
 use crate::replica::event::Answer;
 use crate::replica::handle::Handle;
 use crate::replica::machine::AnyReply;
@@ -20,7 +21,6 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::caller::Caller;
 use eraft_env::frames::Splitter;
-use eraft_env::observe::Observer;
 use eraft_machine::kv::{KvLimits, KvMachine, KvQuery};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;

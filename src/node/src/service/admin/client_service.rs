@@ -7,13 +7,13 @@ use futures_util::stream::BoxStream;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::observe::Observer;
 use crate::replica::{AnyMachine, Handle, Identity};
 use crate::service::machines::services::{MachineServices, NodePipeline};
 use crate::service::pipeline::erased::erase;
 use crate::service::pipeline::requests::Pipeline;
 use crate::service::{Controls, Served};
 use eraft_env::Env;
-use eraft_env::observe::Observer;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::kv_server::Kv;
 

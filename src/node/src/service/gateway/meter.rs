@@ -3,9 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use super::{Class, Problem};
+use crate::observe::Observer;
 use eraft_base::errors::ErrorCode;
 use eraft_base::types::NodeId;
-use eraft_env::observe::Observer;
 use eraft_env::spans::{self, ActiveSpan, CANCELLED, SpanKind};
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::TraceParent;

@@ -16,6 +16,7 @@ use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::services::NodePipeline;
+use crate::observe::{Event, Observer};
 use crate::replica::{Denial, Service};
 use crate::service::pipeline::replies::{accepted, denied, read, refusal_of};
 use crate::service::{Action, Refusal};
@@ -23,7 +24,6 @@ use eraft_base::limits::Limit;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Env;
-use eraft_env::observe::{Event, Observer};
 use eraft_env::permissions::{Access, Permissions};
 use eraft_env::random::Site;
 use eraft_env::timers::Moment;

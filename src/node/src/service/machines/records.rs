@@ -9,10 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytesize::ByteSize;
 use tokio::sync::Notify;
 
+use crate::observe::{Event, Observer};
 use crate::replica::{Full, Handle};
 use crate::service::pipeline::erased::AnyServed;
 use eraft_base::types::NodeId;
-use eraft_env::observe::{Event, Observer};
 use eraft_machine::session::RECORD_PREFIX;
 use eraft_machine::shardkv::data_of_key;
 use eraft_machine::view::{KeyRange, PageLimit};

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use eraft_base::types::{ConfigNum, GroupId, Index, NodeId};
 use eraft_env::claims::{Claim, Receipt};
 use eraft_env::link::Party;
-use eraft_env::observe::Event;
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_proto::kv::{self, Lookup, Reply, Request, done, lookup, reply, request};
 use eraft_proto::txn::Form;
 use eraft_raft::Entry;
@@ -198,7 +198,9 @@ impl Boundaries {
         match (claim, party) {
             (Claim::Concluded { write, conclusion }, _) => self.writes.concluded(write, conclusion),
             (Claim::LogWritten(id), Party::Node(node)) => self.drivers.log_written(node, id, stored(node)),
-            (Claim::MessageSent { to, message }, Party::Node(node)) => self.drivers.sent(node, to, message),
+            (Claim::MessageSent { to, message }, Party::Node(node)) => {
+                self.drivers.sent(node, to, message.downcast_ref().expect("a driver sends Raft messages"))
+            }
             (Claim::ReadServed { id, applied }, Party::Node(node)) => self.drivers.served(node, id, applied),
             (
                 Claim::LogWritten(_) | Claim::MessageSent { .. } | Claim::ReadServed { .. },

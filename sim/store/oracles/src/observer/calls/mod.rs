@@ -7,7 +7,7 @@ mod writes;
 use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId, ShardId};
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_proto::admin::Status;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;

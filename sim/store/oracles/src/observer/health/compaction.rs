@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use eraft_base::limits::Limit;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Log};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Breach, Statement};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId};
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Effect, Membership};
 use eraft_sim_pure::diagnosis::Breach;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use eraft_base::types::{Index, NodeId};
 use eraft_env::buggify::Point;
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Input, Raft, Timer};
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::{Breach, Statement};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::types::{NodeId, Term};
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Flow, Input, Message, Raft, Role, Timer};
 use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::statement;

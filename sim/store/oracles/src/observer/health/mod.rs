@@ -28,7 +28,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use eraft_base::types::{ConfigNum, Index, NodeId, ShardId};
 use eraft_env::link::Party;
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::Effect;
 use eraft_sim_pure::diagnosis::Breach;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId, Term};
-use eraft_env::observe::Event;
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
+use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Body, Input, Message, Raft, Timer};
 use eraft_sim_pure::diagnosis::Breach;

@@ -1,7 +1,7 @@
 //! Tracks the resources that a node's process uses, as far as its events show them.
 
 use eraft_base::types::Index;
-use eraft_env::observe::Event;
+use eraft_node::observe::Event;
 use eraft_raft::{Effect, Flow, Input, Role};
 
 /// The state and the counters of a node since its last start.

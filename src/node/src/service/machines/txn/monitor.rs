@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::signals::Signals;
 use super::waits::Waits;
+use crate::observe::{Event, Observer};
 use crate::replica::TxnMonitor;
 use eraft_base::types::{NodeId, ShardId};
-use eraft_env::observe::{Event, Observer};
 use eraft_env::timers::Moment;
 use eraft_machine::shardkv::{data_of_key, shard_of_tenures_key};
 use eraft_machine::txn::{PENDING_KEY, STATE_KEY};

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::trace::SlowRequest;
 use eraft_base::types::{NodeId, ShardId};
+use eraft_env::trace::SlowRequest;
 #[doc(inline)]
 pub use eraft_events::Event;
 use eraft_proto::admin::Status;
