@@ -409,11 +409,9 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
     assert_eq!(refused.reason(), kv::RefusedReason::RefusedForbidden, "{refused:?}");
 }
 
-/// With `ERAFT_RELEASED_A7A77EDB=PATH`, each node runs that binary until it is upgraded. Otherwise only the data is of that
-/// release.
 #[test]
 #[ignore = "slow"]
-fn cluster_of_a7a77edb_adopts_identities_in_a_rolling_upgrade_under_load() {
+fn cluster_with_data_of_a7a77edb_adopts_identities_under_load() {
     let db = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/a7a77edb.tar.gz");
     let mut tar = Command::new("tar");
@@ -426,24 +424,13 @@ fn cluster_of_a7a77edb_adopts_identities_in_a_rolling_upgrade_under_load() {
         Group::new("shard", (port + 3, 3), db.path(), &["--gid", "100", "--ctrlers", ctrlers]),
         Group::new("shard", (port + 6, 3), db.path(), &["--gid", "101", "--ctrlers", ctrlers]),
     ];
-    let released = std::env::var_os("ERAFT_RELEASED_A7A77EDB");
-    if released.is_none() {
-        crate::missing::skip(
-            "released-binary",
-            "only its data is tested unless ERAFT_RELEASED_A7A77EDB names it",
-        );
-    }
-    for (group, id) in (0..3).flat_map(|group| (1..=3).map(move |id| (group, id))) {
-        match &released {
-            Some(released) => groups[group].start_program(id, released),
-            None => groups[group].start(id),
-        }
+    for group in &mut groups {
+        (1..=3).for_each(|id| group.start(id));
     }
     let update = ["update", &format!("100={}", groups[1].cluster()), &format!("101={}", groups[2].cluster())];
     assert_eq!(ask(&update, "--ctrlers", ctrlers).code, Some(0));
     let load = Load::start(ctrlers, db.path());
     load.await_progress();
-    // The groups are upgraded side by side, and a shard moves while their versions are mixed.
     for id in 1..=3 {
         groups.iter_mut().for_each(|group| group.upgrade(id));
         assert_eq!(ask(&["move", &(id - 1).to_string(), "101"], "--ctrlers", ctrlers).code, Some(0));

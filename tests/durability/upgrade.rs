@@ -1,8 +1,4 @@
-//! Tests that data directories and backups of all earlier formats open with all data, and that a cluster of the first
-//! release (0.1.0) is upgraded node by node while it serves.
-//!
-//! With `ERAFT_RELEASED=PATH`, a binary of that release, each node runs it until it is upgraded. Otherwise only the
-//! data comes from that release.
+//! Tests that data directories and backups of all earlier formats open with all data.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,7 +22,7 @@ const KEYS: u64 = 150;
 /// The number of keys in the other clusters.
 const FEW_KEYS: u64 = 60;
 
-/// Operations that must succeed between two upgrades.
+/// Operations that must succeed between two restarts.
 const PROGRESS: usize = 100;
 
 /// The time for checking the history.
@@ -49,16 +45,8 @@ fn unpack(archive: &Path, name: &str, into: &Path) -> bool {
 
 #[test]
 #[ignore = "slower"]
-fn a_cluster_of_the_first_release_is_upgraded_node_by_node_under_load() {
+fn cluster_with_data_of_the_first_release_restarts_node_by_node_under_load() {
     alone(async {
-        let released = std::env::var_os("ERAFT_RELEASED").map(PathBuf::from);
-        match &released {
-            Some(released) => println!("each node runs {} until it is upgraded", released.display()),
-            None => crate::missing::skip(
-                "released-binary",
-                "only its data is tested unless ERAFT_RELEASED names it",
-            ),
-        }
         let mut cluster = Cluster::new(3, false, &["--log-bytes-max", "64KiB"]);
         let home = tempfile::tempdir().expect("a directory");
         let first = archives().into_iter().find(|path| path.ends_with("f6b3fce.tar.gz"));
@@ -67,10 +55,7 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_under_load() {
             std::fs::create_dir(cluster.disk(id).join("db")).expect("a directory");
             std::fs::rename(home.path().join(format!("n{id}")), cluster.directory(id))
                 .expect("it was unpacked");
-            match &released {
-                Some(released) => cluster.start_program(released, id, &Orders::default()),
-                None => cluster.start(id, &Orders::default()),
-            }
+            cluster.start(id, &Orders::default());
         }
 
         let recorder = Arc::new(Recorder::in_memory());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::texts::{CURRENT, EARLIER, PINNED, REWORDED};
+use super::texts::{CURRENT, PINNED, REWORDED};
 use super::*;
 
 #[test]
@@ -19,7 +19,7 @@ fn error_code_name_is_its_variant_in_snake_case_and_parses_back() {
 
 #[test]
 fn patterns_do_not_shadow_each_other() {
-    for (pattern, code) in PINNED.iter().chain(CURRENT).chain(EARLIER) {
+    for (pattern, code) in PINNED.iter().chain(CURRENT) {
         assert_eq!(ErrorCode::from_message(&pattern.replace('*', "7")), Some(*code), "{pattern}");
     }
 }
@@ -35,7 +35,7 @@ fn from_message_requires_the_whole_message_to_match() {
 
 #[test]
 fn from_message_ignores_other_messages_quoted_in_an_address() {
-    for (pattern, _) in PINNED.iter().chain(CURRENT).chain(EARLIER) {
+    for (pattern, _) in PINNED.iter().chain(CURRENT) {
         let message = format!("group 1: address 2 is {pattern:?}, it should be HOST:PORT");
         assert_eq!(ErrorCode::from_message(&message), Some(ErrorCode::InvalidAddress), "{message}");
     }

@@ -50,8 +50,7 @@ pub(super) const PINNED: &[(&str, ErrorCode)] = &[
     ("the moves were planned for config *, but the latest is *", InvalidChange),
 ];
 
-/// Other messages of this version. To reword one that a node sends, move its pattern to [`EARLIER`] and add the new one
-/// here.
+/// Other messages. Nodes and clients of the previous release recognize them by these patterns, so a new wording must still match.
 pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the key has * bytes; at most * are allowed", KeyTooLarge),
     ("the value has * bytes; at most * are allowed", ValueTooLarge),
@@ -111,35 +110,6 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the target did not take over within an election timeout; *", TransferTimedOut),
 ];
 
-/// Messages that only nodes of earlier versions send.
-pub(super) const EARLIER: &[(&str, ErrorCode)] = &[
-    ("this client makes more requests in a second than the node allows", RateLimited),
-    ("too much is waiting", Overloaded),
-    ("this is cluster *, not *", WrongCluster),
-    ("it says that it is *, and its certificate is of *", PermissionDenied),
-    ("this node wants TLS: *", TlsRequired),
-    ("this node keeps keys*", WrongService),
-    ("this node keeps all keys and gives no shard away", WrongService),
-    ("this node runs an application and keeps neither keys nor configs", WrongService),
-    ("this node is of group *, which keeps some of the shards: *", WrongService),
-    ("this node does not lead", NotLeader),
-    ("leadership is on its way to *", TransferInProgress),
-    ("leadership is already on its way to *", TransferInProgress),
-    ("the deadline has passed", DeadlineExceeded),
-    ("this node cannot serve: *", NodeUnavailable),
-    ("the shard is of another group (config *)", ShardMoved),
-    ("the shard is on its way to this group (config *)", ShardMigrating),
-    ("another change of the members, or of the leader, is under way", ChangeInProgress),
-    ("* is no member; the members are *", MemberNotFound),
-    ("* has not come yet, so it cannot vote", MemberNotConnected),
-    ("the group has * members, and may have *", TooManyMembers),
-    ("nobody would be left to vote", NoVoters),
-    ("*: the group would stand still*", QuorumAtRisk),
-    ("the group has not recorded yet who its members are: *", MembershipNotRecorded),
-    ("it is no voting member of the group", NotVoter),
-    ("it did not take over within an election timeout; *", TransferTimedOut),
-];
-
 /// The message that tonic reports when a plain HTTP server answers a gRPC call.
 const HTTP_NOT_FOUND: &str = "grpc-status header missing, mapped from HTTP status code 404";
 
@@ -179,7 +149,7 @@ pub(super) fn code_of(message: &str) -> Option<ErrorCode> {
     let (_, cause, _) = split_context(message);
     let reworded = REWORDED.iter().find(|(_, shown)| captures(shown, cause).is_some());
     let cause = reworded.map_or(cause, |(original, _)| original);
-    let mut patterns = PINNED.iter().chain(CURRENT).chain(EARLIER);
+    let mut patterns = PINNED.iter().chain(CURRENT);
     patterns.find(|(pattern, _)| captures(pattern, cause).is_some()).map(|(_, code)| *code)
 }
 
