@@ -6,6 +6,8 @@
 mod cluster;
 mod common;
 mod keys;
+#[cfg(test)]
+mod manual_tests;
 mod node;
 mod offline;
 
