@@ -117,11 +117,7 @@ impl Cluster {
 
     /// Starts node `id` without waiting for it.
     pub fn start(&mut self, id: u64, orders: &shim::Orders) {
-        self.start_program(Path::new(env!("CARGO_BIN_EXE_eraft")), id, orders);
-    }
-
-    /// As [`Cluster::start`], with another release's `program`.
-    pub fn start_program(&mut self, program: &Path, id: u64, orders: &shim::Orders) {
+        let program = Path::new(env!("CARGO_BIN_EXE_eraft"));
         assert!(!self.running.contains_key(&id), "n{id} runs");
         *self.starts.entry(id).or_default() += 1;
         let all = self.address_list();
