@@ -60,6 +60,11 @@ fn backup_restore_counts_only_the_keys_that_it_wrote() {
     fill(&original, &["1", "2", &"x".repeat(200), "4", "5"]);
     assert_eq!(original.run(&["backup", "save", path]).code, Some(0));
 
+    original
+        .run(&["backup", "restore", path, "--skip", "2"])
+        .failed(1, &["was saved from", "--into-existing"]);
+    assert_eq!(original.run(&["backup", "restore", path, "--skip", "2", "--into-existing"]).code, Some(0));
+
     let strict = node(&directory.path().join("strict"), &["--value-bytes-max", "100"]);
     strict.run(&["backup", "restore", path, "--skip", "2"]).failed(1, &["the cluster has no keys"]);
     strict.run(&["backup", "restore", path]).failed(1, &["\"k02\"", "4 keys were written", "--skip 2"]);

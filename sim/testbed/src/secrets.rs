@@ -57,7 +57,10 @@ impl Secrets {
             value.to_owned(),
         ];
         let lines = value.lines().map(|line| line.trim().to_owned());
-        for spelling in spellings.into_iter().chain(lines).filter(|it| it.len() >= VALUE_BYTES_MIN) {
+        let password = password_in(value).map(str::to_owned);
+        for spelling in
+            spellings.into_iter().chain(lines).chain(password).filter(|it| it.len() >= VALUE_BYTES_MIN)
+        {
             self.parts.extend(spelling.as_bytes().array_windows().map(|part| (*part, name.to_owned())));
             self.spellings.insert(spelling, name.to_owned());
         }
@@ -112,6 +115,12 @@ impl Secrets {
         }
         hidden + &text[end..]
     }
+}
+
+/// A program may print the password of a URL alone.
+fn password_in(url: &str) -> Option<&str> {
+    let (credentials, _) = url.split_once("://")?.1.rsplit_once('@')?;
+    Some(credentials.split_once(':')?.1)
 }
 
 fn marker(name: &str, is_whole: bool) -> String {
@@ -176,6 +185,7 @@ mod tests {
             ("a\"b  c", r#"a"b c, "a\"b  c""#, r#"${TOKEN}, "${TOKEN}""#),
             ("first\nsecond", "n1: second", "n1: ${TOKEN}"),
             ("ééééééééé", "èéééééé.", "è${part of TOKEN}."),
+            ("postgres://app:hunter2@db/shop", "app has hunter2", "app has ${TOKEN}"),
             ("TOKEN", "a TOKEN", "a ${TOKEN}"),
         ] {
             assert_eq!(hide(value, text), expected);

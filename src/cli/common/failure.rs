@@ -10,9 +10,9 @@ use rustix::process::geteuid;
 
 use crate::cli::Cli;
 use crate::cli::common::output::command_line;
-use crate::cli::common::secrets::without_secrets;
 use crate::client::Outcome;
 pub(crate) use crate::ops::rpc::is_refusal;
+use crate::process::secrets::without_secrets;
 use crate::process::stderr::last_words;
 use crate::replica::ReplicaError;
 use crate::service::node::NodeError;

@@ -7,7 +7,6 @@ pub(super) mod failure;
 pub(super) mod manual;
 pub(super) mod operations;
 pub(super) mod output;
-pub(super) mod secrets;
 pub(super) mod target;
 pub(super) mod tls;
 pub(super) mod values;

@@ -19,12 +19,12 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Id
 use crate::cli::cluster::settings::{Set, changes, show, show_running};
 use crate::cli::common::failure::{Failure, nearest};
 use crate::cli::common::output::Output;
-use crate::cli::common::secrets::without_secrets;
 use crate::cli::common::tls::{CONSENTS, TlsArgs};
 use crate::cli::common::values::Cluster;
 use crate::cli::node::live::{check_relations, is_at_once};
 use crate::cli::{Cli, LOSS_FLAGS, with_environment, with_variable};
 use crate::process::logging::{self, LEVELS, PARTS};
+use crate::process::secrets::without_secrets;
 use crate::proto::admin;
 use crate::types::NodeId;
 use crate::untrusted::{self, excerpt};

@@ -174,6 +174,11 @@ impl Translator<'_> {
         let path = self.real_path(file.text()?, file)?;
         let real = self.loader.real(&path);
         real.metadata().map_err(|error| file.at.error(format!("{}: {error}", real.display())))?;
+        if kind == "secrets"
+            && let Ok(secret) = crate::description::test_file::read(&real)
+        {
+            self.loader.context.used.insert((source.text()?.to_owned(), secret.trim_end().to_owned()));
+        }
         Ok((target, Mount::Volume(bind_source(&path), true)))
     }
 }

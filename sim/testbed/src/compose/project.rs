@@ -191,6 +191,7 @@ impl Loader {
             let (text, file) = self.read(&self.real(&path), parent(&path), Some(&entry.at))?;
             self.context.read_variables((&text, &file), is_raw, scope, &mut values)?;
         }
+        self.context.used.extend(values.clone());
         let mut environment: Map =
             values.into_iter().map(|(name, value)| (name, service.at.text(value))).collect();
         for (name, node) in service.section("environment")? {

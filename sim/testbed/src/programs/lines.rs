@@ -52,7 +52,10 @@ impl Tail {
             lines.truncate(go_stacks.or(of_node).unwrap_or(lines.len()));
             while lines.pop_if(|line| is_frame(line)).is_some() {}
         }
-        lines.into_iter().map(|line| line.trim().chars().take(COMMAND_QUOTE.1).collect()).collect()
+        lines
+            .into_iter()
+            .map(|line| crate::secrets::hidden(line.trim()).chars().take(COMMAND_QUOTE.1).collect())
+            .collect()
     }
 
     /// Adds the cause of a failure to a `quote` that lacks it, unless the digest of `plan` depends on the older message.

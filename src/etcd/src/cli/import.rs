@@ -35,7 +35,14 @@ pub struct Import {
     /// The snapshot file to create
     pub file: PathBuf,
     /// Client URLs of the etcd cluster; the first that answers is used
-    #[arg(long, value_name = "URL", value_delimiter = ',', env = "ETCDCTL_ENDPOINTS", required = true)]
+    #[arg(
+        long,
+        value_name = "URL",
+        value_delimiter = ',',
+        env = "ETCDCTL_ENDPOINTS",
+        hide_env_values = true,
+        required = true
+    )]
     pub endpoints: Vec<String>,
     /// The CA of etcd's certificate
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
@@ -44,7 +51,7 @@ pub struct Import {
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires_all = ["key", "cacert"])]
     pub cert: Option<PathBuf>,
     /// Its private key
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", hide_env_values = true, requires = "cert")]
     pub key: Option<PathBuf>,
     /// A user who may read all keys, if etcd uses authentication
     #[arg(long, value_name = "NAME:PASSWORD", env = "ETCDCTL_USER", hide_env_values = true)]

@@ -16,6 +16,7 @@ pub(crate) use self::salvage::Salvage;
 use crate::config::{self, Config, ConfigError, Initial};
 use crate::server::{self, Bump, RestoreOptions, Server, StartError, StopError};
 use crate::snapshot::Summary;
+use eraft_node::process::secrets::without_secrets;
 use eraft_node::process::shutdown::{Signals, exit_on_signals_as_init, outlive_file_limit};
 use eraft_node::process::{self, allocator, logging, panics, supervisor};
 use eraft_node::replica::ReplicaError;
@@ -147,7 +148,12 @@ pub fn main() -> ExitCode {
     outlive_file_limit();
     exit_on_signals_as_init();
     let Err(failure) = run(std::env::args_os().collect()) else { return ExitCode::SUCCESS };
-    let _ = writeln!(std::io::stderr(), "eraft-etcd: {failure}{}", advice(&failure));
+    let _ = writeln!(
+        std::io::stderr(),
+        "eraft-etcd: {}{}",
+        without_secrets(&failure.to_string()),
+        advice(&failure)
+    );
     let is_usage =
         failure.is::<ConfigError>() || matches!(failure.downcast_ref(), Some(StartError::Config(_)));
     ExitCode::from(if is_usage { 2 } else { 1 })

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use super::Url;
 use super::flags::Flags;
 
 /// The flags that take effect and restrict access.
@@ -21,9 +22,12 @@ pub const FLAGS: [&str; 12] = [
     "enable-grpc-gateway",
 ];
 
+/// The flags that restrict access unless they list a plaintext URL beyond loopback.
+const LISTENERS: [&str; 2] = ["listen-client-urls", "listen-peer-urls"];
+
 /// The flags of `replaced` whose restriction `file` does not make.
 pub fn dropped(replaced: &Flags, file: &Flags) -> impl Iterator<Item = &'static str> {
-    FLAGS.into_iter().filter(move |name| {
+    FLAGS.into_iter().chain(LISTENERS).filter(move |name| {
         replaced.text(name) != Flags::default().text(name) && !is_kept(name, replaced, file)
     })
 }
@@ -37,6 +41,10 @@ fn is_kept(name: &str, replaced: &Flags, file: &Flags) -> bool {
         "trusted-ca-file" | "peer-trusted-ca-file" => real(wanted) == real(found),
         "client-cert-auth" => !file.text("trusted-ca-file").is_empty(),
         "peer-client-cert-auth" => !file.text("peer-trusted-ca-file").is_empty(),
+        _ if LISTENERS.contains(&name) => {
+            let is_open = |url: &str| url.parse::<Url>().is_ok_and(|url| !url.has_tls && !url.is_loopback());
+            replaced.items(name).any(is_open) || !file.items(name).any(is_open)
+        }
         "host-whitelist" if wanted == "*" => true,
         "cipher-suites" | "host-whitelist" => {
             let allowed: BTreeSet<&str> = replaced.items(name).collect();

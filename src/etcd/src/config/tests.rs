@@ -153,6 +153,11 @@ fn config_file_refuses_to_drop_a_security_setting() {
         ("--host-whitelist=a,b", "host-whitelist: '*'", "host-whitelist: [b]"),
         ("--cipher-suites=TLS_AES_128_GCM_SHA256", "", "cipher-suites: TLS_AES_128_GCM_SHA256"),
         ("--enable-grpc-gateway=false", "", "enable-grpc-gateway: no"),
+        (
+            "--listen-peer-urls=http://127.0.0.1:3",
+            "listen-peer-urls: http://0.0.0.0:3\ninitial-advertise-peer-urls: http://a:3",
+            "listen-peer-urls: http://localhost:2380",
+        ),
         ("ETCD_CA_FILE=ca", "", "  trusted-ca-file: ca"),
     ] {
         assert_eq!(refused(flag, weaker).as_deref(), flag.split('=').next());

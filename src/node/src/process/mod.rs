@@ -13,6 +13,7 @@ pub mod logging;
 pub mod panics;
 pub mod profile;
 pub mod room;
+pub mod secrets;
 pub mod shutdown;
 pub mod stderr;
 pub mod supervisor;

@@ -159,7 +159,7 @@ impl Restore {
             checks.check_latest(chain.newest())?;
         }
         let loader = Loader::new(connection);
-        checks.check_destination(loader.client(), &manifest.cluster_id).await?;
+        checks.check_destination(loader.client(), manifest).await?;
         let config = checks.config(loader.client()).await?;
         let selection = Selection::new(&options.prefixes, &options.shards, config);
         if path.is_dir() {
@@ -463,7 +463,7 @@ impl Checks<'_> {
     }
 
     /// Checks that the cluster is empty for a new restore, and not empty for a resumed one.
-    async fn check_destination(&self, client: &Client, saved_name: &str) -> Result<(), Error> {
+    async fn check_destination(&self, client: &Client, manifest: &Manifest) -> Result<(), Error> {
         if (self.options.into_existing || self.options.missing_only) && self.options.skip == 0 {
             return Ok(());
         }
@@ -474,10 +474,16 @@ impl Checks<'_> {
         let is_empty = outcome("restore", found, "scan")?.pairs.is_empty();
         let message = match (is_empty, self.options.skip) {
             (true, 0) => {
-                self.compare_names(saved_name).await;
+                self.compare_names(&manifest.cluster_id).await;
                 return Ok(());
             }
-            (false, 1..) => return Ok(()),
+            (false, 1..) if self.options.into_existing || !self.is_saved_cluster(manifest).await => {
+                return Ok(());
+            }
+            (false, 1..) => {
+                "restore: refused: this is the cluster that the backup was saved from, so its values may be newer; check the \
+                 cluster's address, or add --into-existing to overwrite them"
+            }
             (true, 1..) => {
                 "restore: refused: --skip resumes an interrupted restore, but the cluster has no keys; run the command \
                  without --skip"

@@ -455,17 +455,17 @@ impl Run<'_> {
                     self.expiring += 1;
                     Lifetime::Permanent
                 }
-                Fate::SkippedAsExpired => {
-                    self.expired += 1;
+                skipped @ (Fate::SkippedAsExpired | Fate::SkippedAsLeased) => {
+                    *if matches!(skipped, Fate::SkippedAsExpired) {
+                        &mut self.expired
+                    } else {
+                        &mut self.leased
+                    } += 1;
                     if self.options.missing_only || !self.imported.contains(&xxh3_64(&key)) {
                         return Ok(());
                     }
                     // The last value wins, so it must take the earlier one with it.
                     Lifetime::For(1)
-                }
-                Fate::SkippedAsLeased => {
-                    self.leased += 1;
-                    return Ok(());
                 }
             };
         let sizes = Sizes { key: key.len(), value: value.len() };

@@ -1,16 +1,25 @@
 //! Removes secrets from messages that quote a setting. A node's errors end up in the journal or the container log.
 
 /// Hides the passwords in URLs, and PEM text that was given in place of a file name.
-pub(crate) fn without_secrets(text: &str) -> String {
+pub fn without_secrets(text: &str) -> String {
     without_pem(text).split_inclusive(' ').map(without_password).collect()
 }
 
+const HIDDEN_PEM: &str = "[PEM text, where a file name is expected]";
+
+/// The start of PEM text in Base64, as in a Kubernetes Secret.
+const ENCODED_PEM: &str = "LS0tLS1CRUdJTi";
+
 fn without_pem(text: &str) -> String {
     const DASHES: &str = "-----";
+    if let Some((before, encoded)) = text.split_once(ENCODED_PEM) {
+        let rest = encoded.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "+/=\n".contains(it));
+        return format!("{before}{HIDDEN_PEM}{rest}");
+    }
     let Some((before, pem)) = text.split_once("-----BEGIN") else { return text.to_owned() };
     // A message may quote only the start of the text.
     let after = pem.rsplit_once("-----END").and_then(|(_, end)| end.split_once(DASHES));
-    format!("{before}[PEM text, where a file name is expected]{}", after.map_or("", |(_, rest)| rest))
+    format!("{before}{HIDDEN_PEM}{}", after.map_or("", |(_, rest)| rest))
 }
 
 fn without_password(word: &str) -> String {
@@ -35,6 +44,7 @@ mod tests {
             format!("cannot read {HIDDEN}: gone")
         );
         assert_eq!(without_secrets(&PEM[..32]), HIDDEN);
+        assert_eq!(without_secrets("LS0tLS1CRUdJTiBQ+/\nUkk=: gone"), format!("{HIDDEN}: gone"));
         assert_eq!(
             without_secrets("value 'http://me:p@ss@otel:1' is bad"),
             "value 'http://me:***@otel:1' is bad"
