@@ -62,8 +62,10 @@ func confirmCluster(conn net.Conn, address, id string) error {
 	if err != nil {
 		return err
 	}
-	if response.Header.Get(clusterHeader) != id {
+	if found := response.Header.Get(clusterHeader); found == "" {
 		return fmt.Errorf("the server does not confirm that it belongs to the cluster %s", id)
+	} else if found != id {
+		return &Error{Code: "wrong_cluster", Detail: fmt.Sprintf("%s belongs to the cluster %s, not to %s", address, found, id)}
 	}
 	_, err = io.Copy(io.Discard, response.Body)
 	return err

@@ -252,9 +252,20 @@ func TestClientLearnsTheMembersAndWritesToNoOtherCluster(t *testing.T) {
 	equal(t, first.Append(ctx, key, []byte("own")), nil)
 	equal(t, []string{string(must(first.Get(ctx, key))), string(must(foreign.Get(ctx, key)))}, []string{"own", ""})
 
+	// Every address, given or learned, now belongs to another cluster.
+	for id := 1; id < 3; id++ {
+		stop[id]()
+		stop[id] = serve(1, addresses[id:id+1])
+		must(must(eraft.New(addresses[id])).Get(ctx, key))
+	}
+	var refused *eraft.Error
+	equal(t, errors.As(only(first.Get(ctx, key)), &refused), true)
+	equal(t, []any{refused.Code, refused.Temporary}, []any{"wrong_cluster", false})
+
 	// A node of release 0.1.8 ignores the cluster's ID in a request.
 	stopForeign()
 	stop[1]()
+	stop[2]()
 	first.Close()
 	foreign.Close()
 	var paths sync.Map

@@ -224,6 +224,8 @@ func (c *Client) attempt(ctx context.Context, to *node, timeout time.Duration, r
 	case isTLSRejection(err):
 		to.hasAnswered.Store(false)
 		return reply{}, &Error{Code: "tls_failed", Detail: to.address + ": " + err.Error(), cause: err}
+	case hasCode(err, "wrong_cluster"):
+		return reply{}, err
 	case err != nil && peer == "":
 		return reply{}, &Error{Code: "unavailable", Detail: to.address + ": " + err.Error(), Temporary: true, cause: err}
 	case err != nil:

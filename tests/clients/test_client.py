@@ -675,9 +675,19 @@ class ClientTest(unittest.TestCase):
         first.append(self.key, b"own")
         self.assertEqual((first.get(self.key), foreign.get(self.key)), (b"own", None))
 
-        # A node of release 0.1.8 ignores the cluster's ID in a request.
-        stop_foreign()
+        # Every address, given or learned, now belongs to another cluster.
         stop[1]()
+        stop[2]()
+        stop_others = [serve(1, [address]) for address in addresses[1:]]
+        for address in addresses[1:]:
+            Client(address).get(self.key)
+        with self.assertRaises(NotExecuted) as refused:
+            first.get(self.key)
+        self.assertEqual((refused.exception.code, refused.exception.temporary), ("wrong_cluster", False))
+
+        # A node of release 0.1.8 ignores the cluster's ID in a request.
+        for stop_one in (stop_foreign, *stop_others):
+            stop_one()
         for db in (first, foreign):
             db.close()
         old = self.mock_server(int(addresses[0].split(":")[1]))

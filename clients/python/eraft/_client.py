@@ -551,6 +551,8 @@ class Client:
             # The address may have passed to a node of another cluster. Older releases ignore the ID in a request, so ask for theirs.
             if node.is_learned:
                 found = exchange(connection, route, 0, "GET", "/v1/health", None, {"Eraft-Discover": "true"}).headers.get("Eraft-Cluster")
+                if found and found != self._cluster.id:
+                    raise NotExecuted("wrong_cluster", f"{node.address} belongs to the cluster {found}, not to {self._cluster.id}", temporary=False)
                 if found != self._cluster.id or not connection.sock:
                     raise NotSent(f"{node.address}: the server does not confirm that it belongs to the cluster {self._cluster.id}")
         except BaseException:
