@@ -44,6 +44,7 @@ mod missing;
 mod mistakes;
 mod page;
 mod partial_restore;
+mod pauses;
 mod placement;
 mod processes;
 mod prometheus;

@@ -36,7 +36,7 @@ const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
 const TOO_OLD: &str = "this request needs a later version on this node; finish the rolling upgrade";
 
-const PAUSED: &str = "the process was paused or suspended while the write waited, so the cluster may have forgotten its idempotency key";
+const PAUSED: &str = "the write or its connection is older than a pause or suspension of the process, so the cluster may have forgotten its idempotency key";
 
 /// The result of one attempt.
 #[allow(

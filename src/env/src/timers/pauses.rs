@@ -13,6 +13,9 @@ use super::{Clock, Moment};
 /// The shortest pause that counts. Idempotency records are kept long enough for the shorter ones.
 pub const PAUSE_MIN: Duration = Duration::from_secs(20);
 
+/// The time after a pause that a server needs to read and refuse the requests that have waited in its sockets.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
 /// The interval at which a watched process reads its clock.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -29,6 +32,8 @@ struct State {
     watchers: usize,
     last_reading: Moment,
     pauses: Pauses,
+    /// The end of the latest pause.
+    resumed: Option<Moment>,
 }
 
 struct Watcher(Clock);
@@ -61,11 +66,22 @@ impl Clock {
         .await
     }
 
+    /// Waits for a few seconds if a pause has only just ended. A server must do so before it closes connections: closing one with an
+    /// unread request resets it, and a proxy then repeats that request at another server, however old it is.
+    pub async fn catch_up(&self) {
+        let resumed = self.detect_pause().resumed;
+        if let Some(left) = resumed.and_then(|at| CATCH_UP.checked_sub(self.now_with_suspensions().since(at)))
+        {
+            self.sleep(left).await;
+        }
+    }
+
     fn detect_pause(&self) -> MutexGuard<'_, State> {
         let mut state = self.detector.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.now_with_suspensions();
         if state.watchers > 0 && now.since(state.last_reading) >= PAUSE_MIN {
             state.pauses.0 += 1;
+            state.resumed = Some(now);
         }
         state.last_reading = now;
         state

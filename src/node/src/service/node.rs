@@ -347,6 +347,13 @@ async fn run(node: ErasedNode<'_>) -> Result<(), NodeError> {
     let stopped = async move {
         let _ = stopped.await;
     };
+    let shutdown = {
+        let clock = clock.clone();
+        async move {
+            shutdown.await;
+            clock.catch_up().await;
+        }
+    };
     #[cfg(not(madsim))]
     let serving = serve_router(router, listener, id, clock, Some(sessions), stopped);
     #[cfg(madsim)]

@@ -70,6 +70,7 @@ impl GatewayServer {
             shutdown.await;
             is_draining.store(true, Ordering::Relaxed);
             clock.sleep(delay).await;
+            clock.catch_up().await;
             has_stopped.store(true, Ordering::Relaxed);
         };
         serve_router(routes, self.0, "the gateway", clock.clone(), None, stopped).await;

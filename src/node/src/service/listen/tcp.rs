@@ -222,7 +222,12 @@ fn connections<S: Send>(
             }
             match next {
                 Ok((stream, known)) => {
-                    yield limit.accept(stream, known).with_pauses(pauses).with_deadline(clock.sleep(handshake_max));
+                    let (deadline, clock) = (clock.sleep(handshake_max), clock.clone());
+                    let deadline = async move {
+                        deadline.await;
+                        clock.catch_up().await;
+                    };
+                    yield limit.accept(stream, known).with_pauses(pauses).with_deadline(deadline);
                 }
                 // The other side closed the connection before it was accepted.
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
