@@ -161,7 +161,7 @@ class ReportTests(unittest.TestCase):
             "tuning: 40.0% detected (2 of 5, without 1 equivalent)",
             "harmful: 50.0% detected (2 of 4, without 1 harmless)",
             "not in this sample: old",
-            "tested 5 of 6",
+            "tested 6 of 7",
             "held-out: 0.0%",
             "survivors: mislabelled",
         ):
@@ -181,7 +181,7 @@ class ReportTests(unittest.TestCase):
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "survivors.toml")
             path.write_text(entry)
-            self.assertEqual(read_labels(path), {"a": Label(False, "why")})
+            self.assertEqual(read_labels(path), {"a": Label("missed", "why")})
             for text in malformed:
                 path.write_text(text)
                 self.assertRaises(Failure, read_labels, path)
