@@ -13,7 +13,6 @@ use crate::warnings::{Excuse, Id, Level, Scope, Strictness};
 const COMMANDS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/CLI.md");
 const KEYS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/TEST_FILE.md");
 const WARNINGS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/WARNINGS.md");
-const EXCUSES_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/EXCUSES.md");
 const ARGUMENTS_HEADER: &str = "| Argument | Meaning |\n";
 
 /// The text from a heading of the second level to the next one.
@@ -90,13 +89,13 @@ fn warnings_page_lists_the_catalogue() {
 }
 
 #[test]
-fn excuses_page_lists_the_catalogue() {
-    let page = fs::read_to_string(EXCUSES_PAGE).unwrap();
+fn warnings_page_lists_the_excuses() {
+    let page = fs::read_to_string(WARNINGS_PAGE).unwrap();
     for (heading, is_routine) in [("Excused failures", false), ("Routine tolerances", true)] {
         let rows = page[section(&page, heading)].lines();
         let listed: Vec<_> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
         let known = Excuse::ALL.iter().filter(|it| it.is_routine() == is_routine).map(|it| it.name());
-        assert_eq!(listed, known.collect::<Vec<_>>(), "update `## {heading}` in {EXCUSES_PAGE}");
+        assert_eq!(listed, known.collect::<Vec<_>>(), "update `## {heading}` in {WARNINGS_PAGE}");
     }
 }
 

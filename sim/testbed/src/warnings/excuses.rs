@@ -1,7 +1,7 @@
 //! The list of all rules that let a run pass although something has failed or was not checked.
 //!
 //! Code that applies such a rule reports it with `Observer::excuse`, so that the summary can count it. Each rule needs a row in
-//! `docs/testbed/EXCUSES.md`, and each row needs a case in `fixtures/tests/programs/excuses.rs`, in which a real bug fails a run
+//! `docs/testbed/WARNINGS.md`, and each row needs a case in `fixtures/tests/programs/excuses.rs`, in which a real bug fails a run
 //! that has also used the rule. Tests compare the three lists.
 
 use serde::{Deserialize, Serialize};
