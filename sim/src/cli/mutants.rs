@@ -16,8 +16,8 @@ use crate::runner::Simulate;
 
 /// The committed table.
 const TABLE: &str = "sim/mutants.toml";
-/// The same table as a page of the documentation.
-const PAGE: &str = "results/MUTANTS.md";
+/// The page of the documentation that ends with a summary of the table.
+const PAGE: &str = "results/DETECTION.md";
 /// A check gives each mutant this many times its committed 90th percentile of seeds, and at least `CHECK_SEEDS_MIN`.
 const CHECK_FACTOR: u64 = 2;
 const CHECK_SEEDS_MIN: u64 = 10;
@@ -41,7 +41,7 @@ pub(super) struct Arguments {
     /// Test only the mutants whose id starts with this prefix.
     #[arg(long, value_name = "ID", env = "ERAFT_ONLY")]
     only: Option<String>,
-    /// Write the results to sim/mutants.toml and results/MUTANTS.md.
+    /// Write the results to sim/mutants.toml and results/DETECTION.md.
     #[arg(long, env = "ERAFT_UPDATE")]
     update: bool,
     /// Verify sim/mutants.toml: each mutant must be killed at its cheapest layer, with a budget of twice its p90 seed
@@ -182,7 +182,9 @@ pub(super) fn execute(
 fn commit_to(table: &mut Table) -> Result<(), Failure> {
     (table.date, table.commit) = (today(), commit());
     table.write(TABLE.as_ref())?;
-    std::fs::write(PAGE, table.summary_page()).map_err(|error| Failure::usage(format!("{PAGE}: {error}")))
+    std::fs::read_to_string(PAGE)
+        .and_then(|page| std::fs::write(PAGE, table.updated_page(&page)))
+        .map_err(|error| Failure::usage(format!("{PAGE}: {error}")))
 }
 
 /// Shrinks the first failing run of each chosen mutant that the simulation finds, according to the committed table.

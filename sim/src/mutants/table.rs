@@ -1,5 +1,5 @@
-//! The committed mutation test results: the data in `sim/mutants.toml`, and the page `results/MUTANTS.md` generated from
-//! it.
+//! The committed mutation test results: the data in `sim/mutants.toml`, and the last section of `results/DETECTION.md`,
+//! which is generated from it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::shrinking::{self, Shrinking};
 use super::{Ingredient, Stage};
 
-/// The page's description of the method. Its links are relative to `results/`.
-const HOW: &str = include_str!("page.md");
+/// The heading at which the generated part of the page begins.
+const HEADING: &str = "## Results of the mutants\n";
 /// The size limit of the table's file, which has one line for each mutant.
 const TABLE_BYTES_MAX: usize = 4 << 20;
 
@@ -174,19 +174,19 @@ impl Table {
         })
     }
 
-    /// The summary, the method and the surviving mutants as a page in Markdown.
-    #[doc(hidden)]
-    pub fn summary_page(&self) -> String {
-        let mut text = format!("# Mutants\n\nWritten by `cargo sim mutants --update` on {}.\n\n", self.date);
-        text += &self.summary();
-        text += "\n\n";
-        text += HOW;
-        text + "\n## Survivors\n\n" + &self.survivors()
+    /// Returns `page` with the summary and the surviving mutants as its last section, in place of an earlier such section.
+    pub fn updated_page(&self, page: &str) -> String {
+        let kept = page.split_once(HEADING).map_or(page, |(before, _)| before);
+        let (date, summary, survivors) = (&self.date, self.summary(), self.survivors());
+        format!(
+            "{kept}{HEADING}\nWritten by `cargo sim mutants --update` on {date}.\n\n{summary}\n\n\
+             These mutants survive the seeded searches and the models:\n\n{survivors}"
+        )
     }
 
     /// The table as a page in Markdown.
     pub fn markdown(&self) -> String {
-        let mut text = self.summary_page();
+        let mut text = self.updated_page("");
         text += "\n## Results\n\n";
         text += "| mutant | layer | found in | by | seeds | core-seconds |\n|---|---|---|---|---|---|\n";
         for row in self.rows.iter().filter(|row| row.without.is_empty()) {
@@ -253,7 +253,7 @@ impl Table {
         let killed = CATALOGUE.iter().filter(is_killed).count();
         let of_units = CATALOGUE.iter().filter(|mutant| mutant.layers == [Layer::Unit]).count();
         format!(
-            "The layers below kill {killed} of {} mutants, {} of them by a seeded search. At each mutant's best layer, the \
+            "The three layers kill {killed} of {} mutants, {} of them by a seeded search. At each mutant's best layer, the \
              median number of seeds needed is {}, and {within} are killed within 500 seeds. Unit tests kill another {of_units}. \
              The catalogue has {} more for the simulation of the production build.",
             CATALOGUE.len(),
@@ -273,7 +273,7 @@ impl Table {
             let is_unit = mutant.layers == [Layer::Unit];
             let reason = match (reason, is_unit) {
                 (Some(reason), _) => reason,
-                (None, true) => "killed by unit tests, the only layer that can detect it".to_owned(),
+                (None, true) => "killed by unit tests".to_owned(),
                 (None, false) => "no reason written yet".to_owned(),
             };
             let _ = writeln!(text, "- {}: {reason}", mutant.id);

@@ -46,10 +46,10 @@ fn the_catalogue_names_what_finds_a_bug_at_its_best_layer() {
 
 #[test]
 fn the_page_says_what_the_table_does() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/MUTANTS.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/DETECTION.md");
     let page = std::fs::read_to_string(page).expect("the page is there");
     assert!(
-        page == table().summary_page(),
-        "results/MUTANTS.md: `cargo sim mutants --only ID --update` writes it anew"
+        page == table().updated_page(&page),
+        "results/DETECTION.md: `cargo sim mutants --only ID --update` updates it"
     );
 }
