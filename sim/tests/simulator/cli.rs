@@ -387,7 +387,7 @@ fn replay_from_a_moment_changes_only_later_events_and_repeats() {
         eraft_sim(&[&["replay", &artifact, "--trace", &path], flags].concat());
         path
     };
-    let reseeded = |name, seed| traced(name, &["--seeds", seed, "--from", "1s"]);
+    let reseeded = |name, seed| traced(name, &["--seeds", seed, "--from", "500ms"]);
     let first = reseeded("first", "0");
     let difference_ms = |other: String| {
         let report = lines(&eraft_sim(&["diff", &first, &other, "-o", "json"])).remove(0);
@@ -395,7 +395,7 @@ fn replay_from_a_moment_changes_only_later_events_and_repeats() {
     };
     assert_eq!(difference_ms(reseeded("again", "0")), None);
     for at in [traced("recorded", &[]), reseeded("other", "1")].map(difference_ms) {
-        assert!(matches!(at, Some(1_000..1_500)), "{at:?}");
+        assert!(matches!(at, Some(500..1_000)), "{at:?}");
     }
 }
 

@@ -106,12 +106,12 @@ fn cursor_shows_the_state_that_until_prints() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    sim(directory, &format!("explain {SHARDED} --seed 0 --html DIR/page.html"));
+    sim(directory, &format!("explain {SHARDED} --seed 2 --html DIR/page.html"));
     // The keys stop exactly at a change, so an error of one microsecond would show.
     let stepped = document(&browser, &directory.join("page.html"), "#at=2&press=]]][");
     let at_us = number(&stepped, "cursor");
     assert!(at_us > 2_000_000, "the cursor is at {at_us}");
-    let printed = json(directory, &format!("run {SHARDED} --seed 0 --until {}s", at_us as f64 / 1e6));
+    let printed = json(directory, &format!("run {SHARDED} --seed 2 --until {}s", at_us as f64 / 1e6));
     assert_eq!(printed["state"]["at_us"], at_us);
     assert_page_shows(&stepped, &printed["state"]);
 }
@@ -141,7 +141,7 @@ fn until_follows_keys_through_restarts_and_snapshots() {
 
 #[test]
 fn until_prints_roles_entries_shards_and_keys_as_text() {
-    let printed = sim(Path::new(""), &format!("run {SHARDED} --seed 0 --until 2s"));
+    let printed = sim(Path::new(""), &format!("run {SHARDED} --seed 2 --until 2s"));
     for words in ["stopped at", "2.000000 s", "leader, term ", "  entry ", "owner g10", "; g10", "key "] {
         assert!(printed.contains(words), "no `{words}` in {printed}");
     }

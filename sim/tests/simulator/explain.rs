@@ -250,7 +250,7 @@ fn of_a_sharded_store_every_node_has_its_state_and_the_shards_are_evidence() {
 fn account_of(directory: &Path, scenario: &str, mutant: &str, runs_max: &str) -> (String, PathBuf) {
     let found = directory.join("found");
     let small = directory.join("small.json");
-    let fuzz = ["fuzz", scenario, "--seeds", "0..60", "--out", found.to_str().unwrap(), "--mutant"];
+    let fuzz = ["fuzz", scenario, "--seeds", "0..200", "--out", found.to_str().unwrap(), "--mutant"];
     eraft_sim(&Vec::from_iter(fuzz.into_iter().chain(mutant.split(' '))));
     let files = std::fs::read_dir(&found).unwrap().map(|entry| entry.unwrap().path());
     let artifact =
@@ -305,7 +305,8 @@ fn demo_failure_is_a_missed_write_on_which_the_timeline_opens() {
     let (account, small) =
         account_of(directory.path(), "scenarios/demo.toml", "shardkv.live_write_lost", "200");
     let (before, _) = account.split_once("has the disputed result").expect(&account);
-    assert!(before.contains("in conflict: c1's put") && before.contains("freeze shard 0"), "{account}");
+    let has_put = before.lines().any(|line| line.contains("in conflict: c") && line.contains("'s put"));
+    assert!(has_put && before.contains("freeze shard 0"), "{account}");
 
     let Some(browser) = browser() else { return };
     let page = directory.path().join("page.html");

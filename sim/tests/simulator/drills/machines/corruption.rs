@@ -7,6 +7,7 @@ use eraft::machine::StateMachine;
 use eraft::machine::ctrler::{Config, CtrlerQuery};
 use eraft::machine::kv::{KvMachine, KvQuery};
 use eraft::machine::shardkv::{ShardQuery, adopt};
+use eraft::machine::view::redacted;
 use eraft::mutants::Mutants;
 use eraft::proto::kv::mutation::Operation;
 use eraft::proto::kv::{self as pb, command};
@@ -61,8 +62,10 @@ impl<M: StateMachine<Answer: Debug>> Probes<M> {
                 "nothing notices {:?} in the record `{key}`",
                 damage.1
             );
+            // A key that may contain a user's key is named by its hash.
+            let names = [format!("`{key}`"), format!("`{}`", redacted(&damage.0))];
             for (result, healthy) in results.iter().zip(&healthy) {
-                if !result.as_ref().is_err_and(|error| error.contains(&format!("`{key}`"))) {
+                if !result.as_ref().is_err_and(|error| names.iter().any(|name| error.contains(name))) {
                     in_case((&key, &damage.1), same("a result", result, healthy))?;
                 }
             }
