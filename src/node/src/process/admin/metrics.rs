@@ -546,7 +546,6 @@ impl Observer for Metrics {
             Measured::LogSync => self.log_sync_seconds.observe(time.as_secs_f64()),
             Measured::Flush => self.flush_seconds.observe(time.as_secs_f64()),
             Measured::PeerRoundTrip { peer } => self.round_trips.observe(peer, time),
-            _ => {}
         }
     }
 
