@@ -29,8 +29,6 @@ mod failure;
 mod kill;
 mod ledger;
 mod members;
-#[path = "../../checker/tests/common/missing.rs"]
-mod missing;
 mod power;
 mod records;
 mod shim;
