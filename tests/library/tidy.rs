@@ -111,7 +111,7 @@ const SIM_CRATES: [&str; 7] = [
 ];
 
 /// The layers of `src/node/src/`.
-const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
+const NODE_LAYERS: Layers = &[&["observe"], &["replica"], &["service"], &["process"]];
 
 /// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.

@@ -104,7 +104,7 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
     });
     let mut http = pin!(
         Builder::new(executor.clone())
-            .timer(ConnectionTimer { connection: connection.clone(), clock: server.clock.clone() })
+            .timer(ConnectionTimer(server.clock.clone()))
             .keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .max_concurrent_streams(None)

@@ -91,7 +91,7 @@ async fn run(
 ) -> Option<(Rewind, Parked)> {
     let is_flushed = stream.is_flushed.clone();
     let mut http = Builder::new()
-        .timer(ConnectionTimer { connection: shared.connection.clone(), clock: shared.server.clock.clone() })
+        .timer(ConnectionTimer(shared.server.clock.clone()))
         .header_read_timeout(IDLE_MAX)
         .max_header_size(HEAD_BYTES_MAX as usize)
         .half_close(shared.server.routes.allows_half_close())

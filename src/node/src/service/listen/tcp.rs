@@ -20,7 +20,7 @@ use super::guard::Guarded;
 use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, admit_peer};
 use super::routes::{Routes, Server};
 use super::shutdown::Trigger;
-use super::{KEEPALIVE_INTERVAL, backlog, connection};
+use super::{KEEPALIVE_INTERVAL, backlog, connection, timer};
 use crate::service::admission::unsent::Unsent;
 use crate::service::error::NodeError;
 use eraft_env::BoxFuture;
@@ -222,11 +222,7 @@ fn connections<S: Send>(
             }
             match next {
                 Ok((stream, known)) => {
-                    let (deadline, clock) = (clock.sleep(handshake_max), clock.clone());
-                    let deadline = async move {
-                        deadline.await;
-                        clock.catch_up().await;
-                    };
+                    let deadline = timer::timeout(&clock, handshake_max);
                     yield limit.accept(stream, known).with_pauses(pauses).with_deadline(deadline);
                 }
                 // The other side closed the connection before it was accepted.

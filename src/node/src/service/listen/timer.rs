@@ -1,58 +1,45 @@
 //! The timer of an HTTP connection, which lets the connection read its waiting requests after a pause of this process.
-//!
-//! All timeouts are due when a long pause ends. Closing a connection with an unread request resets it, and a proxy then repeats that
-//! request at another server, however old it is. The proxy passes a refusal on instead.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use futures_util::future::maybe_done;
 use hyper::rt::{Sleep, Timer};
 
-use super::limit::ConnectionState;
 use eraft_env::timers::Clock;
 
-/// The time that a timeout is extended by, once, on a connection that predates a pause.
-const GRACE: Duration = Duration::from_secs(10);
-
 #[derive(Clone)]
-pub(super) struct ConnectionTimer {
-    pub connection: Arc<ConnectionState>,
-    pub clock: Clock,
+pub(super) struct ConnectionTimer(pub Clock);
+
+/// Completes after `duration`. All timeouts are due when a long pause ends, so it then waits until the server has caught up.
+pub(super) fn timeout(clock: &Clock, duration: Duration) -> impl Future<Output = ()> + Send + Sync + use<> {
+    let (sleep, clock) = (clock.sleep(duration), clock.clone());
+    async move {
+        sleep.await;
+        clock.catch_up().await;
+    }
 }
 
-struct Timeout {
-    sleep: Pin<Box<tokio::time::Sleep>>,
-    /// `None` once the timeout has been extended.
-    timer: Option<ConnectionTimer>,
-}
+struct Timeout<F>(Pin<Box<F>>);
 
 impl Timer for ConnectionTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        self.sleep_until(self.now() + duration)
+        // hyper may poll a timeout again after it has completed.
+        Box::pin(Timeout(Box::pin(maybe_done(timeout(&self.0, duration)))))
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        let sleep = Box::pin(tokio::time::sleep_until(deadline.into()));
-        Box::pin(Timeout { sleep, timer: Some(self.clone()) })
-    }
-
-    fn now(&self) -> Instant {
-        tokio::time::Instant::now().into()
+        self.sleep(deadline.saturating_duration_since(self.now()))
     }
 }
 
-impl Sleep for Timeout {}
+impl<F: Future<Output = ()> + Send + Sync> Sleep for Timeout<F> {}
 
-impl Future for Timeout {
+impl<F: Future<Output = ()>> Future for Timeout<F> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        ready!(self.sleep.as_mut().poll(context));
-        if self.timer.take().is_some_and(|timer| timer.connection.predates_pause(&timer.clock)) {
-            self.sleep.as_mut().reset(tokio::time::Instant::now() + GRACE);
-        }
-        self.sleep.as_mut().poll(context)
+        self.0.as_mut().poll(context)
     }
 }
