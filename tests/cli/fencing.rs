@@ -59,12 +59,18 @@ impl Group {
     }
 
     pub fn start_program_with(&mut self, id: u16, program: &OsStr, variables: &[(&str, &str)]) {
-        self.start_with(id, |group| {
-            let current = serve_as(group.service, id.into(), &group.cluster(), &group.db);
-            let mut command = without_settings(Command::new(program));
-            command.args(current.get_args()).envs(variables.iter().copied());
-            command
-        });
+        self.running.remove(&id);
+        let mut command = self.command_of(id, program);
+        command.envs(variables.iter().copied()).args(["--log-level", "off"]);
+        self.running.insert(id, Server::start(&mut command).0);
+    }
+
+    /// The command that runs the node `id` with `program`.
+    pub fn command_of(&self, id: u16, program: &OsStr) -> Command {
+        let current = serve_as(self.service, id.into(), &self.cluster(), &self.db);
+        let mut command = without_settings(Command::new(program));
+        command.args(current.get_args()).args(&self.flags);
+        command
     }
 
     /// Shuts the node `id` down gracefully, and starts it with the current release.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::fencing::{Group, Load, ask, await_status, serves};
-use crate::support::{Said, Server, addresses, free_ports, run, wait_for, wait_until};
+use crate::support::{Said, Server, addresses, free_ports, run, wait_for};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_eraft");
 /// The previous release ignores the variable, whereas it would refuse the flag.
@@ -223,13 +223,11 @@ fn held_upgrade_goes_back_and_forward_under_load_with_moves_and_locks() {
     assert_eq!(cluster.upgrade_state(), "none");
     cluster.await_log_version(|version| version > cluster.old_version && finished["log_version"] == version);
 
-    // The end is final: the group rejects the previous release, and the variable does not hold the upgrade again.
-    cluster.groups[1].restart_as(1, &previous, HOLD);
-    wait_until(|| {
-        let said = cluster.ask(&["inspect", "--patience", "0s"]);
-        if said.text().contains("which its upgraded group rejects") { Ok(()) } else { Err(said) }
-    });
-    cluster.groups[1].restart_as(1, CURRENT.as_ref(), HOLD);
+    // The end is final: the previous release refuses the data, and the variable does not hold the upgrade again.
+    cluster.groups[1].shut_down(1);
+    let refused = run(&mut cluster.groups[1].command_of(1, &previous));
+    assert!(refused.code != Some(0) && refused.err.contains("has finished an upgrade"), "{refused:?}");
+    cluster.groups[1].start_program_with(1, CURRENT.as_ref(), HOLD);
     cluster.await_log_version(|version| version > cluster.old_version);
     assert_eq!(cluster.upgrade_state(), "none");
 
