@@ -163,7 +163,7 @@ const CHECKER_LAYERS: Layers = &[
 /// share, the engines, search and shrinking, and the commands.
 const TESTBED_LAYERS: Layers = &[
     &["lock", "rng", "secrets"],
-    &["plan", "warnings", "description", "compose", "generation"],
+    &["plan", "warnings", "description", "compose", "generation", "stored"],
     &["images"],
     &["recording"],
     &["execution", "hosts"],

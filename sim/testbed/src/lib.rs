@@ -70,6 +70,8 @@ mod compose;
 
 mod generation;
 
+mod stored;
+
 #[cfg(feature = "programs")]
 mod images;
 

@@ -26,7 +26,7 @@ use crate::recording::environment::Environment;
 use crate::recording::observer::describe;
 use crate::recording::outcome::{Events, Outcome, hide_secrets_in, is_cut_short};
 use crate::recording::story;
-use crate::secrets;
+use crate::{secrets, stored};
 
 const SHRINK_RUNS_MAX: u64 = 10_000;
 
@@ -229,10 +229,15 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
              for a crash test",
         )?;
     }
-    if test.config.kind.disks().is_some() && !artifact.case.plan.digests_effects {
+    let release = artifact.release.as_deref().unwrap_or(stored::unmarked_release(&test.config.kind));
+    if release != stored::RELEASE {
         output::line(
             out,
-            "note: the artifact has the older digest, which does not cover output, written data or exit statuses",
+            format!(
+                "note: release {} recorded this artifact, and release {} may run its plan differently",
+                eraft_checker::text::escaped(release),
+                stored::RELEASE
+            ),
         )?;
     }
     for difference in artifact.environment.iter().flat_map(|it| it.differences(&outcome.files)) {

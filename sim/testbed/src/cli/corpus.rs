@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
 use eraft_testbed_core::results::{LogError, Reader, Writer};
 use eraft_testbed_core::seeds::Shard;
 use eraft_testbed_core::{Case, campaign, files};
@@ -21,11 +22,10 @@ use crate::generation::outage;
 use crate::plan::{DURATION_MAX, Fault, Plan};
 use crate::recording::artifact::Artifact;
 use crate::search::shrink;
+use crate::stored::RELEASE;
 
 /// The maximum number of plans that a campaign keeps, and that it runs again.
 const PLANS_MAX: usize = 128;
-/// The header of a file of plans: the last release in which generated plans gained a field that switches faults on.
-const PLANS_VERSION: &str = "0.1.5";
 /// The extension of a shrunk failure.
 pub(super) const SHRUNK: &str = "group.json";
 
@@ -83,9 +83,8 @@ impl<'a> Corpus<'a> {
             let Artifact { found_by, mut case, violation, .. } =
                 Artifact::read(&file).map_err(|it| it.to_string())?;
             self.check(&case.plan).map_err(|why| format!("{}: {why}", file.display()))?;
-            // An earlier release may have kept a run in which a program has only given up, and `in_flight` may have changed.
+            // `in_flight` may have changed.
             if case.plan.outage().is_some() {
-                self.refine_restarts(&mut case.plan);
                 outage::choose_overlap(&self.test.config, &mut case.plan);
             }
             let origin =
@@ -106,11 +105,7 @@ impl<'a> Corpus<'a> {
         let mut ranked = Vec::new();
         for file in self.files("jsonl") {
             let cases = self.read_plans(&file).map_err(|error| warn(format_args!("skipped {error}")));
-            ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, mut case)| {
-                // These plans have no digests to keep, and their continuations must not starve threads as release 0.1.5 did.
-                case.plan.refines_programs = self.test.config.kind.programs().is_some();
-                case.plan.refines_verdicts = case.plan.refines_programs;
-                self.refine_restarts(&mut case.plan);
+            ranked.extend(cases.into_iter().flatten().enumerate().map(|(rank, case)| {
                 let trial = Trial { seed: case.seed, origin: Origin::Corpus, case };
                 (rank, Entry { trial, file: file.clone(), runs_twice: false, guides: true })
             }));
@@ -119,21 +114,22 @@ impl<'a> Corpus<'a> {
         distinct(ranked.into_iter().map(|(_, entry)| entry), |entry| &entry.trial.case)
     }
 
-    fn refine_restarts(&self, plan: &mut Plan) {
-        plan.refines_restarts = plan.refines_programs && !self.test.config.kind.is_crash_test();
-    }
-
     fn read_plans(&self, file: &Path) -> Result<Vec<Case<Plan>>, LogError> {
-        let (version, mut reader) = Reader::open::<String>(file)?;
-        // The continuations of an older plan would lack the faults that newer releases switch on in their plans.
-        if version != PLANS_VERSION {
-            return Ok(Vec::new());
-        }
+        let (_release, mut reader) = Reader::open::<String>(file)?;
         let phase_ms = 1..=self.test.config.longest_phase_ms();
         let fits =
             |it: &Case<Plan>| phase_ms.contains(&it.plan.fault_phase_ms) && self.check(&it.plan).is_ok();
         let cases = std::iter::from_fn(|| reader.read().transpose()).take(PLANS_MAX);
-        cases.filter(|case| case.as_ref().map_or(true, fits)).collect()
+        let mut cases: Vec<_> = cases.collect::<Result<_, _>>()?;
+        let misfits = cases.extract_if(.., |case| !fits(case)).count() as u64;
+        if misfits > 0 {
+            warn(format_args!(
+                "skipped {} of {}, because the test has changed",
+                count(misfits, "plan"),
+                file.display()
+            ));
+        }
+        Ok(cases)
     }
 
     fn check(&self, plan: &Plan) -> Result<(), String> {
@@ -144,11 +140,23 @@ impl<'a> Corpus<'a> {
 
     /// Keeps a failure. If it has been shrunk from the case `original`, it replaces that.
     pub fn keep_failure(&self, artifact: &Artifact, original: Option<&Case<Plan>>) {
-        let path = |case| self.directory.join(unique_name(artifact, case));
-        let own = path(&artifact.case).with_extension(if original.is_some() { SHRUNK } else { "json" });
+        let own = self.directory.join(unique_name(artifact, &artifact.case));
+        let own = own.with_extension(if original.is_some() { SHRUNK } else { "json" });
         // A header without lines is a JSON file.
-        if let (true, Some(original)) = (keep(&own, artifact, &[]), original) {
-            let _ = std::fs::remove_file(path(original));
+        if !keep(&own, artifact, &[]) {
+            return;
+        }
+        // The hash in the name of a file depends on the release that wrote it, so the cases are compared.
+        let prefix = format!("{}-", artifact.file_name().trim_suffix(".json"));
+        let is_replaced = |file: &PathBuf| {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            *file != own
+                && name.starts_with(&prefix)
+                && !name.ends_with(SHRUNK)
+                && Artifact::read(file).is_ok_and(|it| it.case == *original.unwrap_or(&artifact.case))
+        };
+        for file in self.files("json").into_iter().filter(is_replaced) {
+            let _ = std::fs::remove_file(file);
         }
     }
 
@@ -156,7 +164,7 @@ impl<'a> Corpus<'a> {
     pub fn keep_plans<'b>(&self, cases: impl Iterator<Item = &'b Case<Plan>>) {
         let cases = distinct(cases, |case| case);
         if !cases.is_empty() {
-            keep(&self.plans, &PLANS_VERSION, &cases);
+            keep(&self.plans, &RELEASE, &cases);
         }
     }
 }

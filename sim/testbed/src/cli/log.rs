@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::tally::Tally;
 use super::trial::{self, Trial};
 use crate::execution::test::Test;
+use crate::stored;
 
 /// The end of a log's name.
 pub(super) const SUFFIX: &str = ".results";
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Fast runs that pass share a line, which is written after a hundredth of the campaign's time so far, within these limits.
 const INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
@@ -39,7 +39,7 @@ pub(super) struct Head {
 impl Head {
     pub fn new(test: &Test, seeds: Seeds, shard: Option<Shard>) -> Self {
         Self {
-            version: VERSION.to_owned(),
+            version: stored::RELEASE.to_owned(),
             test: test.config.name.clone(),
             source: test.source_digest.unwrap_or_else(|| trial::hash(&test.case(0))),
             first_seed: seeds.first,
@@ -84,6 +84,7 @@ impl Head {
 
 #[derive(Serialize, Deserialize)]
 struct Line {
+    #[serde(deserialize_with = "stored::tally")]
     tally: Tally,
     /// The campaign's age in seconds when its current time limit began.
     limit_from: f64,

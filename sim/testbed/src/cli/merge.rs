@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::output;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::results::Reader;
 use eraft_testbed_core::seeds::Shard;
-use eraft_testbed_core::{files, output};
 
 use super::log::{self, Head};
 use super::tally::{self, Tally};
+use crate::stored;
 
 /// Only this many missing parts are named.
 const MISSING_LISTED_MAX: usize = 16;
@@ -38,7 +39,7 @@ pub(super) struct Arguments {
 
 struct Part {
     path: PathBuf,
-    /// Releases before 0.1.5 store only the tally.
+    /// A [bare tally](stored::bare_tally) has none.
     head: Option<Head>,
     tally: Tally,
 }
@@ -59,10 +60,7 @@ impl Part {
             Ok((head, _)) if head.shard.is_none() => return Ok(None),
             Ok(opened) => opened,
             Err(error) => {
-                let tally = files::read_text(&path)
-                    .ok()
-                    .and_then(|text| serde_json::from_slice(text.as_bytes()).ok());
-                let stored = tally.filter(|tally: &Tally| !tally.test.is_empty()).ok_or(error)?;
+                let stored: Tally = stored::bare_tally(&path).ok_or(error)?;
                 let mut tally = stored.successor();
                 tally.append(stored);
                 super::warn(format_args!(

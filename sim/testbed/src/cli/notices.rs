@@ -12,7 +12,9 @@ const LINES_MAX: usize = 3;
 
 /// For each text of each warning, the number of runs that have had it and the seed of the first one.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Occurrences(BTreeMap<Id, BTreeMap<String, (u64, u64)>>);
+pub(super) struct Occurrences(
+    #[serde(deserialize_with = "crate::stored::warnings")] BTreeMap<Id, BTreeMap<String, (u64, u64)>>,
+);
 
 /// A line of the summary that qualifies its verdict.
 pub(super) struct Notice {

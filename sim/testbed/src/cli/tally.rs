@@ -41,9 +41,6 @@ pub(super) struct Tally {
     /// The number of runs that have continued another one, and the number of abstract states that were reached.
     pub guided: (u64, u64),
     pub failures: Vec<Failed>,
-    /// Earlier releases list the shrunk exhibits a second time, or only here.
-    #[serde(skip_serializing)]
-    groups: Vec<Exhibit>,
     pub exhibits: Vec<Exhibit>,
     /// The number of runs that shrinking has used. They are not among `runs`.
     pub shrinking_runs: u64,
@@ -182,7 +179,6 @@ impl Tally {
             runs: 0,
             guided: (0, 0),
             failures: Vec::new(),
-            groups: Vec::new(),
             exhibits: Vec::new(),
             shrinking_runs: 0,
             gaps: Vec::new(),
@@ -379,7 +375,7 @@ impl Tally {
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
         self.failures.extend(other.failures);
-        other.groups.into_iter().chain(other.exhibits).for_each(|exhibit| self.add_exhibit(exhibit));
+        other.exhibits.into_iter().for_each(|exhibit| self.add_exhibit(exhibit));
         self.add_properties(&other.properties, other.first_seed);
         for (kind, count) in other.faults {
             let total = self.faults.entry(kind).or_default();

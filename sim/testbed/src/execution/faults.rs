@@ -200,7 +200,9 @@ impl<'a> Faults<'a> {
         if place < plan.faults.len() {
             // Only a scripted fault names an exempt node, and only as one end of a link.
             let is_scripted = |node: &NodeId| {
-                fault.kind == FaultKind::Link && plan.refines_programs && fault.nodes.contains(node)
+                fault.kind == FaultKind::Link
+                    && self.config.kind.programs().is_some()
+                    && fault.nodes.contains(node)
             };
             nodes.retain(|node| !self.config.nodes.is_exempt(plan, *node) || is_scripted(node));
         }
@@ -367,7 +369,9 @@ impl<'a> Faults<'a> {
                 FaultKind::Reset => link.is_reset = true,
                 FaultKind::Delay => link.latency.1 = link.latency.1.max(amount * MS),
                 // TCP loses its retransmissions too.
-                FaultKind::Loss if amount >= 100 && self.plan.refines_programs => link.is_blocked = true,
+                FaultKind::Loss if amount >= 100 && self.config.kind.programs().is_some() => {
+                    link.is_blocked = true
+                }
                 FaultKind::Loss => link.loss_percent = amount,
                 FaultKind::Duplicate => link.duplicate_percent = amount,
                 _ => {}

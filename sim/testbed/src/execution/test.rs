@@ -197,8 +197,7 @@ impl Test {
             Ok(Some(prepared)) => {
                 let mut outcome = self.execute_with(case, attachment, Some(&prepared.file))?;
                 outcome.warnings.extend(prepared.outcome.warnings.iter().cloned());
-                // Artifacts of earlier releases do not list these files, which would then seem new.
-                if !outcome.files.is_empty() && case.plan.refines_programs {
+                if !outcome.files.is_empty() {
                     outcome.files.extend_from_slice(&prepared.outcome.files);
                     outcome.files.sort_unstable();
                     outcome.files.dedup();

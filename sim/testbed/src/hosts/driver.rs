@@ -141,17 +141,16 @@ impl<'a, S: Supervisor> Driver<'a, S> {
     /// Tells the kernel what the plan and the request need of it.
     pub fn apply_options(&mut self) {
         self.shared.workers.store(self.plan.workers, Ordering::Relaxed);
+        let has_programs = self.config.kind.programs().is_some();
         self.kernel.set_options(Options {
             continues_at_unknown: self.plan.continues_on_unknown,
             traces_calls: matches!(self.attachment, Attachment::Replay { strace: true, .. }),
-            halts_immediately: self.plan.tests_applications,
+            halts_immediately: has_programs,
             traces_files: matches!(self.attachment, Attachment::Timeline { .. }),
             captures: self.shared.capture.is_some(),
             timer_tick: self.plan.timer_tick_us * 1_000,
-            refines_tcp: self.plan.refines_tcp,
-            refines_threads: self.plan.refines_threads,
-            waits_fairly: self.plan.refines_programs,
-            denies_jvm_counters: self.plan.refines_programs && self.config.kind.is_crash_test(),
+            times_threads: has_programs,
+            denies_jvm_counters: self.config.kind.is_crash_test(),
             date: self.plan.date,
         });
     }
@@ -160,7 +159,12 @@ impl<'a, S: Supervisor> Driver<'a, S> {
     pub fn setup(&self, host: Host, mounts: Vec<std::path::PathBuf>) -> HostSetup {
         let node = self.shared.nodes.get(host);
         let names = node.map_or_else(|| vec![self.shared.lane(host)], |node| self.plan.host_names(*node));
-        HostSetup { names, mounts, refines_root: self.plan.refines_root, ..HostSetup::default() }
+        HostSetup {
+            names,
+            mounts,
+            has_own_root: self.config.kind.programs().is_some(),
+            ..HostSetup::default()
+        }
     }
 
     /// Adds the next node or client.
@@ -168,10 +172,11 @@ impl<'a, S: Supervisor> Driver<'a, S> {
         let (host, disks) = (self.kernel.add_host(setup), self.config.kind.disks().unwrap_or_default());
         let sector_bytes = disks.sector_bytes.unwrap_or(kernel::SECTOR_BYTES);
         self.kernel.set_disk(host, disks.model, sector_bytes, disks.bytes.unwrap_or(kernel::DISK_BYTES));
-        if self.plan.refines_disk {
+        if self.config.kind.programs().is_some() {
             self.kernel.refine_disk(host);
         }
-        if self.plan.has_extreme_losses {
+        // A crash test enumerates the extreme states itself.
+        if !self.config.kind.is_crash_test() {
             self.kernel.choose_extreme_losses(host);
         }
     }
@@ -267,9 +272,7 @@ impl<'a, S: Supervisor> Driver<'a, S> {
     }
 
     fn handle(&mut self, halt: Halt) {
-        if let Halt::Exited(host, status) = halt
-            && self.plan.digests_effects
-        {
+        if let Halt::Exited(host, status) = halt {
             self.shared
                 .observe(|it| it.record(self.shared.node(host), "exit", format!("{status:?}").as_bytes()));
         }

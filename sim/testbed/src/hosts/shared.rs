@@ -161,12 +161,10 @@ impl Shared {
 
     /// Adds the hash of some data to the digest.
     pub fn record_data(&self, observer: &mut Observer, host: Host, kind: &str, hash: impl FnOnce() -> u64) {
-        if self.plan.digests_effects {
-            let hash = hash();
-            observer.record_as(self.node(host), kind, &hash.to_le_bytes(), || {
-                format!("data with the hash {hash:016x}")
-            });
-        }
+        let hash = hash();
+        observer.record_as(self.node(host), kind, &hash.to_le_bytes(), || {
+            format!("data with the hash {hash:016x}")
+        });
     }
 
     fn has_bit(&self, nodes: &AtomicU64, host: Host) -> bool {

@@ -72,9 +72,7 @@ impl Shared {
                 self.record_data(observer, host, "write", || xxhash_rust::xxh3::xxh3_64(bytes))
             }
             Event::Ended(host, ref exit) => {
-                if self.plan.digests_effects {
-                    observer.record(self.node(host), "exit", processes::describe(exit.status).as_bytes());
-                }
+                observer.record(self.node(host), "exit", processes::describe(exit.status).as_bytes());
                 self.check_exit(observer, host, exit);
             }
             Event::Changed(host, operation) => self.note_disk_operation(observer, host, operation.name()),
@@ -111,9 +109,7 @@ impl Shared {
 
     /// The output stream of a command has the number of its label.
     fn note_output(&self, observer: &mut Observer, host: Host, stream: i32, bytes: &[u8]) {
-        if self.plan.digests_effects {
-            observer.record(self.node(host), "output", bytes);
-        }
+        observer.record(self.node(host), "output", bytes);
         if observer.wants_output {
             let command = lock(&self.command_names).get(&(stream as u32)).map(|name| format!("/{name}"));
             output::write(&(self.lane(host) + &command.unwrap_or_default()), observer.now, stream, bytes);

@@ -29,8 +29,7 @@ impl Shared {
         host: Host,
         Exit { name, started_as, status, origin }: &Exit,
     ) {
-        // With `fail_on_warnings`, the digests of older plans include the executable's name.
-        let name = started_as.as_ref().filter(|_| self.plan.refines_programs).unwrap_or(name);
+        let name = started_as.as_ref().unwrap_or(name);
         let (has_crashed, how) = (is_crash(*status), processes::describe(*status));
         let has_error = status.code().is_some_and(|code| code != 0);
         let (id, excuse, text) = match (origin, self.excuse_of(host)) {

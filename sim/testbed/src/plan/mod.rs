@@ -54,25 +54,9 @@ pub(crate) struct Plan {
     /// Whether a system call that is not simulated returns an error, and does not fail the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues_on_unknown: bool,
-    /// Whether the digest covers the output, the written data and the exit statuses on the simulated kernel. Plans from
-    /// release 0.1.3 and earlier have a digest without them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub digests_effects: bool,
-    /// Whether programs can state properties, a triggered fault stops them immediately, and Maelstrom's services can be weak.
-    /// Plans from release 0.1.3 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub tests_applications: bool,
-    /// Whether messages quote a program's error rather than its stack, Maelstrom's clients count their messages from 1 and poll
-    /// several keys, and `anytime_` commands are not killed. Plans from release 0.1.4 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub follows_conventions: bool,
     /// Whether a template's `eventually_` command waits for the drivers, and does not kill them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_drivers: bool,
-    /// Whether hosts have the SDKs' library, and a file that replaces `sdk.jsonl` is read too. Plans from release 0.1.4 and
-    /// earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_sdk_library: bool,
     /// Whether the nodes are called `n0`, `n1` and so on, as in Maelstrom.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counts_from_zero: bool,
@@ -94,41 +78,9 @@ pub(crate) struct Plan {
     pub timer_tick_us: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_up: Option<StartUp>,
-    /// Whether TCP splits large writes, times out at a zero window, and obeys `SO_LINGER` and `SO_RCVLOWAT`. Plans from release
-    /// 0.1.4 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_tcp: bool,
     /// Whether a TCP connection resumes only with its next retransmission after one of the plan's faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tcp_backs_off: bool,
-    /// Whether power losses often leave an extreme state, and zeros in large appends. Plans from release 0.1.4 and earlier run
-    /// without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_extreme_losses: bool,
-    /// Whether programs have a `tmpfs` at `/run`, and `O_TMPFILE`. Plans from release 0.1.4 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_disk: bool,
-    /// Whether the threads of programs yield while they spin, and see time pass between two readings of a clock. Plans from release
-    /// 0.1.4 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_threads: bool,
-    /// Whether programs start with the loader on their host's disk, see no other host's disk, and find the usual users and files.
-    /// Plans from release 0.1.4 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_root: bool,
-    /// Whether a thread that keeps reading a clock lets the others make their calls, a loss of 100% stops TCP, and messages name the
-    /// function of a Go panic; whether scripts find their programs, a crash test has a terminal, services have Docker's network, and
-    /// a restart loop fails the run. Plans from release 0.1.5 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_programs: bool,
-    /// Whether restarts back off during faults and await `depends_on`, a recycled worker is no restart loop, and programs may give up
-    /// during an outage. Plans from release 0.1.6 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_restarts: bool,
-    /// Whether limits on restarts apply, hosts see PHP's settings, a disk error or a killed child excuses only what has run at that
-    /// time, and a command may give up only after it has waited. Plans from release 0.1.7 and earlier run without these.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub refines_verdicts: bool,
     #[serde(default, skip_serializing_if = "Overlap::is_always")]
     pub overlap: Overlap,
     /// The wall clock at the start of the run, in seconds since 1970, unless it is the default.

@@ -41,8 +41,6 @@ pub(super) struct Container {
     pub healthcheck: Vec<String>,
     pub health_interval: Duration,
     pub health_timeout: Duration,
-    /// The same without regard to the image.
-    pub released_health_timeout: Duration,
     /// The time after which Docker would call it unhealthy.
     pub start_time: Duration,
     pub stop_signal: i32,
@@ -167,7 +165,6 @@ impl Container {
             healthcheck: hosts.healthcheck.as_ref().map_or(&config.healthcheck, |it| &it.0).clone(),
             health_interval: interval.unwrap_or(HEALTH_INTERVAL_MAX).min(HEALTH_INTERVAL_MAX),
             health_timeout: timeout.or(config.health_timeout).unwrap_or(HEALTH_TIMEOUT),
-            released_health_timeout: timeout.unwrap_or(HEALTH_TIMEOUT),
             start_time: schedule
                 .with_timeout(timeout.or(config.health_timeout).unwrap_or_default())
                 .start_time(),

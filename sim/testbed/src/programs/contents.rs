@@ -75,8 +75,7 @@ pub(super) struct Contents {
     pub copies: Vec<Copy>,
     /// The relative paths at which a symbolic link leads to the mounted real file.
     links: BTreeSet<PathBuf>,
-    /// The targets of the copies that are relative symbolic links within their copied directory. Plans of release 0.1.5 and earlier
-    /// get separate files for those.
+    /// The targets of the copies that are relative symbolic links within their copied directory.
     inner_links: BTreeMap<PathBuf, PathBuf>,
     /// Whether the modification times of the copies have their real order.
     pub keeps_time_order: bool,
@@ -206,18 +205,16 @@ impl Contents {
 
     /// Puts the files on the disk of the calling host.
     pub fn install(&self, shared: &Shared, host: Host) {
-        if shared.plan.has_sdk_library {
-            kernel::add_sdk_library();
-            kernel::follow_report_path(statements::FILE.as_ref());
-        }
+        kernel::add_sdk_library();
+        kernel::follow_report_path(statements::FILE.as_ref());
         if self.container.as_ref().is_some_and(|it| it.lacks_directory()) {
-            if self.is_service && shared.plan.refines_programs {
+            if self.is_service {
                 kernel::add_system_directory(&self.directory);
             } else {
                 kernel::add_file(&self.directory, None, 0o755);
             }
         }
-        for link in self.links.iter().filter(|_| shared.plan.refines_programs) {
+        for link in &self.links {
             kernel::add_link(
                 &self.directory.join(link),
                 self.real_directory.join(link).as_os_str().as_bytes(),
@@ -234,19 +231,17 @@ impl Contents {
         for copy in self.copies.iter().filter(|copy| is_needed(&copy.path)) {
             let outermost_link =
                 copy.path.ancestors().filter_map(|it| self.inner_links.get_key_value(it)).last();
-            match outermost_link.filter(|_| shared.plan.refines_programs) {
+            match outermost_link {
                 Some((path, link)) if *path == copy.path => {
                     kernel::add_link(path, link.as_os_str().as_bytes())
                 }
                 Some(_) => {}
                 None => {
                     kernel::add_file(&copy.path, copy.bytes.as_deref(), copy.permissions);
-                    if shared.plan.refines_programs {
-                        kernel::set_modified(
-                            &copy.path,
-                            oldest + real_times.partition_point(|it| *it < copy.modified) as u64,
-                        );
-                    }
+                    kernel::set_modified(
+                        &copy.path,
+                        oldest + real_times.partition_point(|it| *it < copy.modified) as u64,
+                    );
                 }
             }
         }
@@ -265,12 +260,8 @@ impl Contents {
                 Saved::Link(target) => kernel::add_link(path, target),
             }
         }
-        if shared.plan.tests_applications {
-            let script = format!(
-                "#!/bin/sh\necho \"{{\\\"eraft_stop_faults\\\":\\\"$1\\\"}}\" >>{}\n",
-                statements::FILE
-            );
-            kernel::add_file(STOP_FAULTS.as_ref(), Some(script.as_bytes()), 0o755);
-        }
+        let script =
+            format!("#!/bin/sh\necho \"{{\\\"eraft_stop_faults\\\":\\\"$1\\\"}}\" >>{}\n", statements::FILE);
+        kernel::add_file(STOP_FAULTS.as_ref(), Some(script.as_bytes()), 0o755);
     }
 }

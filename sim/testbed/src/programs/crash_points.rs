@@ -56,11 +56,7 @@ impl Driver<'_, Programs<'_>> {
             match plan.faults.first().filter(|_| number == crash.point) {
                 Some(fault) if matches!(fault.kind, FaultKind::Crash | FaultKind::Kill) => {
                     // A crash at point 0 leaves the state from before the command.
-                    self.supervisor
-                        .runner
-                        .iter_mut()
-                        .filter(|_| plan.refines_programs)
-                        .for_each(|it| it.cancel_workloads());
+                    self.supervisor.runner.iter_mut().for_each(|it| it.cancel_workloads());
                     is_down = Some(fault);
                     break;
                 }
@@ -94,9 +90,7 @@ impl Driver<'_, Programs<'_>> {
         }
         self.kernel.watch_crash_points(HOST, false);
         self.kernel.release(0);
-        if plan.refines_programs {
-            self.watch(Watch::remove_colors);
-        }
+        self.watch(Watch::remove_colors);
         let mut printed = Tail::default();
         self.watch(|watch| printed.add(&watch.output));
         let has_succeeded = self.watch(|watch| watch.status.is_some_and(|it| it.success()));

@@ -64,9 +64,9 @@ pub(super) fn run<W: Workload>(
         None => driver.run_plan_with_outage(&mut sessions)?,
     }
     driver.run_checks()?;
-    if driver.plan.refines_programs && !driver.shared.has_failed() {
+    if !driver.shared.has_failed() {
         let checked_at = kernel::now();
-        driver.await_restarts(installation.command_timeout(driver.plan))?;
+        driver.await_restarts(installation.command_timeout())?;
         if kernel::now() > checked_at {
             driver.run_commands(|runner, _| runner.repeat_health_checks())?;
         }
@@ -99,21 +99,14 @@ fn boot<'a>(
     driver.supervisor.runner.iter().for_each(Runner::declare_commands);
     let uses = run.volume_uses();
     for host in 0..run.shared.hosts() {
-        let mut mounts = Vec::from_iter(installation.all_mounts(driver.plan.refines_programs).cloned());
-        if driver.plan.refines_verdicts {
-            mounts.extend(installation.php_settings.iter().cloned());
-        }
+        let mounts = installation.all_mounts().chain(&installation.php_settings).cloned().collect();
         driver.add_host(run.complete(host, driver.setup(host, mounts), &uses));
-        if driver.plan.tests_applications {
-            driver.kernel.add_report_file(host, statements::FILE.as_ref());
-        }
+        driver.kernel.add_report_file(host, statements::FILE.as_ref());
     }
     driver.kernel.share_volumes();
-    // A shared volume may have covered the report file. The first copy stays, because stored plans depend on the inode numbers.
+    // A shared volume may have covered the report file. The first copy stays, because digests depend on the inode numbers.
     for host in (0..run.shared.hosts()).filter(|host| run.container(*host).is_some()) {
-        if driver.plan.tests_applications {
-            driver.kernel.add_report_file(host, statements::FILE.as_ref());
-        }
+        driver.kernel.add_report_file(host, statements::FILE.as_ref());
     }
     driver.apply_faults().map(|()| driver)
 }
@@ -213,9 +206,8 @@ impl<'a> Driver<'a, Programs<'a>> {
         if self.defers_checks() {
             checks.clear();
         }
-        // A repeated workload could write lost data again, so it follows the checks, except in older plans.
-        let place = if plan.refines_verdicts { checks.len() } else { 0 };
-        checks.splice(place..place, self.supervisor.runner.iter().flat_map(Runner::workloads_to_repeat));
+        // A repeated workload could write lost data again, so it follows the checks.
+        checks.extend(self.supervisor.runner.iter().flat_map(Runner::workloads_to_repeat));
         if !checks.is_empty() {
             self.await_servers()?;
         }

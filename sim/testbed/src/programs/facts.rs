@@ -39,7 +39,6 @@ impl Driver<'_, Programs<'_>> {
             has_images: run.installation.has_images(),
             has_traffic: run.has_traffic.load(Ordering::Relaxed) || run.shares_volumes(),
             is_piped: self.config.kind.is_crash_test()
-                && plan.refines_programs
                 && !run.installation.launches().any(|it| it.wants_terminal),
             printed: if is_baseline { run.printed() } else { Vec::new() },
             hosts: (0..self.shared.nodes.len()).map(|host| run.host_facts(host)).collect(),

@@ -21,7 +21,7 @@ pub(super) struct Inbox {
     pub is_setup_complete: bool,
     /// The containers and the awaited hosts whose main programs have exited with status 0.
     pub completed: BTreeSet<Host>,
-    /// The services whose names have resolved since their hosts started. In older plans, at any time.
+    /// The services whose names have resolved since their hosts started. In a crash test, at any time.
     pub registered: BTreeSet<Host>,
     /// The services that have listened on a port and then exited with status 0, as a job with a temporary server does.
     pub listening_jobs: BTreeSet<Host>,

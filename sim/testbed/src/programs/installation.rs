@@ -13,7 +13,6 @@ use super::{lookup, templates};
 use crate::description::commands::{Command, Stage};
 use crate::description::programs::containers::Restart;
 use crate::description::programs::{Hosts, Invalid, Place, ProgramTest};
-use crate::plan::Plan;
 
 /// A command's name has at most this many characters of its line.
 const NAME_CHARS_MAX: usize = 80;
@@ -47,7 +46,7 @@ pub(super) struct Installation {
     user_path: Vec<String>,
     /// For the programs of that `PATH` which the test mounts.
     mounted_programs: Needs,
-    /// All hosts see these paths too, except in the plans of release 0.1.7 and earlier.
+    /// All hosts see these paths too.
     pub php_settings: BTreeSet<PathBuf>,
     /// The commands of all tables, in the order of the test's settings.
     pub commands: Vec<Launch>,
@@ -106,15 +105,11 @@ impl Installation {
         };
         let mut commands = Vec::new();
         // A client's image may have a health check, but only hosts run commands.
-        let healthcheck = contents.container.iter().filter(|_| hosts.name.is_some()).map(|it| {
-            (
-                &it.healthcheck,
-                Some(HealthCheck {
-                    timeout: it.health_timeout,
-                    released_timeout: it.released_health_timeout,
-                }),
-            )
-        });
+        let healthcheck = contents
+            .container
+            .iter()
+            .filter(|_| hosts.name.is_some())
+            .map(|it| (&it.healthcheck, Some(HealthCheck { timeout: it.health_timeout })));
         let hooks = hosts.post_start.iter().map(|it| (&it.0, None));
         for (words, health_check) in hooks.chain(healthcheck).filter(|(words, _)| !words.is_empty()) {
             let line = if let [_, flag, line] = &words[..]
@@ -210,11 +205,10 @@ impl Installation {
     }
 
     /// The time that a command may take. Unless the test sets it, each health check gets as long as in Docker.
-    pub fn command_timeout(&self, plan: &Plan) -> Duration {
+    pub fn command_timeout(&self) -> Duration {
         let is_default = self.test.command_timeout.is_none() || self.test.derives_timeout;
         let containers = self.tables.iter().flat_map(|table| &table.contents.container);
-        let checked =
-            containers.filter(|it| is_default && plan.refines_programs && !it.healthcheck.is_empty());
+        let checked = containers.filter(|it| is_default && !it.healthcheck.is_empty());
         checked.map(|it| it.start_time).fold(self.test.command_timeout(), Duration::max)
     }
 
@@ -222,24 +216,22 @@ impl Installation {
         self.commands.iter().chain(self.tables.iter().filter_map(|table| table.main.as_deref()))
     }
 
-    /// The real paths that all hosts see. `follows_scripts` is false for the plans of release 0.1.5 and earlier.
-    pub fn all_mounts(&self, follows_scripts: bool) -> impl Iterator<Item = &PathBuf> {
+    /// The real paths that all hosts see.
+    pub fn all_mounts(&self) -> impl Iterator<Item = &PathBuf> {
         let further = self.launches().map(|it| &it.script_needs).chain([&self.mounted_programs]);
-        self.mounts.iter().chain(further.filter(move |_| follows_scripts).flat_map(|needs| &needs.mounts))
+        self.mounts.iter().chain(further.flat_map(|needs| &needs.mounts))
     }
 
     /// The `PATH` of a program without an image. The programs of all hosts are at its end.
-    pub fn search_path(&self, launch: &Launch, follows_scripts: bool) -> String {
+    pub fn search_path(&self, launch: &Launch) -> String {
         let mut first = launch.directories.clone();
-        if follows_scripts {
-            let needs = [&launch.script_needs, &self.mounted_programs];
-            let is_needed = |it: &&String| {
-                launch.directories.contains(it) || needs.iter().any(|needs| needs.directories.contains(*it))
-            };
-            first.retain(|it| !self.user_path.contains(it));
-            first.insert(0, lookup::PATH_PROBE.to_owned());
-            first.extend(self.user_path.iter().filter(is_needed).cloned());
-        }
+        let needs = [&launch.script_needs, &self.mounted_programs];
+        let is_needed = |it: &&String| {
+            launch.directories.contains(it) || needs.iter().any(|needs| needs.directories.contains(*it))
+        };
+        first.retain(|it| !self.user_path.contains(it));
+        first.insert(0, lookup::PATH_PROBE.to_owned());
+        first.extend(self.user_path.iter().filter(is_needed).cloned());
         first.push(lookup::SYSTEM_PATH.to_owned());
         let mut path = first.join(":");
         for directory in &self.directories {

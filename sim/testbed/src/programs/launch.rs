@@ -26,9 +26,10 @@ pub(super) struct Launch {
     /// The directories that precede the system's in its `PATH`.
     pub directories: Vec<String>,
     pub needs: Needs,
-    /// What its scripts need besides. Plans of release 0.1.5 and earlier run without that.
+    /// What its scripts need besides.
     pub script_needs: Needs,
-    /// Whether it is the command of a crash test, and works as usual on a terminal.
+    /// Whether it is the command of a crash test, and works as usual on a terminal. A check compares the files with what the
+    /// command has printed, so each line must appear when a user would see it.
     pub wants_terminal: bool,
     pub contents: Arc<Contents>,
     pub restart: Restart,
@@ -40,8 +41,6 @@ pub(super) struct Launch {
 pub(super) struct HealthCheck {
     /// The time after which one attempt is killed.
     pub timeout: Duration,
-    /// The same in plans of release 0.1.5 and earlier, which ignore the image's setting.
-    pub released_timeout: Duration,
 }
 
 /// What the hosts must have of the real machine to run a program.

@@ -1,6 +1,5 @@
 //! Keeps the end of what a program prints, for messages, and finds texts in its lines. A line may take several writes.
 
-use crate::plan::Plan;
 use crate::recording::output::is_sdk_banner;
 
 /// What precedes the output in a message.
@@ -58,10 +57,10 @@ impl Tail {
             .collect()
     }
 
-    /// Adds the cause of a failure to a `quote` that lacks it, unless the digest of `plan` depends on the older message.
-    pub fn with_cause(&self, quote: String, plan: &Plan) -> String {
+    /// Adds the cause of a failure to a `quote` that lacks it.
+    pub fn with_cause(&self, quote: String) -> String {
         let cause = self.go_panic().or_else(|| self.omitted_error(&quote));
-        quote + &cause.filter(|_| plan.refines_programs).unwrap_or_default()
+        quote + &cause.unwrap_or_default()
     }
 
     /// Finds an error above the `quote`. Programs such as curl and psql end with general advice.
@@ -86,8 +85,8 @@ impl Tail {
     }
 
     /// Ends a message about a command with its last lines.
-    pub fn quote(&self, skips_stacks: bool) -> String {
-        let lines = self.lines(skips_stacks);
+    pub fn quote(&self) -> String {
+        let lines = self.lines(true);
         last_output(&lines[lines.len().saturating_sub(COMMAND_QUOTE.0)..].join(" | "))
     }
 }
@@ -127,12 +126,10 @@ impl Lines {
     }
 
     /// Ends a message about the program with its last line, or with the error above a final stack trace.
-    pub fn quote(&self, skips_stacks: bool) -> String {
+    pub fn quote(&self) -> String {
         let last = String::from_utf8_lossy(&self.last);
-        match self.errors.lines(skips_stacks) {
-            lines if lines.len() < self.errors.lines(false).len() && !lines.is_empty() => {
-                self.errors.quote(true)
-            }
+        match self.errors.lines(true) {
+            lines if lines.len() < self.errors.lines(false).len() && !lines.is_empty() => self.errors.quote(),
             _ if is_sdk_banner(last.trim()) => String::new(),
             _ => last_output(last.trim()),
         }
@@ -164,8 +161,7 @@ mod tests {
         ] {
             let mut lines = Lines::default();
             lines.add(2, format!("Error: ledger is short\n{stack}").as_bytes(), 0, |_, _| {});
-            assert_eq!(lines.quote(true), "; its last output was: Error: ledger is short");
-            assert!(!lines.quote(false).contains("ledger"), "{stack}");
+            assert_eq!(lines.quote(), "; its last output was: Error: ledger is short");
         }
     }
 
@@ -175,6 +171,6 @@ mod tests {
         let mut tail = Tail::default();
         tail.add(b"psql: error: refused\n\tIs it running?\n");
         assert_eq!(tail.omitted_error("Is it running?").unwrap(), "; before that: psql: error: refused");
-        assert_eq!(tail.omitted_error(&tail.quote(true)), None);
+        assert_eq!(tail.omitted_error(&tail.quote()), None);
     }
 }

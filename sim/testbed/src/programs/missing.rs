@@ -265,7 +265,7 @@ impl Installation {
         let mut origins = self.origins().into_iter().map(|origin| (origin, Relevance::Wanted)).chain(home);
         let (origin, relevance) = origins.find(|(origin, _)| origin.join(relative).exists())?;
         let is_probed = relative.iter().any(|name| PROBED.iter().any(|probed| name == *probed))
-            || self.all_mounts(true).any(|mount| origin.join(relative).starts_with(mount));
+            || self.all_mounts().any(|mount| origin.join(relative).starts_with(mount));
         let relevance = if is_probed { relevance.max(Relevance::Probed) } else { relevance };
         Some(match relative.components().next()? {
             Component::Normal(top) => {
@@ -283,13 +283,10 @@ impl Installation {
     fn other_program(&self, name: &str) -> Option<Missing> {
         let real = lookup::executable(name, Path::new("/"))?;
         let is_provided =
-            |path: &PathBuf| self.all_mounts(true).any(|mount| path.starts_with(mount)) && path.is_file();
+            |path: &PathBuf| self.all_mounts().any(|mount| path.starts_with(mount)) && path.is_file();
         let finds_it = |launch| {
-            let found = self
-                .search_path(launch, true)
-                .split(':')
-                .map(|it| Path::new(it).join(name))
-                .find(is_provided);
+            let found =
+                self.search_path(launch).split(':').map(|it| Path::new(it).join(name)).find(is_provided);
             found.is_some_and(|found| {
                 found == real
                     || (lookup::is_of_system(&real) && found.canonicalize().ok() == real.canonicalize().ok())

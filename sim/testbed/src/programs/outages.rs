@@ -29,7 +29,7 @@ impl Run {
         let has_lost_program = self.shared.observe(|observer| {
             [Excuse::StaysDown, Excuse::Restart].iter().any(|it| observer.outcome.excuses.contains_key(it))
         });
-        kernel::now() - began >= WAIT_MIN || has_lost_program || !self.shared.plan.refines_verdicts
+        kernel::now() - began >= WAIT_MIN || has_lost_program
     }
 
     /// Reports that a command has given up. `failure` says how it has ended, and `tail` quotes its output.

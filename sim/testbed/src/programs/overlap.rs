@@ -38,7 +38,7 @@ impl Driver<'_, Programs<'_>> {
         self.faults.schedule_outage(place, due + wait, wait);
         self.supervisor.set_origin(self.config, self.plan, origin + wait);
         self.supervisor.runner.iter_mut().for_each(|runner| runner.postpone(wait));
-        let timeout = self.supervisor.run.installation.command_timeout(self.plan);
+        let timeout = self.supervisor.run.installation.command_timeout();
         let has_waited_in_vain = u128::from(wait) >= timeout.as_nanos();
         self.shared.observe(|observer| {
             if has_waited_in_vain && let Some(violation) = &mut observer.outcome.violation {

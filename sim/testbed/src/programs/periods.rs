@@ -11,7 +11,7 @@ pub(super) const PAUSE_MAX: u64 = 60_000 * MS;
 /// A command that has run for this long has waited for something.
 pub(super) const WAIT_MIN: u64 = 1_000 * MS;
 
-/// The times are in nanoseconds. All are zero until the plan begins, and in older plans.
+/// The times are in nanoseconds. All are zero until the plan begins, and in crash tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Periods {
     /// From this time on, the run has had faults for longer than the test has asked for.
@@ -23,7 +23,7 @@ pub(super) struct Periods {
 
 impl Periods {
     pub fn new(config: &Config, plan: &Plan, origin: u64) -> Self {
-        let Some(settings) = config.kind.programs().filter(|_| plan.refines_restarts) else {
+        let Some(settings) = config.kind.programs().filter(|it| it.crash_points.is_none()) else {
             return Self::default();
         };
         let is_unasked = plan.outage().is_some() && !settings.must_outlast_outages;

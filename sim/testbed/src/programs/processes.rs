@@ -30,10 +30,11 @@ impl Launch {
             Some(run.shared.workers.load(Ordering::Relaxed)).filter(|it| *it > 0).map(|it| it.to_string());
         let workers = count.iter().flat_map(|count| WORKERS_VARIABLES.map(|name| (name, count.as_str())));
         let sdk = SDK_ENVIRONMENT.into_iter().map(owned);
-        let output = if self.has_terminal(run) { &PLAIN_TERMINAL[..] } else { &[UNBUFFERED] };
-        let is_crash_test = run.installation.test.crash_points.is_some() && run.shared.plan.refines_programs;
-        let common =
-            workers.chain(output.iter().copied()).chain(is_crash_test.then_some(NO_BYTECODE)).map(owned);
+        let output = if self.wants_terminal { &PLAIN_TERMINAL[..] } else { &[UNBUFFERED] };
+        let common = workers
+            .chain(output.iter().copied())
+            .chain(run.is_crash_test().then_some(NO_BYTECODE))
+            .map(owned);
         if let Some(container) = &self.contents.container {
             let name =
                 run.hosts(host).and_then(|it| it.hostname.clone()).unwrap_or_else(|| run.shared.lane(host));
@@ -41,15 +42,9 @@ impl Launch {
             // A service may name its own file for the SDKs, whose assertions would then be lost.
             return common.chain(own).chain(env).chain(sdk).collect();
         }
-        let path = run.installation.search_path(self, run.shared.plan.refines_programs);
+        let path = run.installation.search_path(self);
         let own = ENVIRONMENT.into_iter().chain([("PATH", &*path)]).map(owned);
-        let sdk = sdk.filter(|_| run.shared.plan.tests_applications);
         common.chain(own).chain(sdk).chain(env).collect()
-    }
-
-    /// A check compares the files with what the command has printed, so each line must appear when a user would see it.
-    fn has_terminal(&self, run: &Run) -> bool {
-        self.wants_terminal && run.shared.plan.refines_programs
     }
 
     /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
@@ -79,7 +74,7 @@ impl Launch {
     pub fn run_command(&self, run: &Run, label: u32) -> Result<ExitStatus, Error> {
         // Programs draw their progress on standard error if that is a terminal, and do not buffer it anyway.
         let pipe = kernel::open_output(label as i32, false)?;
-        let terminal = self.has_terminal(run).then(|| kernel::open_output(label as i32, true)).transpose()?;
+        let terminal = self.wants_terminal.then(|| kernel::open_output(label as i32, true)).transpose()?;
         let output = terminal.as_ref().unwrap_or(&pipe);
         Ok(self.start(run, [0, output.as_raw_fd(), pipe.as_raw_fd()], label)?.wait()?)
     }
@@ -94,8 +89,7 @@ impl Launch {
             lock(&run.inbox).unchecked_restart = Some(kernel::now());
         }
         let (mut instant_successes, mut backoff) = (0, Backoff::default());
-        let mut limit =
-            RestartLimit::new(if run.shared.plan.refines_verdicts { self.restart.limit() } else { None });
+        let mut limit = RestartLimit::new(self.restart.limit());
         loop {
             let earlier_listens = run.note_listens(host);
             let child = self.start(&run, [input_descriptor, 1, 2], 0)?;
@@ -224,8 +218,7 @@ impl Launch {
         let host = kernel::current_host().unwrap_or_default();
         self.excuse(run, host, status, run.shared.excuse_of(host));
         let lines = lock(&run.lines).remove(&host).unwrap_or_default();
-        let plan = &run.shared.plan;
-        let quote = lines.errors.with_cause(lines.quote(plan.follows_conventions), plan);
+        let quote = lines.errors.with_cause(lines.quote());
         format!("{} {}{quote}", self.arguments[0], processes::describe(status))
     }
 

@@ -49,7 +49,7 @@ impl Run {
 
     /// Ends a message about a program that restarts with its last output, and with the error before that.
     pub(super) fn quote_last_attempt(&self, host: Host) -> String {
-        let quote = |lines: &Lines| lines.errors.with_cause(lines.quote(true), &self.shared.plan);
+        let quote = |lines: &Lines| lines.errors.with_cause(lines.quote());
         lock(&self.lines).get(&host).map(quote).unwrap_or_default()
     }
 
@@ -129,7 +129,7 @@ impl Driver<'_, Programs<'_>> {
         // The checks have passed, so a program that keeps failing only after long runs, or that is ended on purpose, does its work.
         let is_recycled = |host: Host, it: &FailedStarts| {
             let is_checked = has_checks || run.has_readiness_check(host);
-            run.shared.plan.refines_restarts
+            !run.is_crash_test()
                 && is_checked
                 && (it.was_terminated || it.long_runs >= LOOP_FAILURES)
                 && it.is_loop_since(began)
@@ -159,11 +159,7 @@ impl Driver<'_, Programs<'_>> {
                     it.exit,
                     it.quote,
                     self.slow_dependency_hint(*host).unwrap_or_default(),
-                    if self.plan.refines_restarts && it.long_runs >= LOOP_FAILURES {
-                        RECYCLING_HINT
-                    } else {
-                        ""
-                    }
+                    if !run.is_crash_test() && it.long_runs >= LOOP_FAILURES { RECYCLING_HINT } else { "" }
                 );
                 self.violate(*host, "exit", "restart loop", &text);
                 self.supervisor.reported_loop = Some(*host);
@@ -207,8 +203,6 @@ impl Driver<'_, Programs<'_>> {
             // A program that has outlived all of its earlier attempts has recovered.
             let last = times[times.len() - 1];
             if last >= observer.fault_phase.end && observer.now - last <= 2 * it.longest_period() {
-                // With `fail_on_warnings`, the digests of older plans include the text.
-                let quote = if self.plan.refines_programs { quote } else { "" };
                 self.shared.warn(observer, *host, Id::RestartLoop, &format!("restart loop: {exit}{quote}"));
             }
         }

@@ -111,9 +111,13 @@ impl Run {
         self.hosts(host).is_some_and(|it| self.installation.test.is_one_shot(it))
     }
 
+    pub fn is_crash_test(&self) -> bool {
+        self.installation.test.crash_points.is_some()
+    }
+
     /// Whether a host finds the others, and is found by them, as in Docker Compose.
     pub fn is_service(&self, host: Host) -> bool {
-        self.shared.plan.refines_programs && self.hosts(host).is_some_and(|it| it.service.is_some())
+        self.hosts(host).is_some_and(|it| it.service.is_some())
     }
 
     /// Whether `host` awaits `condition` of the table `role` after a fault too. Without a restart policy, only `docker compose up`
@@ -122,7 +126,7 @@ impl Run {
         let lacks_policy = |it: &Hosts| it.restart == Restart::Never;
         let is_started_by_compose =
             self.installation.test.hosts.iter().any(|it| it.name() == role && lacks_policy(it));
-        self.shared.plan.refines_restarts
+        !self.is_crash_test()
             && self.is_service(host)
             && self.hosts(host).is_some_and(lacks_policy)
             && (condition != Condition::Started || is_started_by_compose)
@@ -219,7 +223,7 @@ impl Run {
     }
 
     fn has_struck_since(&self, last_strike: Option<&u64>, began: u64) -> bool {
-        last_strike.is_some_and(|at| *at >= began || !self.shared.plan.refines_verdicts)
+        last_strike.is_some_and(|at| *at >= began)
     }
 
     /// Finds labels in the output of a program, and keeps its last line.

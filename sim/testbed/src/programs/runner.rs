@@ -93,7 +93,7 @@ impl<'a> Runner<'a> {
         Self {
             settings,
             shared: run.shared.clone(),
-            timeout: (run.installation.command_timeout(&run.shared.plan), "command_timeout"),
+            timeout: (run.installation.command_timeout(), "command_timeout"),
             run,
             is_preparation,
             queues: (0..=count).map(|_| Queue::default()).collect(),
@@ -262,9 +262,7 @@ impl<'a> Runner<'a> {
         self.is_eventual = chosen.is_some_and(|(_, command)| commands[command].stage == Stage::Eventually);
         if self.is_eventual && !plan.awaits_drivers {
             self.pending.clear();
-            for _ in
-                self.kill(kernel, |it| !plan.follows_conventions || commands[it.command].stage.is_driver())
-            {
+            for _ in self.kill(kernel, |it| commands[it.command].stage.is_driver()) {
                 self.shared.observe(|observer| observer.excuse(Excuse::Interrupted));
             }
         }
@@ -531,8 +529,7 @@ impl<'a> Runner<'a> {
             }
         });
         let health_check = run.installation.commands[command].health_check;
-        let timeout = health_check
-            .map(|it| if run.shared.plan.refines_programs { it.timeout } else { it.released_timeout });
+        let timeout = health_check.map(|it| it.timeout);
         let kill_at = timeout.map(|timeout| kernel::now() + timeout.as_nanos() as u64);
         self.running.insert(label, Running { kill_at, ..running });
         self.record(&self.settings.commands[command], |property| property.begun_in = 1);
@@ -596,7 +593,7 @@ impl<'a> Runner<'a> {
                 }
             }
             // The plan's overlap decides whether the final commands may follow a workload that has given up.
-            None if excuse == Some(Excuse::GaveUp) && self.shared.plan.refines_verdicts => {}
+            None if excuse == Some(Excuse::GaveUp) => {}
             None if is_excused => self.is_interrupted = true,
             Some(_) if command.stage.is_workload() => {
                 self.fail(&running, "", &format!("has failed during an outage, and {how} after it too{tail}"))
@@ -662,7 +659,7 @@ impl<'a> Runner<'a> {
     /// Ends a message about a command with its last output.
     fn take_tail(&self, label: u32) -> String {
         let tail = lock(&self.run.inbox).tails.remove(&label).unwrap_or_default();
-        tail.with_cause(tail.quote(self.shared.plan.follows_conventions), &self.shared.plan)
+        tail.with_cause(tail.quote())
     }
 
     fn limit(&self) -> String {

@@ -62,8 +62,7 @@ impl Run {
             owner: (container.user.id, container.user.group),
             has_init: hosts.init,
             stop_signal: container.stop_signal,
-            has_engine_files: self.shared.plan.refines_programs,
         };
-        HostSetup { mounts: Vec::new(), refines_root: true, container: Some(container), ..setup }
+        HostSetup { mounts: Vec::new(), container: Some(container), ..setup }
     }
 }

@@ -72,7 +72,7 @@ impl<'a> Programs<'a> {
         // The limit is meant for the fault phase that the test has chosen, so an outage must not use it up.
         let is_long = |fault: &&Fault| {
             fault.is_outage
-                || (plan.refines_restarts && !fault.is_lasting && fault.duration_ms * MS > START_TIME)
+                || (!config.kind.is_crash_test() && !fault.is_lasting && fault.duration_ms * MS > START_TIME)
         };
         for fault in plan.faults.iter().filter(is_long) {
             // The wait for the programs' retries is as long again.
@@ -118,7 +118,7 @@ impl Supervisor for Programs<'_> {
     }
 
     fn stop(&mut self, host: Host) {
-        if self.run.shared.plan.refines_restarts && !self.run.has_completed(host) {
+        if !self.run.is_crash_test() && !self.run.has_completed(host) {
             lock(&self.run.inbox).registered.remove(&host);
         }
         let is_first_start = self.stopped.insert(host) && !lock(&self.run.failed_starts).contains_key(&host);

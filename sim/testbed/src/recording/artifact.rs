@@ -12,13 +12,16 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::recording::environment::Environment;
 use crate::recording::outcome::{Events, Outcome};
-use crate::secrets;
+use crate::{secrets, stored};
 
 const FORMAT: &str = "eraft-testbed 1";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Artifact {
     format: String,
+    /// The release of the testbed that has recorded the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
     /// The name of the test.
     pub test: String,
     /// The seed that found the violation. Shrinking may change the seed of the case.
@@ -38,6 +41,7 @@ impl Artifact {
         let (violation, events) = (outcome.violation.clone(), outcome.events.clone());
         Self {
             format: FORMAT.to_owned(),
+            release: Some(stored::RELEASE.to_owned()),
             test: test.to_owned(),
             found_by,
             violation,
@@ -81,7 +85,12 @@ impl Artifact {
                 ": the format is {format}, not \"{FORMAT}\"; use the program that wrote the file"
             ));
         }
-        serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)
+        let mut artifact: Self = serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)?;
+        if artifact.release.is_none() {
+            let fields = serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)?;
+            artifact.release = stored::release_of(&fields).map(str::to_owned);
+        }
+        Ok(artifact)
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Clients<W: Workload> {
     history: History<W>,
     nodes: Vec<NodeId>,
     retries: bool,
-    /// Whether messages allow for errors that leave an outcome unknown. Those of stored plans are part of their digests.
+    /// Whether messages allow for errors that leave an outcome unknown, which the clients of programs report.
     mentions_errors: bool,
     /// The end of the fault phase, once the plan has begun.
     faults_end: u64,
@@ -108,7 +108,7 @@ impl<W: Workload> Clients<W> {
             },
             nodes: plan.servers(),
             retries: config.retries,
-            mentions_errors: plan.refines_programs,
+            mentions_errors: config.kind.programs().is_some(),
             faults_end: u64::MAX,
             #[cfg(feature = "tokio")]
             final_delay: 0,

@@ -5,7 +5,7 @@ use Scope::{EveryRun, Run};
 use Strictness::{FailOnWarnings, Lenient, Strict};
 
 /// The runs that must have a warning before a campaign reports it.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     Run,
     /// Faults can cause the warning in some runs of a good test.
@@ -13,7 +13,7 @@ pub(crate) enum Scope {
 }
 
 /// The options that deny a warning whose level the test has not set.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Strictness {
     Lenient,
     FailOnWarnings,
@@ -21,6 +21,7 @@ pub(crate) enum Strictness {
     Strict,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {
     pub name: &'static str,
     /// The default level. It is [`Level::Warn`] only if the warning asks for an action.
@@ -31,23 +32,22 @@ pub(crate) struct Entry {
 }
 
 macro_rules! catalogue {
-    (
-        $($id:ident = $name:literal, $severity:ident, $scope:ident, $strictness:ident, $help:literal;)*
-        @released $($old:ident = $old_name:literal, $old_severity:ident, $old_scope:ident, $old_strictness:ident;)*
-    ) => {
+    ($($id:ident = $name:literal, $severity:ident, $scope:ident, $strictness:ident, $help:literal;)*) => {
         /// The ID of a warning. A test names it to allow or deny the warning, so a released name never changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Id { $($id,)* $($old,)* }
+        pub(crate) enum Id {
+            $($id,)*
+            /// A stored warning that has no ID.
+            Unlisted(&'static Entry),
+        }
 
         impl Id {
             pub const ALL: &[Self] = &[$(Self::$id),*];
-            /// The kinds of warning in the results of release 0.1.6 and earlier, which had no IDs.
-            pub(super) const RELEASED: &[Self] = &[$(Self::$old),*];
 
             pub fn entry(self) -> Entry {
                 let (name, severity, scope, strictness, help) = match self {
                     $(Self::$id => ($name, $severity, $scope, $strictness, $help),)*
-                    $(Self::$old => ($old_name, $old_severity, $old_scope, $old_strictness, ""),)*
+                    Self::Unlisted(entry) => return *entry,
                 };
                 Entry { name, severity, scope, strictness, help }
             }
@@ -182,20 +182,10 @@ catalogue! {
         "A kill comes between two stores to a mapped file only if a system call does.";
     CrossDeviceRename = "cross-device-rename", Warn, Run, Lenient,
         "A rename between `/tmp` and the data is atomic only on the simulated disk. Create the file in its final directory.";
-
-    @released
-    ReleasedAbsent = "Absent", Note, Run, Lenient;
-    ReleasedUnknown = "Unknown", Warn, Run, Lenient;
-    ReleasedWarning = "Warning", Warn, Run, Lenient;
-    ReleasedUnproved = "Unproved", Warn, Run, Lenient;
-    ReleasedPersistent = "Persistent", Warn, EveryRun, Lenient;
-    ReleasedTolerated = "Tolerated", Warn, Run, Strict;
-    ReleasedUnreached = "Unreached", Warn, EveryRun, Strict;
-    ReleasedNote = "Note", Note, Run, Lenient;
 }
 
 impl Id {
-    /// The class of the failure if the warning is denied. Stored artifacts and results have the older ones.
+    /// The class of the failure if the warning is denied. It is a part of the fingerprint, and of the digest.
     pub fn class(self) -> &'static str {
         match self {
             Self::ChildCrash => "child",
@@ -213,9 +203,9 @@ impl Id {
     /// The word that begins its line.
     pub fn word(self, level: Level) -> &'static str {
         match self {
-            Self::AbsentFeature | Self::ReleasedAbsent => "absent",
-            Self::UnknownCall | Self::ReleasedUnknown => "unknown",
-            Self::Unproved | Self::ReleasedUnproved => "unproved",
+            Self::AbsentFeature => "absent",
+            Self::UnknownCall => "unknown",
+            Self::Unproved => "unproved",
             _ if level == Note => "note",
             _ => "warning",
         }

@@ -11,7 +11,7 @@ pub(crate) mod rules;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-pub(crate) use catalogue::{Id, Scope, Strictness};
+pub(crate) use catalogue::{Entry, Id, Scope, Strictness};
 pub(crate) use excuses::Excuse;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -77,7 +77,7 @@ impl Id {
 
     /// Ends a line with the ID.
     pub fn tag(self) -> String {
-        if Self::RELEASED.contains(&self) { String::new() } else { format!(" [{}]", self.entry().name) }
+        if matches!(self, Self::Unlisted(_)) { String::new() } else { format!(" [{}]", self.entry().name) }
     }
 }
 
@@ -115,9 +115,7 @@ impl Serialize for Id {
 
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let name = String::deserialize(deserializer)?;
-        let released = Self::RELEASED.iter().copied().find(|id| id.entry().name == name);
-        released.map_or_else(|| name.parse().map_err(de::Error::custom), Ok)
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn every_id_is_read_back_from_its_name() {
-        for id in Id::ALL.iter().chain(Id::RELEASED) {
+        for id in Id::ALL {
             assert_eq!(serde_json::from_str::<Id>(&serde_json::to_string(id).unwrap()).unwrap(), *id);
         }
         assert_eq!("gave_up".parse::<Id>().unwrap(), Id::GaveUp);

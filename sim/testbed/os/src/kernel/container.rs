@@ -17,7 +17,7 @@ pub struct HostSetup {
     /// The real paths that its programs see under the same absolute paths, read-only.
     pub mounts: Vec<PathBuf>,
     /// Whether programs start with the loader on its own disk, see no other host's disk, and find the usual users and files.
-    pub refines_root: bool,
+    pub has_own_root: bool,
     /// Its image, which takes the place of the mounts.
     pub container: Option<Container>,
     /// Set if it finds other hosts as a service of Docker Compose does, by DNS.
@@ -50,8 +50,6 @@ pub struct Container {
     pub has_init: bool,
     /// The signal of [`Kernel::terminate`](super::Kernel::terminate).
     pub stop_signal: i32,
-    /// Whether it has `/.dockerenv`, and the files that describe its network interfaces.
-    pub has_engine_files: bool,
 }
 
 /// A device of a [`Container`].

@@ -244,12 +244,8 @@ pub struct Options {
     pub captures: bool,
     /// The sleeps and timeouts of programs end only at intervals of this many nanoseconds, unless it is 0.
     pub timer_tick: u64,
-    /// TCP splits large writes, times out at a zero window, and obeys `SO_LINGER` and `SO_RCVLOWAT`.
-    pub refines_tcp: bool,
     /// A thread of a program yields while it spins, and time passes between its readings of a clock.
-    pub refines_threads: bool,
-    /// A system call waits only for the readings of a clock that have preceded it, so that later ones cannot starve it.
-    pub waits_fairly: bool,
+    pub times_threads: bool,
     /// The JVM cannot create the file of its performance counters, so it keeps them in memory.
     pub denies_jvm_counters: bool,
     /// The wall clock of new hosts at the start of the run, in seconds since 1970, unless it is the default.

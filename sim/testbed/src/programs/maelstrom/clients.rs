@@ -17,9 +17,6 @@ use crate::hosts::{Call, Client, Error, Rejected};
 use crate::plan::RequestId;
 use crate::programs::maelstrom_services::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 
-/// In plans of earlier releases, the further messages of an operation have its ID plus multiples of this number.
-const ID_STEP: RequestId = 10_000_000;
-
 /// Why an operation has no result.
 pub(super) enum Failure {
     /// The node has answered with an error.
@@ -35,9 +32,8 @@ pub(super) struct Rpc<'a> {
     waiting: &'a Waiting<Value>,
     own: &'a str,
     pub node: String,
+    /// The client counts its messages from 1, as Maelstrom's do.
     next_id: &'a Cell<RequestId>,
-    /// Whether the client counts its messages from 1, and polls all of its keys together, as Maelstrom's do.
-    pub follows_conventions: bool,
     last_reply: RefCell<Value>,
     /// For `kafka`, the last offset of each key that this client has polled.
     pub polled: &'a RefCell<BTreeMap<u64, u64>>,
@@ -46,8 +42,7 @@ pub(super) struct Rpc<'a> {
 impl Rpc<'_> {
     /// Sends a request, and returns the body of its successful reply.
     pub async fn call(&self, mut body: Value) -> Result<Value, Failure> {
-        let step = if self.follows_conventions { 1 } else { ID_STEP };
-        let (id, kind) = (self.next_id.replace(self.next_id.get() + step), body["type"].clone());
+        let (id, kind) = (self.next_id.replace(self.next_id.get() + 1), body["type"].clone());
         let reply = self.waiting.add(id);
         body["msg_id"] = id.into();
         send(self.socket, &self.node, &kind, &line(self.own, &self.node, body)).map_err(Failure::Other)?;
@@ -102,20 +97,17 @@ pub(super) async fn run<T: Task>(client: Client<T>) -> Result<(), Error> {
             replies.reply(id, body.into());
         }
     });
-    let (count, follows_conventions) = (Cell::new(1), shared.plan.follows_conventions);
+    let count = Cell::new(1);
     let request = async move |call: Call<T>| {
-        let (node, own_id, last_reply) =
-            (node_id(&shared.plan, call.node), call.id.into(), RefCell::default());
-        let (next_id, polled) = (if follows_conventions { &count } else { &own_id }, &polled);
+        let (node, last_reply) = (node_id(&shared.plan, call.node), RefCell::default());
         let rpc = Rpc {
             socket: &socket,
             waiting: &waiting,
             own: &own,
             node,
-            next_id,
-            follows_conventions,
+            next_id: &count,
             last_reply,
-            polled,
+            polled: &polled,
         };
         T::perform(&call.op, &rpc).await.map_err(|failure| match failure {
             Failure::Code(code, _) if DEFINITE.contains(&code) => Rejected.into(),

@@ -239,8 +239,7 @@ impl Task for Kafka {
                 Ok(Ret::Sent(offset.ok_or(Failure::Expected("an `offset` of at least 0"))?, rpc.node.clone()))
             }
             Op::Poll { key, resumes } => {
-                let mut offsets = rpc.polled.borrow().clone();
-                offsets.retain(|other, _| resumes && (rpc.follows_conventions || *other == key));
+                let mut offsets = if resumes { rpc.polled.borrow().clone() } else { BTreeMap::new() };
                 offsets.values_mut().for_each(|last| *last = last.saturating_add(1));
                 offsets.entry(key).or_insert(0);
                 let pages = poll(rpc, offsets).await?;

@@ -149,7 +149,7 @@ pub(super) async fn node(node: Node, launch: Arc<Launch>, run: Arc<Run>) -> Resu
         json!({"type": "init", "msg_id": 1, "node_id": own, "node_ids": ids}),
     ))?;
     let mut topology = (test.workload == Some(WorkloadName::Broadcast)).then(|| grid(&ids));
-    let is_weak = test.linearizable_services != Some(true) && plan.tests_applications;
+    let is_weak = test.linearizable_services != Some(true);
     let (mut rng, replies) = is_weak.then(|| (node.rng(), delayed(input.clone()))).unzip();
     for text in lines {
         let Message { dest, body } = serde_json::from_str(&text).map_err(|error| {

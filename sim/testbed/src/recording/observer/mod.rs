@@ -191,7 +191,7 @@ impl Observer {
     pub fn warn_of(&mut self, node: NodeId, Warning { id, text }: Warning) {
         if self.outcome.levels.of(id) == Level::Deny && id.entry().scope == Scope::Run && !self.has_failed() {
             self.violate(node, "warning", id.class(), text);
-            // The digests of stored plans do not cover the ID.
+            // The digest does not cover the ID.
             self.outcome.violation.iter_mut().for_each(|it| it.message += &id.tag());
             return;
         }

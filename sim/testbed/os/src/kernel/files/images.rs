@@ -72,7 +72,7 @@ impl Disk {
             let links = image.links[node] as usize;
             // The image's own copy of this library would discard all assertions.
             let is_replaced = sdk_library::has_name(&name.1) && image.tree.entries(node).is_none();
-            let file = if is_replaced { File::sdk_library(true) } else { image.file(node) };
+            let file = if is_replaced { File::sdk_library() } else { image.file(node) };
             self.files.push(File { volume, pins: links, unseen_links: links, ..file });
         }
         self.files[inode].unseen_links -= 1;

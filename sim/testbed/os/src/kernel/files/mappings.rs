@@ -121,7 +121,7 @@ impl Files {
     /// The path under which the programs of a host know a file that has the path `real` in the real `/proc`.
     pub fn mapped_path(&self, host: Host, real: &str) -> String {
         let path = match real.strip_prefix("/memfd:") {
-            _ if !self.setups[host].refines_root => None,
+            _ if !self.setups[host].has_own_root => None,
             Some(vdso::NAME) => Some("[vdso]".into()),
             Some(mirror::CONSTANT) => Some(sdk_library::PATH.into()),
             Some(name) => parse_mirror_name(name)

@@ -132,7 +132,7 @@ impl Files {
     /// Completes a new host. An image replaces its disk.
     pub fn set_up(&mut self, host: Host, setup: HostSetup, has_programs: bool) {
         setup.container.iter().for_each(|container| self.disks[host] = Disk::of_image(container));
-        self.disks[host].has_refined_root = has_programs && (setup.refines_root || setup.container.is_some());
+        self.disks[host].has_refined_root = has_programs && (setup.has_own_root || setup.container.is_some());
         self.setups.push(setup);
     }
 

@@ -213,7 +213,7 @@ impl<'a> Unsynced<'a> {
         if losses.contains(&self.everything()) { self.durable.clone() } else { self.evaluate(losses).1 }
     }
 
-    /// The file after a random power loss. Stored plans depend on the order of the random choices.
+    /// The file after a random power loss. Digests depend on the order of the random choices.
     pub fn after_random_loss(&self, random: &mut Random) -> Pages {
         if self.is_empty() {
             return self.durable.clone();

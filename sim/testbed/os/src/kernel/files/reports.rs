@@ -15,8 +15,8 @@ use crate::kernel::native::sdk_library;
 const NO_DESCRIPTION: usize = usize::MAX;
 
 impl File {
-    pub(super) fn sdk_library(is_complete: bool) -> Self {
-        let bytes = sdk_library::contents(is_complete);
+    pub(super) fn sdk_library() -> Self {
+        let bytes = sdk_library::contents();
         Self {
             contents: Contents::durable(&bytes, bytes.len()),
             seals: Some(F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE),
@@ -35,7 +35,7 @@ impl Files {
     }
 
     pub fn install_sdk_library(&mut self, host: Host) {
-        self.install(host, Path::new(sdk_library::PATH), File::sdk_library(self.setups[host].refines_root));
+        self.install(host, Path::new(sdk_library::PATH), File::sdk_library());
     }
 
     /// Reports a message of the library as one line. Not every SDK escapes the control characters in its strings.

@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn corrupted_headers_are_rejected_or_give_segments_that_spare_the_vdso_and_the_stack() {
-        let (original, mut accepted) = (sdk_library::contents(false), 0);
+        let (original, mut accepted) = (sdk_library::contents(), 0);
         for seed in 0..20_000 {
             let (mut file, mut state) = (original.clone(), seed);
             let mut below = |limit: usize| split_mix(&mut state) as usize % limit;

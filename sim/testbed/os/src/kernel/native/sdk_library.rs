@@ -109,17 +109,14 @@ fn append(file: &mut Vec<u8>, part: &[u8]) -> usize {
     file.len() - part.len()
 }
 
-/// The contents of the library. Addresses equal offsets, except in the dynamic section. The plans of release 0.1.4 expect
-/// one that is not complete.
-pub(crate) fn contents(is_complete: bool) -> Vec<u8> {
-    let (length, further) =
-        if is_complete { (CODE_BYTES, &FURTHER_SYMBOLS[..]) } else { (DRAW_BYTE, &[][..]) };
+/// The contents of the library. Addresses equal offsets, except in the dynamic section.
+pub(crate) fn contents() -> Vec<u8> {
     let mut file = vec![0; size_of::<Elf64_Ehdr>() + SEGMENTS * size_of::<Elf64_Phdr>()];
     // SAFETY: The function has at least this length, and is never changed.
-    let code = append(&mut file, unsafe { std::slice::from_raw_parts(functions as *const u8, length) });
+    let code = append(&mut file, unsafe { std::slice::from_raw_parts(functions as *const u8, CODE_BYTES) });
 
     let (mut names, mut symbols) = (b"\0libvoidstar.so\0".to_vec(), Elf64_Sym::zero().bytes());
-    for (name, offset) in SYMBOLS.iter().chain(further) {
+    for (name, offset) in SYMBOLS.iter().chain(&FURTHER_SYMBOLS) {
         let (st_name, st_value) = (names.len() as u32, (code + offset) as u64);
         // The file has no sections, but the number 0 would make a symbol undefined.
         let symbol =
@@ -128,7 +125,7 @@ pub(crate) fn contents(is_complete: bool) -> Vec<u8> {
         names.extend(name.bytes().chain([0]));
     }
     // The hash table has one bucket, whose chain leads from the last symbol down to the null symbol.
-    let last = (SYMBOLS.len() + further.len()) as u32;
+    let last = (SYMBOLS.len() + FURTHER_SYMBOLS.len()) as u32;
     let hashes: Vec<u8> = [1, last + 1, last, 0].into_iter().chain(0..last).flat_map(u32::bytes).collect();
     let entries = [
         [DT_SONAME, 1],

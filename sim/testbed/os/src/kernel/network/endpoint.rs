@@ -37,7 +37,7 @@ impl Object for Endpoint {
 
     fn readiness(&self, all: &Descriptors, id: Id) -> i32 {
         with_synonyms(match &self.transport {
-            Transport::Tcp(tcp) => tcp.readiness(&self.socket, &all.options),
+            Transport::Tcp(tcp) => tcp.readiness(&self.socket),
             Transport::Udp(udp) => udp.readiness(&self.socket),
             Transport::Local(local) => local.readiness(&self.socket, all, id),
             Transport::Route(route) => route.readiness(),
@@ -134,7 +134,7 @@ impl Network {
     #[inline]
     pub(super) fn has_received(&self, id: Id, call: &Call, buffers: &[Buffer], flags: i32) -> bool {
         let wanted = match flags & libc::MSG_WAITALL {
-            0 => self.socket_of(id).low_water_mark(&self.options),
+            0 => self.socket_of(id).low_water_mark(),
             _ => usize::MAX,
         };
         call.progress >= wanted.min(capacity(buffers))

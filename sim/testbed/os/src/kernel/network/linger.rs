@@ -9,7 +9,7 @@ use crate::kernel::descriptors::{self, Id};
 impl Network {
     /// The linger time of an open connection in nanoseconds, if it has one.
     fn linger_time(&mut self, id: Id) -> Option<u64> {
-        if !self.options.refines_tcp || !matches!(self.transport(id), Some(Transport::Tcp(_))) {
+        if !matches!(self.transport(id), Some(Transport::Tcp(_))) {
             return None;
         }
         let (tcp, socket) = self.connection(id);

@@ -8,7 +8,6 @@ use super::interfaces::MTU;
 use super::routing::INTERFACE;
 use super::tcp::SEGMENT_BYTES;
 use crate::kernel::abi::{Call, Fd, Plain, Result, SECOND, Stop, absent, errno, names, timeval, unknown};
-use crate::kernel::interface::Options;
 
 /// The level and the name of an option.
 pub(super) type Key = (i32, i32);
@@ -136,12 +135,10 @@ impl Socket {
 
     /// The value of `SO_RCVLOWAT`, or as much of it as the peer can send.
     #[inline]
-    pub fn low_water_mark(&self, options: &Options) -> usize {
+    pub fn low_water_mark(&self) -> usize {
         match self.options.iter().find(|(key, _)| *key == LOW_WATER_MARK) {
-            Some((_, bytes)) if options.refines_tcp => {
-                (*bytes).clamp(1, self.option(RECEIVE_BUFFER)) as usize
-            }
-            _ => 1,
+            Some((_, bytes)) => (*bytes).clamp(1, self.option(RECEIVE_BUFFER)) as usize,
+            None => 1,
         }
     }
 
@@ -239,7 +236,7 @@ impl Network {
         if socket.protocol == IPPROTO_TCP {
             self.set_tcp_timer(id);
         }
-        if key == LOW_WATER_MARK && self.options.refines_tcp {
+        if key == LOW_WATER_MARK {
             self.notify(id, EPOLLIN);
         }
         Ok(0)

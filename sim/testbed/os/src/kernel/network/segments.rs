@@ -52,7 +52,6 @@ impl Network {
         at = at.max(self.tcp(id).last_arrival);
         while let Segment::Data(data) = &mut segment
             && data.len() > WHOLE_BYTES_MAX
-            && self.options.refines_tcp
         {
             let parts = 1 + random.below(((data.len() - 1) / WHOLE_BYTES_MAX) as u64) as usize;
             let rest = data.split_off(parts * WHOLE_BYTES_MAX);
@@ -147,9 +146,8 @@ impl Network {
 
     /// Data that exceeds the receive buffer stands for data that waits in the send buffer, behind a zero window.
     fn check_window(&mut self, sender: Id, receiver: Id) {
-        let (now, is_modelled, (tcp, socket)) =
-            (self.now(), self.options.refines_tcp, self.connection(receiver));
-        if is_modelled && tcp.received.len() > socket.option(RECEIVE_BUFFER) as usize {
+        let (now, (tcp, socket)) = (self.now(), self.connection(receiver));
+        if tcp.received.len() > socket.option(RECEIVE_BUFFER) as usize {
             self.tcp(sender).timers.window_closed_since.get_or_insert(now);
             self.set_tcp_timer(sender);
         }

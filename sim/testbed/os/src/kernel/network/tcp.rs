@@ -10,7 +10,7 @@ use super::options::{RECEIVE_BUFFER, SEND_BUFFER};
 use super::routing::Packet;
 use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, errno, when};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Host, Options};
+use crate::kernel::interface::{Event, Host};
 
 /// The size of a segment on Ethernet, for programs that ask.
 pub(super) const SEGMENT_BYTES: u32 = 1_448;
@@ -63,7 +63,7 @@ pub(super) struct Tcp {
 }
 
 impl Tcp {
-    pub fn readiness(&self, socket: &Socket, options: &Options) -> i32 {
+    pub fn readiness(&self, socket: &Socket) -> i32 {
         socket.readiness()
             | match self.phase {
                 Phase::Idle => EPOLLOUT | EPOLLHUP,
@@ -71,10 +71,8 @@ impl Tcp {
                 Phase::Connecting => 0,
                 Phase::Over => EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLHUP,
                 Phase::Connected => {
-                    when(
-                        !self.received.is_empty() && self.received.len() >= socket.low_water_mark(options),
-                        EPOLLIN,
-                    ) | when(!self.is_full || socket.is_write_shut, EPOLLOUT)
+                    when(!self.received.is_empty() && self.received.len() >= socket.low_water_mark(), EPOLLIN)
+                        | when(!self.is_full || socket.is_write_shut, EPOLLOUT)
                 }
             }
     }

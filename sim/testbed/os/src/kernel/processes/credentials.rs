@@ -252,7 +252,7 @@ impl Processes {
         let [users, groups] = [credentials.users, credentials.groups]
             .map(|[real, effective, saved]| format!("{real}\t{effective}\t{saved}\t{effective}"));
         let supplementary: String = credentials.supplementary.iter().map(|id| format!("{id} ")).collect();
-        let is_refined = self.setups[self.process(number).host].refines_root;
+        let is_refined = self.setups[self.process(number).host].has_own_root;
         let sets = [
             ("Inh", it.inheritable),
             ("Prm", it.permitted),

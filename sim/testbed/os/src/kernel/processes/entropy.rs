@@ -32,14 +32,14 @@ impl Processes {
         range: Range<usize>,
         address: usize,
     ) {
-        if self.options.refines_threads {
+        if self.options.times_threads {
             let found = instructions::find_trapped(Path::new(&format!("/proc/self/fd/{descriptor}")));
             self.change_instructions(found, range, address);
         }
     }
 
     fn change_instructions(&mut self, found: Vec<(usize, Trapped)>, range: Range<usize>, address: usize) {
-        let (traps_pause, tracee) = (self.options.refines_threads, &self.traced().tracee);
+        let (traps_pause, tracee) = (self.options.times_threads, &self.traced().tracee);
         for (offset, kind) in found.into_iter().filter(|(offset, _)| range.contains(offset)) {
             let address = address + (offset - range.start);
             match kind {

@@ -79,7 +79,7 @@ impl Processes {
             let rest: Vec<u64> = given.take_while(|address| *address != 0).skip(1).collect();
             arguments = self.template().vdso.arguments(&words, &rest).ok_or(Stop::Errno(libc::E2BIG))?;
         }
-        if self.setups[self.host()].refines_root {
+        if self.setups[self.host()].has_own_root {
             self.load(found, &path, arguments, environment)?;
         } else {
             self.load_natively(found, arguments, environment)?;
@@ -145,7 +145,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Makes Linux load an executable and the real machine's interpreter, as the plans of release 0.1.4 and earlier expect.
+    /// Makes Linux load an executable and the real machine's interpreter, for the hosts of isolated services.
     fn load_natively(&mut self, found: Found, arguments: usize, environment: usize) -> Result<()> {
         let (source, descriptor) = (self.source_path(found), self.real_descriptor(found)?);
         self.replace_memory(|it| match &source {

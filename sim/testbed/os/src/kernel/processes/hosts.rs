@@ -70,7 +70,7 @@ impl Processes {
     /// Adds the files that programs find on a new disk.
     fn prepare_disk(&mut self, host: Host) {
         self.install_special_files(host);
-        let (has_image, is_refined) = (self.container(host).is_some(), self.setups[host].refines_root);
+        let (has_image, is_refined) = (self.container(host).is_some(), self.setups[host].has_own_root);
         if !has_image {
             ["/run", "/var/tmp"]
                 .into_iter()
@@ -105,7 +105,7 @@ impl Processes {
         }
         files.extend(CONSTANT_FILES.map(|(path, text)| (path, text.to_owned())));
         files.into_iter().for_each(|(path, text)| self.install_system_file(host, path, &(text + "\n"), 0));
-        if self.container(host).is_some_and(|it| it.has_engine_files) {
+        if self.container(host).is_some() {
             self.install_system_file(host, "/.dockerenv", "", 0);
         }
         if has_image || is_refined {
@@ -119,7 +119,7 @@ impl Processes {
     /// Programs resolve names through a file, because each may bring its own resolver. That of a service has only its host name.
     pub fn change_address(&mut self, host: Host) {
         self.assign_address(host);
-        if self.container(host).is_some_and(|it| it.has_engine_files) {
+        if self.container(host).is_some() {
             self.install_interface_files(host);
         }
         if self.setups[host].service.is_some() {

@@ -65,7 +65,7 @@ impl Processes {
                 let others = [
                     entries("self thread-self mounts", &link),
                     entries("loadavg stat uptime", &Kind::Regular),
-                    if self.setups[host].refines_root {
+                    if self.setups[host].has_own_root {
                         entries("net", &Kind::Directory)
                     } else {
                         Vec::new()
@@ -82,7 +82,7 @@ impl Processes {
                 crate::ambient::fill(&mut bytes);
                 u64::from_ne_bytes(bytes)
             })),
-            ["net"] if self.container(host).is_some_and(|it| it.has_engine_files) => {
+            ["net"] if self.container(host).is_some() => {
                 return Some(Generated::Directory(entries("dev route tcp tcp6 udp udp6", &Kind::Regular)));
             }
             ["net", "dev"] => self.list_devices(),
@@ -122,7 +122,7 @@ impl Processes {
 
     /// Whether `/proc` of the calling host shows a process 1 that is not a program.
     fn has_implicit_init(&self) -> bool {
-        self.setups[self.host()].refines_root && self.with_id(INIT as i32).is_err()
+        self.setups[self.host()].has_own_root && self.with_id(INIT as i32).is_err()
     }
 
     /// Scripts read the mounts of process 1 and write to its output, so it shares those with the oldest program.

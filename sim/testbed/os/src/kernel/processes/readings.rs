@@ -66,7 +66,7 @@ impl Processes {
     pub(super) fn show_clock(&mut self) {
         self.collect_readings();
         let [monotonic, wall] = [false, true].map(|is_wall| self.time(self.host(), is_wall));
-        self.shown = self.options.refines_threads.then(|| self.next_reading());
+        self.shown = self.options.times_threads.then(|| self.next_reading());
         let (position, lead) =
             self.shown.as_ref().map_or((None, 0), |it| (Some(it.position), it.time - monotonic));
         self.template().vdso.show([monotonic + lead, wall + lead], position);
@@ -82,7 +82,7 @@ impl Processes {
             libc::SYS_getrusage,
             libc::SYS_times,
         ];
-        if self.options.refines_threads && reads.contains(&number) {
+        if self.options.times_threads && reads.contains(&number) {
             let shown = self.next_reading();
             let end = shown.position + 1;
             self.charge(shown, end);
@@ -95,10 +95,7 @@ impl Processes {
     /// Blocks the calling thread before a new call, if its host has read a time that has not come yet. The call cannot
     /// pass on what other threads read while it waits.
     pub fn await_clock(&mut self, call: &Call) -> bool {
-        let last = match self.options.waits_fairly {
-            true => self.traced().last_known_reading,
-            false => self.populations[self.host()].readings.last,
-        };
+        let last = self.traced().last_known_reading;
         let is_ahead = call.attempts == 0 && last > self.time(self.host(), false);
         if is_ahead {
             self.block_exactly(last);

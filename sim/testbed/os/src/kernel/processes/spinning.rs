@@ -77,7 +77,7 @@ impl Processes {
     /// Runs the calling thread to its next stop, and delivers `signal` unless it is 0. Returns `None` if the thread has yielded.
     pub(super) fn run_to_stop(&mut self, signal: i32) -> Option<Stopped> {
         let cycle = self.traced().spinner.cycle.take();
-        if !self.options.refines_threads || !self.traced().sent.is_empty() {
+        if !self.options.times_threads || !self.traced().sent.is_empty() {
             return Some(self.traced().tracee.resume(signal));
         }
         let duration = match cycle {
@@ -187,7 +187,7 @@ impl Processes {
         let tracee = &self.traced().tracee;
         let address = tracee.registers.rip as usize;
         if tracee.memory().read(address).ok() != Some([INVALID_PREFIX, PAUSE[1]])
-            || !self.options.refines_threads
+            || !self.options.times_threads
         {
             return false;
         }
