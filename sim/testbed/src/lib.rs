@@ -94,7 +94,6 @@ mod cli;
 
 pub use cli::main;
 #[cfg(feature = "programs")]
-#[doc(hidden)]
 pub use cli::programs::main as programs_main;
 pub use description::config::Network;
 pub use description::nodes::Sizes;
@@ -103,7 +102,6 @@ pub use description::workload::{Checked, History, Workload};
 pub use description::{oracles, workloads};
 pub use eraft_assert::{always, reachable, sometimes};
 pub use eraft_checker as checker;
-pub use eraft_testbed_core as tools;
 #[cfg(feature = "tokio")]
 pub use eraft_testbed_os::stored::DiskModel;
 pub use execution::script::{FaultId, Script};

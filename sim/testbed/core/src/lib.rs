@@ -1,11 +1,10 @@
-//! The tools of `eraft-testbed` that work with any deterministic simulator.
+//! The tools that `eraft-testbed` and the store's simulator share. This crate is internal: its interface changes in any release.
 //!
 //! A simulator implements [`Subject`]: it generates a plan from a seed, and runs a plan. This crate adds [`campaign`]s and
 //! their [`results`] log, [`digest`]s and [`trace`]s, the [`comparison`] of two runs, [`shrink`]ing, artifact [`files`],
 //! [`timeline`]s and [`ci`] reports.
 //!
-//! To test a protocol or a service, depend on `eraft-testbed`, which contains the simulators and re-exports this crate. Depend
-//! on this crate alone if your simulator overrides libc functions itself, as madsim does.
+//! It is separate from `eraft-testbed`, because that overrides the same libc functions as madsim.
 
 pub mod campaign;
 pub mod ci;

@@ -1,5 +1,5 @@
 //! The part of `eraft-testbed` that needs `unsafe`: a process for each run, libc functions that return simulated time and
-//! entropy, and a simulated kernel. Use it through `eraft-testbed`; its interface is not stable.
+//! entropy, and a simulated kernel. This crate is internal: its interface changes in any release.
 //!
 //! A binary that links this crate defines `getrandom`, `clock_gettime` and a few more libc functions itself. They behave as
 //! usual, except in the process of a run. madsim defines the same functions, so a binary cannot link both.

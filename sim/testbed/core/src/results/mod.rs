@@ -140,7 +140,6 @@ impl Writer {
     }
 
     /// Appends to an open file, which errors call `path`.
-    #[doc(hidden)]
     pub fn on(path: &Path, file: File) -> Self {
         Self { path: path.to_owned(), file }
     }

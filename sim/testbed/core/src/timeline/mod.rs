@@ -7,9 +7,6 @@ mod page;
 mod replicas;
 mod scene;
 
-pub use page::{Asked, Colour, Column, Family, Page, States, document};
-#[doc(hidden)]
-pub use page::{Subjects, Trials};
-#[doc(hidden)]
+pub use page::{Asked, Colour, Column, Family, Page, States, Subjects, Trials, document};
 pub use replicas::{Cell, Reading, Replica, Replicas};
 pub use scene::{About, Flight, Happening, IN_FLIGHT, STATE_NUMBERS, Sample, Scene, Span, Stage};

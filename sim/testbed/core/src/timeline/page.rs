@@ -190,15 +190,12 @@ pub struct Page {
     /// The families of messages and events. Kinds without a family are listed under "nodes".
     pub families: Vec<Family>,
     /// Labelled details of the violation, such as its rule.
-    #[doc(hidden)]
     pub facts: Vec<(String, String)>,
     /// The inputs that a checker has generated for a copy of a node. They did not occur in the run.
-    #[doc(hidden)]
     pub generated_inputs: Vec<String>,
-    #[doc(hidden)]
+    /// What the violation is about.
     pub subjects: Subjects,
     /// The points of the plot above the diagram, in the order of time.
-    #[doc(hidden)]
     pub trials: Vec<Trials>,
 }
 

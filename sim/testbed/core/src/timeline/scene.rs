@@ -114,7 +114,6 @@ pub struct Scene {
     /// The states of each node.
     pub states: BTreeMap<usize, Vec<Sample>>,
     /// The logs, shards and keys of the nodes. A run records them only if this is set.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Replicas>,
     /// Messages and events before this are left out.
