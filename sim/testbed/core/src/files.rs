@@ -79,7 +79,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     if file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES_MAX {
         return Err(too_large());
     }
-    String::from_utf8(bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error.utf8_error()))
+    crate::text::decode(&bytes)
 }
 
 /// Lists the artifacts of a corpus, sorted by name.

@@ -20,6 +20,7 @@ pub mod results;
 pub mod seeds;
 pub mod shrink;
 mod subject;
+pub mod text;
 pub mod timeline;
 pub mod trace;
 pub mod verdict;

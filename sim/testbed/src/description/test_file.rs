@@ -16,13 +16,7 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     if std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other("the file exceeds the limit of 1 MiB; name large files under `copy`"));
     }
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => String::from_utf16le(&bytes).ok(),
-        [0xfe, 0xff, ..] => String::from_utf16be(&bytes).ok(),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.ok_or_else(|| io::Error::other("the file is not text; save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    Ok(eraft_testbed_core::text::decode(&bytes)?.replace("\r\n", "\n"))
 }
 
 /// An error in a file.
@@ -64,6 +58,9 @@ pub(crate) fn parse(text: &str) -> Result<ProgramTest, Mistake> {
         };
         let message = match error.message() {
             _ if line.contains('\u{a0}') => "this line has a non-breaking space; replace it with a plain one",
+            _ if line.contains('\0') => {
+                "this line has a NUL byte, as in UTF-16 without a byte order mark; save the file as UTF-8"
+            }
             _ if is_in_table() && is_setting() => {
                 "this is a setting of the whole test; move it above the first [[hosts]]"
             }

@@ -78,7 +78,6 @@ impl Artifact {
         struct Head {
             format: serde_json::Value,
         }
-        let text = text.trim_start_matches('\u{feff}');
         let Head { format } = serde_json::from_slice(text.as_bytes()).map_err(files::malformed_at)?;
         if format != FORMAT {
             return Err(format!(
