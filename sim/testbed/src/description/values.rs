@@ -2,6 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use bytesize::ByteSize;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -98,11 +101,12 @@ impl std::str::FromStr for Date {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let complete =
-            ["", ":00", " 00:00:00"].map(|rest| format!("{}{rest}", text.trim().trim_end_matches("+00:00")));
-        let time =
-            complete.iter().filter(|it| it.is_ascii()).find_map(|it| humantime::parse_rfc3339_weak(it).ok());
-        let seconds = time.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).map(|it| it.as_secs());
+        let pieces = Pieces::parse(text.trim()).ok().filter(|it| it.time_zone_annotation().is_none());
+        let seconds = pieces.and_then(|it| {
+            let time = it.date().to_datetime(it.time().unwrap_or_default());
+            u64::try_from(it.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(time).ok()?.as_second())
+                .ok()
+        });
         seconds.filter(|it| DATES.contains(it)).map(Self).ok_or(
             r#"expected a date from 1980 to 2199 in UTC, such as "2027-03-01" or "2027-03-01T12:00:00Z""#,
         )
@@ -135,20 +139,11 @@ pub(crate) struct Size(pub usize);
 
 impl<'de> Deserialize<'de> for Size {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let parse = |text: &str| {
-            let (number, unit) =
-                text.split_at(text.find(|it: char| it.is_alphabetic()).unwrap_or(text.len()));
-            let unit = unit.trim().to_lowercase();
-            let (base, prefix) =
-                unit.strip_suffix("ib").map_or((1e3, unit.trim_end_matches('b')), |prefix| (1_024.0, prefix));
-            let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == prefix)?;
-            Some(number.trim().parse::<f64>().ok()? * f64::powi(base, power as i32))
-        };
         let bytes = match Value::deserialize(deserializer)? {
-            Value::String(text) => parse(&text),
-            other => other.as_u64().map(|bytes| bytes as f64),
+            Value::String(text) => text.parse().ok().map(|ByteSize(bytes)| bytes),
+            other => other.as_u64(),
         };
-        let bytes = bytes.filter(|bytes| (1e6..=2e12).contains(bytes));
+        let bytes = bytes.filter(|bytes| (bytesize::MB..=2 * bytesize::TB).contains(bytes));
         bytes.map(|bytes| Self(bytes as usize)).ok_or_else(|| {
             D::Error::custom(r#"expected a size from 1 MB to 2 TB, such as "512MiB" or "8GB""#)
         })
@@ -159,6 +154,19 @@ impl<'de> Deserialize<'de> for Size {
 mod tests {
     use super::*;
     use crate::rng::Rng;
+
+    #[test]
+    fn date_has_the_same_value_in_each_spelling() {
+        let parse = |text: &str| text.parse().ok().map(|Date(seconds)| seconds);
+        assert_eq!(parse("2027-03-01"), Some(1_803_859_200));
+        for time in ["T12:00:00Z", "T12:00:00", " 12:00:00", " 12:00", "T12:00:00.5+00:00", "T14:00:00+02:00"]
+        {
+            assert_eq!(parse(&format!("2027-03-01{time}")), Some(1_803_902_400), "{time}");
+        }
+        for text in ["", "é", "1969-12-31", "2200-01-01", "2027-02-30", "2027-03-01T12:00[Asia/Tokyo]"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn size_has_the_value_of_its_unit_and_survives_random_edits() {
