@@ -3,6 +3,7 @@
 //! Runs with equal digests behaved identically. Only canonical bytes are hashed, never log text, task ids, addresses or
 //! formatted floats. Each field is length-prefixed, so different record sequences have different encodings.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -51,17 +52,18 @@ impl Trail {
 /// As text, four hexadecimal digits for each record.
 impl Serialize for Trail {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let digits: String = self.0.iter().map(|mark| format!("{mark:04x}")).collect();
-        serializer.serialize_str(&digits)
+        let bytes = Vec::from_iter(self.0.iter().flat_map(|mark| mark.to_be_bytes()));
+        serializer.serialize_str(&HEXLOWER_PERMISSIVE.encode(&bytes))
     }
 }
 
 impl<'de> Deserialize<'de> for Trail {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let mark = |at: usize| text.get(at..at + 4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
-        let marks: Option<Vec<u16>> = (0..text.len()).step_by(4).map(mark).collect();
-        marks.map(Trail).ok_or_else(|| D::Error::custom("expected four hexadecimal digits a record"))
+        match HEXLOWER_PERMISSIVE.decode(text.as_bytes()).as_deref().map(<[u8]>::as_chunks) {
+            Ok((marks, [])) => Ok(Self(marks.iter().copied().map(u16::from_be_bytes).collect())),
+            _ => Err(D::Error::custom("expected four hexadecimal digits a record")),
+        }
     }
 }
 

@@ -40,13 +40,14 @@ pub struct Record {
 
 /// Hexadecimal digits in JSON, bytes in a trace file.
 mod payload {
+    use data_encoding::HEXLOWER_PERMISSIVE;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
             return bytes.serialize(serializer);
         }
-        serializer.serialize_str(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+        serializer.serialize_str(&HEXLOWER_PERMISSIVE.encode(bytes))
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
@@ -54,9 +55,9 @@ mod payload {
             return Vec::deserialize(deserializer);
         }
         let text = String::deserialize(deserializer)?;
-        let pair = |at: usize| text.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(pair).collect();
-        bytes.ok_or_else(|| serde::de::Error::custom("expected pairs of hexadecimal digits"))
+        HEXLOWER_PERMISSIVE
+            .decode(text.as_bytes())
+            .map_err(|_| serde::de::Error::custom("expected pairs of hexadecimal digits"))
     }
 }
 
@@ -91,7 +92,7 @@ impl fmt::Display for Record {
             self.text
         )?;
         if self.text.is_empty() {
-            self.payload.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+            data_encoding::HEXLOWER.encode_write(&self.payload, f)?;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ impl Digest {
     }
 
     fn finish(hasher: Sha256) -> Self {
-        Self(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(data_encoding::HEXLOWER.encode(&hasher.finalize()))
     }
 
     pub fn hex(&self) -> &str {
