@@ -149,7 +149,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
     }
     let Some(directory) = &arguments.save else { return Ok(0) };
     let tree: Tree =
-        bincode::deserialize(&outcome.attachment).map_err(|error| Failure::internal(error.to_string()))?;
+        postcard::from_bytes(&outcome.attachment).map_err(|error| Failure::internal(error.to_string()))?;
     let Some((top, Saved::Directory, _)) = tree.first() else {
         return Err(Failure::usage(format!(
             "the host has no directory {} of its own; choose another --path",

@@ -31,7 +31,7 @@ pub(crate) fn of(host: usize) -> Option<&'static Tree> {
 }
 
 fn set(bytes: &[u8]) -> io::Result<()> {
-    let _ = TREES.set(bincode::deserialize(bytes).map_err(io::Error::other)?);
+    let _ = TREES.set(postcard::from_bytes(bytes).map_err(io::Error::other)?);
     Ok(())
 }
 

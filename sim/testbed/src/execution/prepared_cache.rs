@@ -62,7 +62,7 @@ impl Entry {
     /// Returns the outcome of the preparation, unless it is missing, corrupt or out of date.
     pub fn load(&self) -> Option<Outcome> {
         let bytes = fs::read(&self.path).ok()?;
-        let Contents { key, inputs, preparation } = bincode::deserialize(checksum::verify(&bytes)?).ok()?;
+        let Contents { key, inputs, preparation } = postcard::from_bytes(checksum::verify(&bytes)?).ok()?;
         let is_current =
             key == self.key && inputs.into_iter().all(|(path, recorded)| stamp(path) == Some(recorded));
         is_current.then(|| preparation.into_owned())
@@ -82,7 +82,7 @@ impl Entry {
     fn write(&self, contents: &Contents<'_>) -> io::Result<()> {
         let directory = self.path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(directory)?;
-        let body = bincode::serialize(contents).map_err(io::Error::other)?;
+        let body = postcard::to_vec(contents).map_err(io::Error::other)?;
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         checksum::write(&mut file, &body)?;
         file.persist(&self.path)?;

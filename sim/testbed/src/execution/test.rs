@@ -234,7 +234,7 @@ impl Test {
         let mut outcome = match &ended.response {
             Some(response) => {
                 let result: Result<Outcome, String> =
-                    bincode::deserialize(response).map_err(|error| failed(&error))?;
+                    postcard::from_bytes(response).map_err(|error| failed(&error))?;
                 result.map_err(RunError::Internal)?
             }
             None => ended
@@ -290,7 +290,7 @@ impl Test {
             if responder.on_timeout(report_timeout).is_err() {
                 return;
             }
-            responder.finish(&bincode::serialize(&self.run_here(request)).unwrap_or_default())
+            responder.finish(&postcard::to_vec(&self.run_here(request)).unwrap_or_default())
         })
     }
 
@@ -383,7 +383,7 @@ fn report_timeout(overrun: Overrun, backtrace: &str) -> Vec<u8> {
     let place = RUNNING.get().and_then(|running| running(backtrace));
     let place = place.unwrap_or_else(|| format!("the run was in {}", backtrace::callers(backtrace)));
     let outcome = timed_out(Some(overrun), &format!("; {place}"));
-    bincode::serialize(&Ok::<_, String>(outcome)).unwrap_or_default()
+    postcard::to_vec(&Ok::<_, String>(outcome)).unwrap_or_default()
 }
 
 fn out_of_memory(case: &Case<Plan>, cause: &str) -> RunError {

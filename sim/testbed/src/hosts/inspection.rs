@@ -46,7 +46,7 @@ impl<S: Supervisor> Driver<'_, S> {
         if let Some(directory) = fallback.filter(|_| files.is_empty()) {
             files = save(directory)?;
         }
-        let bytes = bincode::serialize(&prepared::tree(files))?;
+        let bytes = postcard::to_vec(&prepared::tree(files))?;
         self.shared.observe(|observer| observer.outcome.attachment = bytes);
         Ok(())
     }

@@ -46,7 +46,7 @@ enum Request {
 static REQUESTS: OnceLock<Mutex<UnixStream>> = OnceLock::new();
 
 pub(crate) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
-    let bytes = bincode::serialize(message).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(message).map_err(io::Error::other)?;
     socket.write_all(&[&(bytes.len() as u64).to_le_bytes()[..], &bytes].concat())
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> Option<T>
     socket.read_exact(&mut length).ok()?;
     let mut bytes = vec![0; u64::from_le_bytes(length) as usize];
     socket.read_exact(&mut bytes).ok()?;
-    bincode::deserialize(&bytes).ok()
+    postcard::from_bytes(&bytes).ok()
 }
 
 /// Starts a process with a first message and these standard streams. Returns it with the sockets for its requests and for its actions. One with a

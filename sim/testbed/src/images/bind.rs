@@ -103,13 +103,29 @@ pub(super) fn read(root: &Path) -> Result<(Tree, Vec<PathBuf>), ImageError> {
     Ok((Tree::new(PathBuf::new(), nodes), forbidden))
 }
 
+/// Artifacts store the hash, so these bytes must not change.
+fn hash_without_data(content: &Content, hasher: &mut Xxh3) {
+    let number = |number: usize| (number as u64).to_le_bytes();
+    match content {
+        Content::Directory(entries) => {
+            hasher.update(&[&[0; 4][..], &number(entries.len())].concat());
+            for (name, node) in entries {
+                hasher.update(&[&number(name.len())[..], name, &number(*node)].concat());
+            }
+        }
+        Content::Link(target) => hasher.update(&[&[2, 0, 0, 0][..], &number(target.len()), target].concat()),
+        // A tree of a bind mount has no named pipes.
+        Content::File(..) | Content::Fifo => {}
+    }
+}
+
 /// A hash of the names, permissions and contents in a tree.
 pub(super) fn hash(tree: &Tree) -> Result<u64, ImageError> {
     let mut hasher = Xxh3::new();
     for Node { content, permissions, .. } in &tree.nodes {
         hasher.update(&permissions.to_le_bytes());
         let Content::File(path, size) = content else {
-            hasher.update(&bincode::serialize(content).unwrap_or_default());
+            hash_without_data(content, &mut hasher);
             continue;
         };
         let read = |file| {

@@ -23,7 +23,8 @@ use super::{CACHE_VARIABLE, Image, checksum, layers};
 
 /// It changes with the format.
 const DIRECTORY: &str = "images-1";
-const INDEX: &str = "index";
+/// The name changes with the format. An image without this file is unpacked again in its place.
+const INDEX: &str = "index-2";
 
 pub(super) struct Cache(PathBuf);
 
@@ -56,7 +57,7 @@ impl Cache {
     pub fn load_unchecked(&self, id: &Digest) -> Option<Image> {
         let store = self.0.join(id.hex());
         let bytes = fs::read(store.join(INDEX)).ok()?;
-        let (config, tree): (&[u8], Tree) = bincode::deserialize(checksum::verify(&bytes)?).ok()?;
+        let (config, tree): (&[u8], Tree) = postcard::from_bytes(checksum::verify(&bytes)?).ok()?;
         let config = Document::parse(config).ok()?.into_config();
         let tree = Tree::new(store, tree.nodes);
         // The runs are forked from this process, and inherit the counts.
@@ -101,7 +102,7 @@ impl Cache {
         let unpack = |archive: Archive| {
             let config = image.config.read(&archive)?;
             let tree = layers::unpack(&archive, &image.layers, Document::parse(&config)?.layers(), &partial)?;
-            let index = bincode::serialize(&(config, tree)).map_err(io::Error::other)?;
+            let index = postcard::to_vec(&(config, tree)).map_err(io::Error::other)?;
             checksum::write(File::create(partial.join(INDEX))?, &index)
         };
         open().and_then(unpack).map_err(|error| {

@@ -447,7 +447,7 @@ fn cache_is_shared_by_concurrent_readers_and_repairs_what_a_kill_or_a_power_loss
         (0..8).for_each(|_| drop(scope.spawn(|| assert_eq!(machine.text("a"), "text"))))
     });
     let Image { tree, digest, .. } = machine.open("a").unwrap();
-    for file in [tree.source(1).unwrap(), tree.store.join("index")] {
+    for file in [tree.source(1).unwrap(), tree.store.join("index-2")] {
         let bytes = fs::read(&file).unwrap();
         fs::remove_file(&file).and_then(|()| fs::write(&file, &bytes[1..])).unwrap();
         assert_eq!(machine.text("a"), "text");

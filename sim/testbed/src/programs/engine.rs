@@ -144,7 +144,7 @@ impl<'a> Driver<'a, Programs<'a>> {
         let mut observer = self.finish(kernel::now())?;
         self.add_hints(&mut observer);
         if !observer.has_failed() {
-            observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
+            observer.outcome.attachment = postcard::to_vec(&trees).map_err(|error| error.to_string())?;
             let inputs = self.supervisor.run.installation.inputs.iter().cloned();
             let paths: BTreeSet<_> = inputs.chain(self.kernel.visited_paths()).collect();
             let text = |path: PathBuf| path.to_string_lossy().into_owned();

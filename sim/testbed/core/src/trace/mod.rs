@@ -1,22 +1,23 @@
 //! The event trace of a run. It computes the digest, keeps the most recent events for reports, and can be written to a
 //! file.
 //!
-//! A trace file consists of a magic number, a version and a sequence of bincode records. Each record holds canonical
-//! bytes and a readable description. The description is not part of the digest, so `--trace` does not change the
-//! digest.
+//! A trace file consists of a magic number, a version and a sequence of postcard records, each after its length. A record
+//! holds canonical bytes and a readable description. The description is not part of the digest, so `--trace` does not
+//! change the digest.
+
+mod stored;
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::fmt;
-use std::io::{BufRead, BufWriter, Write};
+use std::io::{self, BufRead, BufWriter, Read, Write};
 
-use bincode::Options as _;
 use serde::{Deserialize, Serialize};
 
 pub use crate::digest::TRACE_VERSION;
 use crate::digest::{self, Digest};
 
-const MAGIC: &[u8; 8] = b"eraft-tr";
+const MAGIC: &[u8; 8] = b"eraft-t2";
 /// Records kept for reports.
 const TAIL_RECORDS_MAX: usize = 300;
 /// A record of a file that claims more bytes than this is damaged.
@@ -149,8 +150,8 @@ impl Recorder {
         self.tail.push_back(canonical);
         if self.is_tracing() {
             let (node, kind, payload) = (node.to_owned(), kind.to_owned(), payload.to_vec());
-            match bincode::serialize(&Record { at_ns, node, kind, payload, text: text() }) {
-                Ok(bytes) => self.write_bytes(&bytes),
+            match postcard::to_vec(&Record { at_ns, node, kind, payload, text: text() }) {
+                Ok(bytes) => self.write_bytes(&[&(bytes.len() as u64).to_le_bytes()[..], &bytes].concat()),
                 Err(error) => self.file_error = Some(error.to_string()),
             }
         }
@@ -214,6 +215,25 @@ pub enum TraceError {
 pub struct Reader<R> {
     source: R,
     records: u64,
+    /// Reads one record in the file's format.
+    decode: fn(&mut R) -> io::Result<Record>,
+}
+
+/// Reads a length, and that many bytes.
+fn read_framed(source: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut length = [0; 8];
+    source.read_exact(&mut length)?;
+    let length = u64::from_le_bytes(length);
+    if length > RECORD_BYTES_MAX {
+        return Err(io::Error::other(format!("a record claims to have {length} bytes")));
+    }
+    let mut bytes = vec![0; length as usize];
+    source.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn read_record(source: &mut impl Read) -> io::Result<Record> {
+    postcard::from_bytes_exact(&read_framed(source)?).map_err(io::Error::other)
 }
 
 impl<R: BufRead> Reader<R> {
@@ -221,14 +241,16 @@ impl<R: BufRead> Reader<R> {
     pub fn new(mut source: R) -> Result<Self, TraceError> {
         let mut header = [0; MAGIC.len() + 4];
         source.read_exact(&mut header).map_err(|_| TraceError::NotATrace)?;
-        if &header[..MAGIC.len()] != MAGIC {
-            return Err(TraceError::NotATrace);
-        }
+        let decode: fn(&mut R) -> _ = match header.first_chunk() {
+            Some(MAGIC) => read_record,
+            Some(stored::MAGIC) => stored::read_record,
+            _ => return Err(TraceError::NotATrace),
+        };
         let found = u32::from_le_bytes(header[MAGIC.len()..].try_into().expect("four bytes"));
         if found != TRACE_VERSION {
             return Err(TraceError::Version { found });
         }
-        Ok(Self { source, records: 0 })
+        Ok(Self { source, records: 0, decode })
     }
 
     /// The next record; `None` at the end.
@@ -237,9 +259,7 @@ impl<R: BufRead> Reader<R> {
         if self.source.fill_buf().map_err(|error| damaged(error.to_string()))?.is_empty() {
             return Ok(None);
         }
-        // The limit bounds what a damaged length makes bincode allocate.
-        let format = bincode::options().with_fixint_encoding().with_limit(RECORD_BYTES_MAX);
-        let record = format.deserialize_from(&mut self.source).map_err(|error| damaged(error.to_string()))?;
+        let record = (self.decode)(&mut self.source).map_err(|error| damaged(error.to_string()))?;
         self.records += 1;
         Ok(Some(record))
     }
@@ -392,7 +412,7 @@ mod tests {
 
     #[test]
     fn reader_rejects_a_corrupt_length_without_allocating_it() {
-        let bytes = [&trace(&[]).0[..], &0_u64.to_le_bytes(), &(1_u64 << 60).to_le_bytes()].concat();
+        let bytes = [&trace(&[]).0[..], &(1_u64 << 60).to_le_bytes()].concat();
         assert!(matches!(Reader::new(&bytes[..]).unwrap().read(), Err(TraceError::Damaged { .. })));
     }
 }
