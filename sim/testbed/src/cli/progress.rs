@@ -1,21 +1,21 @@
 //! Shows on standard error that a long command is making progress.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io::Write;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::lock::lock;
 
 /// The time between two updates of a terminal's last line, and that between two lines in a log.
 const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 const SLOW_RUN: Duration = Duration::from_secs(20);
-const ERASE_LINE: &str = "\r\x1b[K";
 
-/// Whether the last line of the terminal is a progress line.
-static IS_SHOWN: AtomicBool = AtomicBool::new(false);
+/// The last line of the terminal, while it shows progress.
+static LINE: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
 pub(super) struct Progress {
     begun: Instant,
@@ -28,7 +28,7 @@ impl Progress {
         Self {
             begun: Instant::now(),
             shown: Instant::now().into(),
-            is_terminal: std::io::stderr().is_terminal(),
+            is_terminal: !ProgressDrawTarget::stderr().is_hidden(),
         }
     }
 
@@ -38,26 +38,28 @@ impl Progress {
 
     /// Shows `text`, unless the last one is recent.
     pub fn show(&self, text: impl FnOnce() -> String) {
-        if let Some(update) = self.update(Instant::now(), text) {
-            let _ = write!(std::io::stderr(), "{update}");
-            IS_SHOWN.store(self.is_terminal, Ordering::Relaxed);
+        let Some(update) = self.update(Instant::now(), text) else { return };
+        if self.is_terminal {
+            let style = || ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
+            lock(&LINE)
+                .get_or_insert_with(|| ProgressBar::no_length().with_style(style()))
+                .set_message(update);
+        } else {
+            let _ = writeln!(std::io::stderr(), "{update}");
         }
     }
 
     fn update(&self, now: Instant, text: impl FnOnce() -> String) -> Option<String> {
         let mut shown = lock(&self.shown);
-        let (before, after) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
         (now - *shown >= INTERVALS[usize::from(!self.is_terminal)]).then(|| {
             *shown = now;
-            format!("{before}after {} s: {}{after}", (now - self.begun).as_secs(), text())
+            format!("after {} s: {}", (now - self.begun).as_secs(), text())
         })
     }
 
     /// Makes room for other output.
     pub fn clear() {
-        if IS_SHOWN.swap(false, Ordering::Relaxed) {
-            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
-        }
+        lock(&LINE).take().iter().for_each(ProgressBar::finish_and_clear);
     }
 }
 
@@ -112,8 +114,8 @@ mod tests {
         let progress = Progress { begun, shown: begun.into(), is_terminal: false };
         let update = |seconds| progress.update(begun + Duration::from_secs(seconds), || "7 runs".to_owned());
         assert_eq!(
-            (0..25).filter_map(update).collect::<String>(),
-            "after 10 s: 7 runs\nafter 20 s: 7 runs\n"
+            (0..25).filter_map(update).collect::<Vec<_>>(),
+            ["after 10 s: 7 runs", "after 20 s: 7 runs"]
         );
     }
 }

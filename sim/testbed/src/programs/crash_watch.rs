@@ -134,7 +134,8 @@ impl Watch {
         2 * self.output.len() as u64 + u64::from(self.status.is_some())
     }
 
-    /// Some programs color their output on any terminal, and the check's pattern would then never match.
+    /// Some programs color their output on any terminal, and the check's pattern would then never match. The libraries for this
+    /// also remove other control bytes, which a check of binary output needs.
     pub fn remove_colors(&mut self) {
         const ESCAPE: u8 = 0x1b;
         let mut pieces = self.output.split(|byte| *byte == ESCAPE);

@@ -137,7 +137,7 @@ impl Output {
         self.lines.push(Line {
             at,
             host: host.to_owned(),
-            text: without_colors(&String::from_utf8_lossy(bytes)),
+            text: anstream::adapter::strip_str(&String::from_utf8_lossy(bytes)).to_string(),
         });
     }
 }
@@ -147,19 +147,16 @@ pub(crate) fn is_sdk_banner(line: &str) -> bool {
     line.starts_with("Assertion output will be sent to: ")
 }
 
-/// Removes the escape sequences with which loggers set colors.
-fn without_colors(text: &str) -> String {
-    let mut parts = text.split("\x1b[");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |plain, part| {
-        let rest = part.trim_start_matches(|it: char| it.is_ascii_digit() || it == ';');
-        plain + rest.strip_prefix('m').unwrap_or(part)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timeline_gets_output_without_escape_sequences_but_with_its_tabs() {
+        let mut output = Output::default();
+        output.add("a".to_owned(), 0, 1, b"\x1b[1;32mok\x1b[0m\x1b[K\t7\n");
+        assert_eq!(output.finish()[0].text, "ok\t7");
+    }
 
     #[test]
     fn timeline_gets_only_the_end_of_a_flood_of_output() {
