@@ -162,7 +162,7 @@ const CHECKER_LAYERS: Layers = &[
 /// The layers of `sim/testbed/src/`: utilities, the description of a test and its plan, recording and oracles, what the engines
 /// share, the engines, search and shrinking, and the commands.
 const TESTBED_LAYERS: Layers = &[
-    &["lock", "rng", "secrets"],
+    &["lock", "rng", "secrets", "spelling"],
     &["plan", "warnings", "description", "compose", "generation", "stored"],
     &["images"],
     &["recording"],

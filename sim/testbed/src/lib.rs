@@ -58,6 +58,7 @@ compile_error!("eraft-testbed forks a process for each run, which needs a Unix s
 mod lock;
 mod rng;
 mod secrets;
+mod spelling;
 
 mod plan;
 

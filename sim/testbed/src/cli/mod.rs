@@ -118,8 +118,8 @@ fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
     let first = std::env::args_os().nth(1).unwrap_or_default().to_string_lossy().into_owned();
     let parser = Command::command().bin_name(paths::invocation());
     if !matches!(first.as_str(), "help" | "--help" | "-h") && parser.find_subcommand(&first).is_none() {
-        let mut commands = parser.get_subcommands().map(clap::Command::get_name);
-        if let Some(similar) = commands.find(|name| strsim::damerau_levenshtein(name, &first) == 1) {
+        let commands = parser.get_subcommands().map(clap::Command::get_name);
+        if let Some(similar) = crate::spelling::similar(&first, commands) {
             let first = text::escaped(&first);
             let _ = writeln!(
                 std::io::stderr(),

@@ -2,6 +2,7 @@
 
 use super::node::{Error, Node};
 use super::notes::{Notes, Topic};
+use crate::spelling;
 
 /// The keys of one kind of mapping, separated by spaces.
 pub(super) struct Keys {
@@ -129,16 +130,15 @@ impl Keys {
             } else if !is_in(self.applied) && !key.starts_with("x-") {
                 let known =
                     [self.applied, self.ignored, self.refused].into_iter().flat_map(str::split_whitespace);
-                let closest = known.map(|it| (strsim::damerau_levenshtein(it, key), it)).min();
-                let fix = match closest {
-                    Some((..=2, similar)) => format!("did you mean `{similar}`?"),
-                    _ => "check its indentation, or put it under `x-eraft` if it is a key of a test file"
+                let fix = match spelling::similar(key, known) {
+                    Some(similar) => format!("did you mean `{similar}`?"),
+                    None => "check its indentation, or put it under `x-eraft` if it is a key of a test file"
                         .to_owned(),
                 };
                 return Err(value.at.error(format!("`{name}` is not a key of Compose here; {fix}")));
             } else if key != "x-eraft"
                 && key.starts_with("x-")
-                && strsim::damerau_levenshtein(key, "x-eraft") == 1
+                && spelling::similar(key, ["x-eraft"]).is_some()
             {
                 notes.add(Topic::Ignored, &name, &value.at);
             }

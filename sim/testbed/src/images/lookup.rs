@@ -134,7 +134,7 @@ impl Lookup {
         }
         let mut names =
             Vec::from_iter(BTreeSet::from_iter(all.iter().filter_map(|(_, it)| it.names.first().cloned())));
-        names.sort_by_cached_key(|it| strsim::levenshtein(it, reference));
+        names.sort_by_cached_key(|it| crate::spelling::distance(it, reference));
         let mut searched = vec![match names.len() {
             _ if self.paths.is_empty() && Path::new("images").is_dir() => {
                 "./images is searched only with `--images images`".to_owned()

@@ -89,9 +89,9 @@ impl std::fmt::Display for UnknownId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = Id::ALL.iter().map(|id| id.entry().name);
         write!(f, "`{}` is not the ID of a warning; ", self.0.escape_debug())?;
-        match names.map(|name| (strsim::levenshtein(name, &self.0), name)).min() {
-            Some((..=3, similar)) => write!(f, "did you mean `{similar}`?"),
-            _ => f.write_str("use the name in brackets at the end of the warning's line"),
+        match crate::spelling::similar(&self.0, names) {
+            Some(similar) => write!(f, "did you mean `{similar}`?"),
+            None => f.write_str("use the name in brackets at the end of the warning's line"),
         }
     }
 }
