@@ -1,4 +1,7 @@
 //! Reads YAML into a tree, with aliases and merge keys expanded.
+//!
+//! It uses the parser of serde-saphyr, but not its deserializer, which infers the types of scalars in a tree. That would turn
+//! `VERSION: 1.10` into `1.1` and `MASK: 0x1F` into `31`, whereas programs must get such values as they are written.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,8 @@
 //! Lists the images of an archive. An OCI layout has `index.json`, `docker save` writes `manifest.json`, and since Docker 25 it
 //! writes both. In Skopeo's `dir` format, `manifest.json` is the manifest of one image.
+//!
+//! The types of oci-spec are not used, because they reject the `null` that Go programs write for an empty list, and its
+//! configuration lacks Docker's `Healthcheck` and `Shell`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
