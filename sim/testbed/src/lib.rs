@@ -58,6 +58,7 @@ compile_error!("eraft-testbed forks a process for each run, which needs a Unix s
 mod lock;
 mod rng;
 mod secrets;
+mod spelling;
 
 mod plan;
 
@@ -69,6 +70,8 @@ mod description;
 mod compose;
 
 mod generation;
+
+mod stored;
 
 #[cfg(feature = "programs")]
 mod images;
@@ -92,7 +95,6 @@ mod cli;
 
 pub use cli::main;
 #[cfg(feature = "programs")]
-#[doc(hidden)]
 pub use cli::programs::main as programs_main;
 pub use description::config::Network;
 pub use description::nodes::Sizes;
@@ -101,7 +103,6 @@ pub use description::workload::{Checked, History, Workload};
 pub use description::{oracles, workloads};
 pub use eraft_assert::{always, reachable, sometimes};
 pub use eraft_checker as checker;
-pub use eraft_testbed_core as tools;
 #[cfg(feature = "tokio")]
 pub use eraft_testbed_os::stored::DiskModel;
 pub use execution::script::{FaultId, Script};

@@ -11,7 +11,7 @@ pub(crate) mod rules;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-pub(crate) use catalogue::{Id, Scope, Strictness};
+pub(crate) use catalogue::{Entry, Id, Scope, Strictness};
 pub(crate) use excuses::Excuse;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -77,7 +77,7 @@ impl Id {
 
     /// Ends a line with the ID.
     pub fn tag(self) -> String {
-        if Self::RELEASED.contains(&self) { String::new() } else { format!(" [{}]", self.entry().name) }
+        if matches!(self, Self::Unlisted(_)) { String::new() } else { format!(" [{}]", self.entry().name) }
     }
 }
 
@@ -89,9 +89,9 @@ impl std::fmt::Display for UnknownId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = Id::ALL.iter().map(|id| id.entry().name);
         write!(f, "`{}` is not the ID of a warning; ", self.0.escape_debug())?;
-        match names.map(|name| (strsim::levenshtein(name, &self.0), name)).min() {
-            Some((..=3, similar)) => write!(f, "did you mean `{similar}`?"),
-            _ => f.write_str("use the name in brackets at the end of the warning's line"),
+        match crate::spelling::similar(&self.0, names) {
+            Some(similar) => write!(f, "did you mean `{similar}`?"),
+            None => f.write_str("use the name in brackets at the end of the warning's line"),
         }
     }
 }
@@ -115,9 +115,7 @@ impl Serialize for Id {
 
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let name = String::deserialize(deserializer)?;
-        let released = Self::RELEASED.iter().copied().find(|id| id.entry().name == name);
-        released.map_or_else(|| name.parse().map_err(de::Error::custom), Ok)
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn every_id_is_read_back_from_its_name() {
-        for id in Id::ALL.iter().chain(Id::RELEASED) {
+        for id in Id::ALL {
             assert_eq!(serde_json::from_str::<Id>(&serde_json::to_string(id).unwrap()).unwrap(), *id);
         }
         assert_eq!("gave_up".parse::<Id>().unwrap(), Id::GaveUp);
