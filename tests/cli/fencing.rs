@@ -29,7 +29,7 @@ impl Group {
         Self { service, port, size, db: db.to_owned(), flags, running: BTreeMap::new() }
     }
 
-    fn started(service: &'static str, size: u16, db: &Path, flags: &[&str]) -> Self {
+    pub fn started(service: &'static str, size: u16, db: &Path, flags: &[&str]) -> Self {
         let mut group = Self::new(service, (free_ports(size), size), db, flags);
         (1..=size).for_each(|id| group.start(id));
         group

@@ -7,7 +7,7 @@ use eraft_checker::{Options, Verdict, check_jsonl};
 use serde_json::Value;
 
 use crate::http::call;
-use crate::support::Single;
+use crate::support::{Single, addresses, free_ports, run, serve};
 
 /// Unpacks the directories `names` of the sample of a release, or all if there are none.
 pub fn unpack(release: &str, names: &[&str]) -> tempfile::TempDir {
@@ -39,6 +39,24 @@ fn open(release: &str, name: &str) -> (tempfile::TempDir, Single, Single) {
     // Only this release had expiring keys, but left them out of backups.
     assert_eq!(restore.text().contains("time to live"), release == "6d821b65", "{restore:?}");
     (home, opened, restored)
+}
+
+#[test]
+fn hold_of_data_before_the_previous_release_is_refused_and_the_data_still_opens() {
+    let home = unpack("ae153d3e", &["versions"]);
+    let directory = home.path().join("versions");
+    let files = || {
+        let listed = Command::new("find")
+            .arg(&directory)
+            .args(["-type", "f", "!", "-name", "LOCK", "-exec", "cksum", "{}", "+"])
+            .output();
+        String::from_utf8(listed.unwrap().stdout).unwrap()
+    };
+    let before = files();
+    let refused = run(serve(1, &addresses(free_ports(1), 1), &directory).arg("--hold-upgrade"));
+    assert!(refused.code != Some(0) && refused.err.contains("can roll back only to 0.1.8"), "{refused:?}");
+    assert_eq!(files(), before);
+    Single::start(&directory).run(&["put", "a", "1"]).printed("OK\n");
 }
 
 /// A response that a client of the sample received.

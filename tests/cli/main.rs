@@ -42,6 +42,7 @@ mod members;
 #[path = "../../checker/tests/common/missing.rs"]
 mod missing;
 mod mistakes;
+mod old_peers;
 mod page;
 mod partial_restore;
 mod pauses;

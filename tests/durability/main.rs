@@ -8,7 +8,7 @@
 //! - [`failure`]: a failed sync ends the node.
 //! - [`damage`]: a damaged log is refused, a torn one is not.
 //! - [`members`]: a group gets other members while it serves.
-//! - [`upgrade`]: what the first release stored opens, and its nodes are upgraded while they serve.
+//! - [`upgrade`]: the data of every release opens, and its nodes restart while they serve.
 //! - [`stream`]: a follower gets a large state back in bounded memory, and goes on where it was interrupted.
 //!
 //! A C shim that is preloaded into the nodes records their calls on files ([`shim`]). Pure functions check the records

@@ -433,7 +433,7 @@ fn every_version_knows_what_is_in_the_log() {
         found == known,
         "the messages in the Raft log have changed. A member of an earlier version cannot apply them, so its state would \
          diverge. Add a version to src/node/src/replica/log_version.rs, and propose the new command only if \
-         `Handle::all_apply` allows it, as src/node/src/service/machines/shardkv/worker/configs.rs does. Document the restriction \
+         `Handle::all_apply` allows it, as src/node/src/service/machines/txn/mod.rs does. Document the restriction \
          in docs/operate/UPGRADING.md. Then regenerate {KNOWN_LOG} with WRITE_DOCS=1. The log now \
          contains:\n{found}"
     );

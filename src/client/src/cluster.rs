@@ -105,7 +105,7 @@ impl Cluster {
     pub fn check(&self, reply: &pb::Reply) -> Result<(), String> {
         let refused =
             if let Some(reply::Outcome::Refused(refused)) = &reply.outcome { Some(refused) } else { None };
-        // Earlier versions send their ID only with a redirect.
+        // A redirect names the cluster even on a stream whose replies do not.
         let theirs = refused.map(|refused| refused.cluster).filter(|id| *id != 0).unwrap_or(reply.cluster);
         if theirs == 0 {
             return Ok(());

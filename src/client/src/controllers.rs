@@ -43,7 +43,7 @@ impl Controllers {
         self.named.load(Ordering::Relaxed)
     }
 
-    /// Names `hash` in later requests. An earlier release sends 0, which changes nothing.
+    /// Names `hash` in later requests. A node that knows no controllers sends 0, which changes nothing.
     pub fn name(&self, hash: u64) {
         if hash != 0 {
             self.named.store(hash, Ordering::Relaxed);
@@ -100,7 +100,7 @@ mod tests {
         own.follow(&list("a b"));
         own.follow(&list("b c"));
         assert_eq!(["a", "c", "x"].map(are_others), [false, false, true]);
-        assert!(!own.are_others(0), "the client is of an earlier release");
+        assert!(!own.are_others(0), "the client knows no controllers yet");
         own.note_silence();
         assert!(!are_others("x"), "they may have moved");
     }

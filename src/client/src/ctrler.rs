@@ -104,7 +104,7 @@ impl Client {
     }
 
     /// Queries the recorded identities of `groups` linearizably, for a group with the identities `sender`. Also returns
-    /// the number of the latest config. The registry is empty if the controllers run an earlier version.
+    /// the number of the latest config.
     #[doc(hidden)]
     pub async fn registry(
         &self,
@@ -138,7 +138,7 @@ impl Client {
         handovers: bool,
     ) -> Result<(pb::Registry, ConfigNum), String> {
         let [identity_of, second_identity_of] = [0, 1].map(|index| pair.get(index).map(|group| group.0));
-        // Controllers of an earlier version answer that there is no such config.
+        // A query without groups is answered as one for this config, which does not exist.
         let which = Some(Asked::Num(u64::MAX));
         let query = pb::Query {
             which,
@@ -152,6 +152,12 @@ impl Client {
         let Some(done::Result::Query(answer)) = done.result else {
             return unexpected(&done.result).into_result();
         };
+        if answer.registry.is_none() && identity_of.is_some() {
+            return Err(
+                "the node that has answered for the controllers is not one, or runs a release before 0.1.8"
+                    .to_owned(),
+            );
+        }
         let registry = answer.registry.unwrap_or_default();
         match sender.cluster {
             Some(cluster) if registry.controllers.unwrap_or_default().id != cluster.id => Err(format!(
@@ -170,7 +176,10 @@ impl Client {
 
     /// Sends a group's report or claim.
     #[doc(hidden)]
-    pub async fn send_report(&self, report: pb::Report) -> Outcome<()> {
+    pub async fn send_report(&self, mut report: pb::Report) -> Outcome<()> {
+        // A group with old data records its version only once all members have run this release. It must not count as an old group.
+        let sender = report.sender.get_or_insert_default();
+        sender.log_version = sender.log_version.max(eraft_machine::ctrler::LOG_VERSION_REPORTS);
         self.tell(request::Operation::Report(report)).await
     }
 

@@ -64,27 +64,6 @@ impl Request<'_> {
     fn is_stale_read(&self) -> bool {
         matches!(&self.operation, request::Operation::Get(get) if get.stale)
     }
-
-    /// Whether nodes before log version 3 do not know the operation.
-    fn is_recent(&self) -> bool {
-        match &self.operation {
-            request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) => {
-                matches!(mutation.operation, Some(pb::mutation::Operation::Write(_)))
-            }
-            operation => matches!(operation, request::Operation::Changes(_)),
-        }
-    }
-
-    /// Whether nodes before log version 7 do not know the operation.
-    fn needs_versions(&self) -> bool {
-        use request::Operation::{Execute, Lookup, Poll, Step};
-        match &self.operation {
-            Execute(pb::Execute { mutation: Some(mutation), .. }) => {
-                matches!(mutation.operation, Some(pb::mutation::Operation::Step(_)))
-            }
-            operation => matches!(operation, Step(_) | Lookup(_) | Poll(_)),
-        }
-    }
 }
 
 /// The field with the milliseconds for which a node may deliberately delay its reply to `operation`.

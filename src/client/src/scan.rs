@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::group::read_operation;
 use super::shards::Shards;
-use super::{Client, ErrorCode, Outcome, Target, own, unexpected};
+use super::{Client, Outcome, Target, own, unexpected};
 use crate::session::{Request, Router};
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
@@ -202,18 +202,12 @@ async fn items<F: Future<Output = Outcome<Page>>>(
         form: Form::Items,
         is_passive: true,
     };
-    let mut page = read(query.clone()).await;
-    // Such a group has no keys that expire.
-    let is_old = page.code() == Some(ErrorCode::UpgradeRequired);
-    if is_old {
-        page = read(Query { form: Form::Values, ..query }).await;
-    }
-    let item = |(key, value)| {
-        Ok((key, if is_old { Item { value, ..Item::default() } } else { Item::decode(value)? }))
-    };
-    page.and_then(|page| match page.pairs.into_iter().map(item).collect::<Result<_, prost::DecodeError>>() {
-        Ok(items) => Outcome::Ok((items, page.more)),
-        Err(error) => unexpected(&error),
+    let item = |(key, value)| Ok((key, Item::decode(value)?));
+    read(query).await.and_then(|page| {
+        match page.pairs.into_iter().map(item).collect::<Result<_, prost::DecodeError>>() {
+            Ok(items) => Outcome::Ok((items, page.more)),
+            Err(error) => unexpected(&error),
+        }
     })
 }
 

@@ -25,36 +25,9 @@ pub struct Handover {
 impl Client {
     /// Pulls the next chunk of `shard` from any member of this group, which is the source of `handover`.
     /// A chunk has at most `pairs_max` pairs, unless that is 0. Also returns the number of client requests that the
-    /// answering node has served.
+    /// answering node has served. The new owner can apply the steps of `log_version`.
     #[doc(hidden)]
     pub async fn pull(
-        &self,
-        shard: ShardId,
-        handover: Handover,
-        after: &[u8],
-        pairs_max: u64,
-        live: Option<pb::LivePull>,
-    ) -> Outcome<(pb::pulled::What, u64)> {
-        self.pull_as(false, shard, handover, after, pairs_max, live).await
-    }
-
-    /// Like [`Self::pull`], for a new owner that may support shards that keep versions.
-    #[doc(hidden)]
-    pub async fn pull_as(
-        &self,
-        supports_versions: bool,
-        shard: ShardId,
-        handover: Handover,
-        after: &[u8],
-        pairs_max: u64,
-        live: Option<pb::LivePull>,
-    ) -> Outcome<(pb::pulled::What, u64)> {
-        self.pull_up_to(if supports_versions { 7 } else { 0 }, shard, handover, after, pairs_max, live).await
-    }
-
-    /// Like [`Self::pull`], for a new owner that can apply the steps of `log_version`, or none if that is 0.
-    #[doc(hidden)]
-    pub async fn pull_up_to(
         &self,
         log_version: u32,
         shard: ShardId,
@@ -73,7 +46,7 @@ impl Client {
             sender: Some(sender),
             expected,
             live,
-            supports_versions: log_version != 0,
+            supports_versions: true,
             log_version,
         };
         self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {

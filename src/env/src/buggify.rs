@@ -339,5 +339,3 @@ mod tests {
         assert_eq!(std::mem::size_of::<crate::claims::Receipt>(), 0);
     }
 }
-
-// Aliases for the names that these points had in earlier releases.

@@ -136,7 +136,6 @@ impl Permissions {
     /// Explains why `holder` is denied `access`. Clients of all releases map the words "needs a certificate with the role" to
     /// the code `permission_denied`.
     pub(crate) fn denial(&self, access: Access<'_>, holder: &str) -> String {
-        const OLD_CLIENT: &str = "clients of release 0.1.7 or earlier need the HTTP or gRPC API for";
         let what = match access {
             Access::Read(key) => format!("reading the key {}", quoted(key)),
             Access::Write(key) => format!("writing the key {}", quoted(key)),
@@ -149,13 +148,11 @@ impl Permissions {
         };
         let limit = match access {
             Access::Lease(_) if self.may_write() => {
-                format!(
-                    "use leases that were granted with the same permissions ({OLD_CLIENT} leases and locks)"
-                )
+                "use leases that were granted with the same permissions".to_owned()
             }
-            Access::Transaction(_) => format!(
-                "use transactions that were started with the same permissions ({OLD_CLIENT} transactions across shards)"
-            ),
+            Access::Transaction(_) => {
+                "use transactions that were started with the same permissions".to_owned()
+            }
             _ => self.describe(),
         };
         format!(

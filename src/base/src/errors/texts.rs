@@ -60,7 +60,6 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the answer has * bytes; at most * are allowed", ReplyTooLarge),
     ("this client exceeded the node's per-client rate limit *", RateLimited),
     ("the node is overloaded: *", Overloaded),
-    ("conditional writes, idempotency keys and watches need a later version on *", UpgradeRequired),
     ("this request needs a later version on *", UpgradeRequired),
     ("the request is incomplete, or needs a later version", UpgradeRequired),
     ("a transaction has locked the key*", KeyLocked),

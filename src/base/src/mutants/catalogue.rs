@@ -660,7 +660,7 @@ catalogue! {
         "A shard never asks whether the leases of its keys still exist.",
         seen in "this project: a lock was held forever after another group lost its data";
     TxnNeedsEveryMember = "txn"."needs_every_member", caught by "txn.locks_end" at [Simulation],
-        "A leader ignores the recorded log version, and refuses the first transaction until it has heard from every member.",
+        "A leader refuses the first transaction until it has heard from every member.",
         seen in "this project: one dead member blocked all locks";
     FencingRouteUnchecked = "fencing"."route_unchecked", caught by "gateway.watch_order" at [Simulation],
         "A node executes requests from replaced members, and requests that are meant for another epoch of its group.",

@@ -98,12 +98,7 @@ pub(super) async fn visit(
 
 /// Describes the node of `status` unless it belongs to a shard group with the ID `group`.
 fn other_service(group: GroupId, status: &Status) -> Option<String> {
-    // Nodes of the first release do not tell their service.
-    let service = match &status.service[..] {
-        "" if status.group != 0 => Service::Shard(GroupId(status.group)).to_string(),
-        service => service.to_owned(),
-    };
-    (service != Service::Shard(group).to_string()).then(|| match &service[..] {
+    (status.service != Service::Shard(group).to_string()).then(|| match &status.service[..] {
         "" => "not in a shard group".to_owned(),
         "ctrler" => "a controller".to_owned(),
         "kv" => "a node of an unsharded cluster".to_owned(),

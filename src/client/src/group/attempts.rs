@@ -34,8 +34,6 @@ const HASTE: u32 = 32;
 /// The most bytes of a request. The connection adds its id.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
-const TOO_OLD: &str = "this request needs a later version on this node; finish the rolling upgrade";
-
 const PAUSED: &str = "the write or its connection is older than a pause or suspension of the process, so the cluster may have forgotten its idempotency key";
 
 /// The result of one attempt.
@@ -86,8 +84,6 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
-    /// Those of them that do not know the request, because they have not been upgraded.
-    too_old_at: BTreeSet<SocketAddr>,
     /// Whether one of them belongs to another cluster, so that the group may be at other addresses.
     has_met_other_cluster: bool,
     /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
@@ -114,7 +110,6 @@ impl<'a> Attempts<'a> {
             maybe_taken: false,
             timeouts: BTreeMap::new(),
             barred_at,
-            too_old_at: BTreeSet::new(),
             has_met_other_cluster: false,
             turn: None,
             last: None,
@@ -398,15 +393,6 @@ impl<'a> Attempts<'a> {
             self.lacked_time = Some(node);
             self.make_time_for_longer_attempt();
         }
-        // An upgraded follower would redirect the request forever if its leader is too old to execute it.
-        if let Some(old) =
-            self.too_old_at.first().filter(|_| refused.reason() == RefusedReason::RefusedNotLeader)
-        {
-            let leader = Referral::new(refused.leader, &refused.leader_address).and_then(|it| it.address);
-            if leader.is_none_or(|leader| self.too_old_at.contains(&leader)) {
-                return (None, TOO_OLD.replace("this node", &written(*old)));
-            }
-        }
         let attempt = match refused.reason() {
             RefusedReason::RefusedNotLeader
             | RefusedReason::RefusedOverloaded
@@ -420,16 +406,6 @@ impl<'a> Attempts<'a> {
                 if ErrorCode::from_message(&refused.detail) == Some(ErrorCode::WrongShard) =>
             {
                 Attempt::OtherShard
-            }
-            // An older node decodes the request as an empty one.
-            RefusedReason::RefusedMalformed if self.request.is_recent() => {
-                let detail = "conditional writes, idempotency keys and watches need a later version on this node; finish the \
-                              rolling upgrade";
-                return (None, detail.to_owned());
-            }
-            RefusedReason::RefusedMalformed if self.request.needs_versions() => {
-                self.too_old_at.extend(group.lock().get(&node).map(|connection| connection.address()));
-                return (None, TOO_OLD.to_owned());
             }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
             RefusedReason::RefusedFull
@@ -552,24 +528,8 @@ impl<'a> Attempts<'a> {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::testing::{options, refused, start_node, surroundings};
+    use crate::testing::{options, surroundings};
     use eraft_proto::kv::request;
-
-    #[tokio::test]
-    async fn attempts_end_if_the_leader_of_upgraded_followers_is_too_old() {
-        let leader =
-            start_node(|_| refused(RefusedReason::RefusedMalformed, "the request is empty", 0)).await;
-        let (reason, leader_address) = (RefusedReason::RefusedNotLeader.into(), leader.to_string());
-        let redirect = pb::Refused { reason, leader: 2, leader_address, ..Default::default() };
-        let mut options = options(start_node(move |_| reply::Outcome::Refused(redirect.clone())).await);
-        let follower = start_node(|_| refused(RefusedReason::RefusedNotLeader, "names no leader", 0)).await;
-        options.nodes.extend([(NodeId(2), leader), (NodeId(3), follower)]);
-        let error = crate::Store::from(crate::Client::new(options, surroundings(), None))
-            .get_item("a")
-            .await
-            .unwrap_err();
-        assert_eq!((error.code(), error.is_retryable()), (ErrorCode::UpgradeRequired, false), "{error}");
-    }
 
     /// If the list has one address, the silent leader comes behind it again.
     #[test]

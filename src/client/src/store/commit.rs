@@ -357,7 +357,7 @@ impl Coordinator {
     }
 
     /// Completes `prepare` with one part, and sends it. The leader queues a prepare that waits. It still has to be repeated during
-    /// a backup's hold, at the limit of prepared transactions, and at a leader of an earlier release.
+    /// a backup's hold, and at the limit of prepared transactions.
     async fn prepare(&self, nth: usize, prepare: pb::Prepare) -> Result<pb::StepResult, Error> {
         let (part, is_primary, waits) = (&self.parts[nth], nth == 0, prepare.waits);
         let prepare = pb::Prepare {

@@ -53,7 +53,7 @@ impl Store {
                 Err(error) if mutate!(self.mutants(), error.is_retryable(), TxnWaitsForDeadGroup => false) => {
                     Err(error)
                 }
-                // An earlier release rejects heartbeats, which is an answer too.
+                // A final refusal is an answer too.
                 answer => {
                     self.0.reachable.lock().insert(shard);
                     Ok(answer.unwrap_or_default())

@@ -252,22 +252,10 @@ impl Store {
             let wait = until.since(clock.now()).min(POLL);
             let wait_ms = wait.as_micros().div_ceil(1_000) as u64;
             let acquire = pb::Acquire { key: key.clone(), value: value.clone(), lease: lease.get(), wait_ms };
-            let token = match steps::send(&lane, shard, Kind::Acquire(acquire), deadline().after(wait)).await
-            {
-                // A group has no queues until all its members are upgraded.
-                Err(error) if error.code() == ErrorCode::UpgradeRequired => {
-                    match self.get_item(key.clone()).await? {
-                        None => self.create_if_missing(key, value, lease).await?,
-                        Some(item) if item.lease == Some(lease) => Some(item.created),
-                        Some(_) => clock.sleep(RETRY_PAUSE.min(wait)).map(|()| None).await,
-                    }
-                }
-                result => {
-                    let pb::StepResult { outcome, token, .. } = result?;
-                    check_failure(outcome.unwrap_or_default().failure())?;
-                    (token != 0).then_some(token)
-                }
-            };
+            let pb::StepResult { outcome, token, .. } =
+                steps::send(&lane, shard, Kind::Acquire(acquire), deadline().after(wait)).await?;
+            check_failure(outcome.unwrap_or_default().failure())?;
+            let token = (token != 0).then_some(token);
             if token.is_some() || clock.now() >= until {
                 return Ok(token);
             }

@@ -56,9 +56,6 @@ impl Store {
     }
 
     /// Atomically deletes `key` if its value is `expected`. Returns whether the key was deleted.
-    ///
-    /// Fails with [`ErrorCode::UpgradeRequired`](crate::ErrorCode::UpgradeRequired) while a member of the key's group runs a
-    /// version without conditional deletes.
     pub async fn delete_if(&self, key: impl IntoBytes, expected: impl IntoBytes) -> Result<bool, Error> {
         let tag = ETag::of(&expected.into_bytes());
         let write = pb::Write {

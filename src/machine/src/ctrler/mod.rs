@@ -55,6 +55,9 @@ use crate::session::SessionLimits;
 /// The maximum encoded size of a config. A config is written to the log of every group and sent in one message.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 
+/// The lowest log version that a group may name in its reports. Older groups do not report their unfinished handovers.
+pub const LOG_VERSION_REPORTS: u32 = 11;
+
 /// The maximum number of configs that one entry may discard, which bounds the time to apply it.
 pub const COMPACTED_PER_ENTRY_MAX: u64 = 64;
 

@@ -41,9 +41,6 @@ use eraft_messages::txn;
 /// The minimum time for which a node keeps the idempotency records that it proposes, measured by the timestamps in the log.
 pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
 
-/// The minimum number of log entries for which those records are *also* kept while some member does not know `Expire`.
-pub const IDEMPOTENCY_KEPT_ENTRIES: u64 = 10_000;
-
 /// An entry creates at most two records, so deleting several lets the queue shrink.
 const EXPIRED_PER_ENTRY: u64 = 4;
 

@@ -22,10 +22,10 @@ use eraft_base::types::Position;
 use eraft_messages::kv::mutation_result::Result as Did;
 use eraft_messages::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
 
+pub use idempotency::IDEMPOTENCY_KEPT_MS;
 pub(crate) use idempotency::Keyed;
 #[doc(hidden)]
 pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue, RECORD_PREFIX};
-pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, acknowledge, look_up};
 #[doc(hidden)]

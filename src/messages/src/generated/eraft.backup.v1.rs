@@ -13,7 +13,7 @@ pub struct ReadRequest {
     /// the reader may read other groups first, so the node keeps an unread stream open for longer
     #[prost(bool, tag = "4")]
     pub waits: bool,
-    /// the reader knows `Pair.deadline_ms`; otherwise keys with a time to live are omitted too
+    /// the reader knows `Pair.deadline_ms`; must be set
     #[prost(bool, tag = "5")]
     pub keeps_deadlines: bool,
 }

@@ -249,10 +249,10 @@ pub struct Registry {
     /// those that were asked for
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<Registration>,
-    /// groups assign only higher key versions; absent if the controllers cannot record it yet
+    /// groups assign only higher key versions; always present, because groups of 0.1.8 report no versions without it
     #[prost(uint64, optional, tag = "3")]
     pub version_floor: ::core::option::Option<u64>,
-    /// all controllers can apply `Advertise`
+    /// always set, because groups of 0.1.8 send no `Advertise` without it
     #[prost(bool, tag = "4")]
     pub accepts_addresses: bool,
     /// all controllers can apply `Report.handover`

@@ -273,10 +273,10 @@ pub struct Pull {
     /// asks the source to keep serving the shard; a source that cannot do that freezes it
     #[prost(message, optional, tag = "8")]
     pub live: ::core::option::Option<LivePull>,
-    /// all members of the new owner can apply log version 7
+    /// always set, because a source of 0.1.8 ignores `log_version` without it
     #[prost(bool, tag = "9")]
     pub supports_versions: bool,
-    /// a higher version that all of them can apply, or 0
+    /// all members of the new owner can apply it; a pull with less than 10 is refused
     #[prost(uint32, tag = "10")]
     pub log_version: u32,
 }

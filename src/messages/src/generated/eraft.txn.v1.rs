@@ -153,7 +153,7 @@ pub struct Stamp {
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub monotonic_ms: u64,
-    /// 13 if the step needs that version; otherwise the higher of 8 and 10 that all members can apply, or 0
+    /// 13 if the step needs that version; otherwise 10, or 8 or 0 in the entries of earlier releases
     #[prost(uint32, tag = "3")]
     pub log_version: u32,
 }

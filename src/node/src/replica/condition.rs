@@ -33,9 +33,6 @@ pub struct PeerTraffic {
 
 /// What the node knows about the group's use of versions, transactions, leases and events.
 pub(crate) trait TxnMonitor: Send + Sync {
-    /// Whether the group is known to have applied such an entry, which shows that all its members can.
-    fn is_in_use(&self) -> bool;
-
     /// Returns `None` unless they are in use.
     fn status(&self, now: Moment) -> Option<eraft_proto::txn::Status>;
 }

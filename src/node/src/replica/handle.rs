@@ -316,15 +316,10 @@ impl<M> Handle<M> {
         self.context.membership_state.all_apply(log_version)
     }
 
-    /// Whether conditional writes and idempotency keys may be proposed.
-    ///
-    /// [`Self::all_apply`] alone would reject them whenever a member has been down since this node started. A group with an
-    /// ID rejects nodes of all releases that lack them, so such a member needs no check.
-    pub(crate) fn accepts_conditional_writes(&self) -> bool {
-        match self.identities().of_group().id {
-            0 => self.all_apply(LogVersion::CONDITIONAL_WRITES),
-            _ => !self.context.membership_state.knows_member_below(LogVersion::CONDITIONAL_WRITES),
-        }
+    /// Whether every other member has contacted this process.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn has_heard_from_all(&self) -> bool {
+        self.context.membership_state.members_without(LogVersion::BASELINE).is_empty()
     }
 
     /// Resolves when entries are applied after the returned future was enabled.
@@ -556,7 +551,7 @@ impl<M> Handle<M> {
         if self.propose_identities(news, deadline).await { Ok(()) } else { Err(FinishError::Uncommitted) }
     }
 
-    /// Gives the group an ID if it has none, and records its log version, once this replica leads, all members are upgraded, and none
+    /// Once this replica leads, gives the group an ID if it has none. Also records the log version, once all members are upgraded and none
     /// holds the upgrade.
     pub(crate) async fn adopt_identity(self) {
         let Context { membership_state, surroundings, .. } = &*self.context;
@@ -572,10 +567,7 @@ impl<M> Handle<M> {
                 if membership_state.may_upgrade_to(LogVersion::CURRENT) { LogVersion::CURRENT.0 } else { 0 };
             let news = Identities { group, cluster: None, log_version };
             // Members that have not applied the entry yet are recognized by their store IDs.
-            if own.merged(news) != own
-                && membership_state.has_records()
-                && membership_state.all_apply(LogVersion::IDENTITIES)
-            {
+            if own.merged(news) != own && membership_state.has_records() {
                 self.propose_identities(news, surroundings.clock.now().after(CHECK_EVERY)).await;
             }
             surroundings.clock.sleep(CHECK_EVERY).await;

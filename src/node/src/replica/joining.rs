@@ -173,17 +173,13 @@ impl JoiningNode {
         self.setup.identity.id
     }
 
-    /// Returns the identities of a group that this node bootstraps. If a member runs an earlier version, the group gets
-    /// its ID after the upgrade instead.
+    /// Returns the identities of a group that this node bootstraps.
     fn new_identities(&self, log_version: LogVersion) -> pb::Identities {
         let surroundings = &self.setup.surroundings;
-        let is_upgraded =
-            log_version >= LogVersion::IDENTITIES && !surroundings.buggify.forces(Point::BootstrapWithoutId);
-        if is_upgraded {
-            pb::Identities { log_version: log_version.0, ..adopt::draw(surroundings, self.id()) }
-        } else {
-            pb::Identities::default()
+        if surroundings.buggify.forces(Point::BootstrapWithoutId) {
+            return pb::Identities::default();
         }
+        pb::Identities { log_version: log_version.0, ..adopt::draw(surroundings, self.id()) }
     }
 
     /// Takes the answer of `node`. Returns this node's place in its group, and the group's identities, if they follow from

@@ -73,7 +73,7 @@ pub(crate) use event::Recipient;
 pub use handle::Handle;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
-pub(crate) use log_version::LogVersion;
+pub(crate) use log_version::{LogVersion, UPGRADE_PATH};
 pub(crate) use machine::{AnyAnswer, AnyMachine, AnyQuery, AnyReply, DynMachine, Typed};
 pub(crate) use membership::fencing::file as group_file;
 #[doc(hidden)] // shared with the operations crate

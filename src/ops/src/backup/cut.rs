@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use crate::Connection;
 use eraft_base::limits::Limit;
 use eraft_base::types::ShardId;
-use eraft_client::{ErrorCode, Store};
+use eraft_client::Store;
 use eraft_env::timers::Moment;
 use eraft_proto::backup::Opened;
 use eraft_proto::txn::{self, Activity, step::Kind};
@@ -44,27 +44,23 @@ impl Cut {
     }
 }
 
-/// A node that sends no activities runs a version without transactions.
 fn activities(snapshot: &Opened) -> impl Iterator<Item = (u64, Activity)> {
     let activities = snapshot.activities.iter().copied().chain(std::iter::repeat(Activity::default()));
     snapshot.shards.iter().copied().zip(activities)
 }
 
-/// The answers of shards to a hold. `None` means that the node runs a version without holds.
-pub(super) struct Answers(Vec<(u64, Result<Option<Activity>, String>)>);
+/// The answers of shards to a hold.
+pub(super) struct Answers(Vec<(u64, Result<Activity, String>)>);
 
 impl Answers {
-    /// Checks that the shards are still at `cut`. Returns the shards that could not tell, because they are not upgraded.
-    pub(super) fn confirm(self, cut: &Cut) -> Result<Vec<u64>, String> {
-        let mut unconfirmed = Vec::new();
+    /// Checks that the shards are still at `cut`.
+    pub(super) fn confirm(self, cut: &Cut) -> Result<(), String> {
         for (shard, answer) in self.0 {
-            match answer? {
-                Some(activity) if cut.matches_shard(shard, activity) => {}
-                Some(_) => return Err(format!("shard {shard} started a transaction in the meantime")),
-                None => unconfirmed.push(shard),
+            if !cut.matches_shard(shard, answer?) {
+                return Err(format!("shard {shard} started a transaction in the meantime"));
             }
         }
-        Ok(unconfirmed)
+        Ok(())
     }
 }
 
@@ -93,7 +89,7 @@ impl Hold {
         }
         loop {
             for (shard, answer) in self.send(std::mem::take(&mut locked), false, deadline).await {
-                locked.extend(answer?.is_some_and(|activity| activity.has_locks).then_some(shard));
+                locked.extend(answer?.has_locks.then_some(shard));
             }
             let Some(shard) = locked.first() else { return Ok(()) };
             if clock.now().after(PAUSE * 2) >= deadline {
@@ -113,12 +109,11 @@ impl Hold {
         shards: Vec<u64>,
         ends: bool,
         deadline: Moment,
-    ) -> Vec<(u64, Result<Option<Activity>, String>)> {
+    ) -> Vec<(u64, Result<Activity, String>)> {
         let send = |shard| async move {
             let hold = Kind::Hold(txn::Hold { id: self.id, ends });
             let answer = match self.store.step(Some(ShardId(shard)), hold, deadline).await {
-                Ok(result) => Ok(Some(result.activity.unwrap_or_default())),
-                Err(error) if error.code() == ErrorCode::UpgradeRequired => Ok(None),
+                Ok(result) => Ok(result.activity.unwrap_or_default()),
                 Err(error) => Err(format!("shard {shard}: {}", error.message())),
             };
             (shard, answer)
@@ -148,9 +143,9 @@ mod tests {
 
     #[test]
     fn cut_matches_only_snapshots_with_the_same_prepares_and_no_locks() {
-        let (of_old_node, unused) = (snapshot(&[]), snapshot(&[(0, false), (0, false)]));
+        let (without_activities, unused) = (snapshot(&[]), snapshot(&[(0, false), (0, false)]));
         let (used, locked) = (snapshot(&[(0, false), (2, false)]), snapshot(&[(0, false), (2, true)]));
-        let all = [&of_old_node, &unused, &used, &locked];
+        let all = [&without_activities, &unused, &used, &locked];
         assert_eq!(all.map(|it| Cut::default().matches(it)), [true, true, false, false]);
         assert_eq!(all.map(|it| Cut::of([&locked].into_iter()).matches(it)), [false, false, true, false]);
     }
@@ -158,8 +153,8 @@ mod tests {
     #[test]
     fn answers_confirm_a_cut_only_if_no_shard_has_prepared_since() {
         let cut = Cut::of([&snapshot(&[(0, false), (2, false)])].into_iter());
-        let at = |prepares| Ok(Some(Activity { prepares, ..Activity::default() }));
-        assert_eq!(Answers(vec![(3, Ok(None)), (5, at(2))]).confirm(&cut), Ok(vec![3]));
+        let at = |prepares| Ok(Activity { prepares, ..Activity::default() });
+        assert_eq!(Answers(vec![(3, at(0)), (5, at(2))]).confirm(&cut), Ok(()));
         assert!(Answers(vec![(3, at(0)), (5, at(3))]).confirm(&cut).is_err());
         assert!(Answers(vec![(3, Err("timeout".to_owned())), (5, at(2))]).confirm(&cut).is_err());
     }

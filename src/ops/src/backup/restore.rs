@@ -337,25 +337,16 @@ async fn raise_versions(
         let kind = if is_permanent { ErrorKind::Refused } else { ErrorKind::Unavailable };
         Error::new(kind, format!("cannot continue the backup's key versions: {}", error.message()))
     };
-    let (store, mut is_upgraded) = (Store::from(connection.client(None)), true);
+    let store = Store::from(connection.client(None));
     for shards in store.shards().await.map_err(failed)?.chunks(Limit::ConcurrentCalls.of(SHARDS_AT_ONCE_MAX))
     {
         let deadline = store.deadline(CallOptions::default());
         let track = || Kind::Track(Track { version_min, ..Track::default() });
         for result in join_all(shards.iter().map(|shard| store.step(*shard, track(), deadline))).await {
-            match result {
-                Err(error) if error.code() == ErrorCode::UpgradeRequired => is_upgraded = false,
-                result => drop(result.map_err(failed)?),
-            }
+            result.map_err(failed)?;
         }
     }
-    if !is_upgraded && manifest.key_version_max > 0 {
-        reporter.warn(
-            "restore: some nodes are too old to keep key versions; after their upgrade, versions will exceed those in \
-             the backup only if the clocks of both clusters were correct",
-        );
-    }
-    if is_upgraded && !await_version_floor(connection, version_min).await {
+    if !await_version_floor(connection, version_min).await {
         reporter.warn("restore: the controllers have not recorded the new key versions yet; until they have, versions fall if a \
              group restarts with --data-lost");
     }
@@ -370,11 +361,9 @@ async fn await_version_floor(connection: &Connection, version: u64) -> bool {
     let clock = &connection.surroundings.clock;
     let recorded = async {
         loop {
-            // The floor comes with the record of any group. Controllers before release 0.1.5 have none.
+            // The floor comes with the record of any group.
             if let Ok((registry, _)) = ctrlers.registry(Default::default(), &[GroupId(1)]).await
-                && registry
-                    .version_floor
-                    .is_none_or(|floor| version_to_report(version, floor, clock.wall_ms()).is_none())
+                && version_to_report(version, registry.version_floor(), clock.wall_ms()).is_none()
             {
                 return;
             }

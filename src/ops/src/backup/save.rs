@@ -340,7 +340,7 @@ impl Save<'_> {
     async fn copy_cut(&self, copy: &mut Copy<'_>, ctrlers: Option<&Client>) -> Result<(), Trouble> {
         let clock = &self.connection.surroundings.clock;
         let (mut rounds, since) = (0, clock.now());
-        let mut snapshots = loop {
+        let snapshots = loop {
             let owners = self.owners(copy, ctrlers).await?;
             let why = match self.open_cut(copy, owners).await {
                 Err(Trouble::Lost(why)) => why,
@@ -358,8 +358,6 @@ impl Save<'_> {
             }
             clock.sleep(PAUSE).await;
         };
-        // Nodes of earlier versions close a stream that waits for a minute.
-        snapshots.sort_by_key(|snapshot| !snapshot.source.opened.activities.is_empty());
         for snapshot in snapshots {
             match copy.snapshot(snapshot).await {
                 Err(Trouble::Lost(_)) => {}
@@ -381,13 +379,8 @@ impl Save<'_> {
         };
         let (answers, snapshots) = (hold.end().await, snapshots?);
         copy.cut = Cut::of(snapshots.iter().map(|snapshot| &snapshot.source.opened));
-        let unconfirmed = answers.confirm(&copy.cut).map_err(Trouble::Lost)?;
-        // A refusal may come from a node that no longer serves the shard. A second snapshot is a linearizable read that
-        // nodes of all versions answer.
-        let owners =
-            snapshots.iter().map(|it| Owner { shards: it.source.opened.shards.clone(), ..it.owner.clone() });
-        let again = self.open_all(owners.collect(), unconfirmed.into_iter().collect(), &[]).await?;
-        if !snapshots.iter().chain(&again).all(|snapshot| copy.cut.matches(&snapshot.source.opened)) {
+        answers.confirm(&copy.cut).map_err(Trouble::Lost)?;
+        if !snapshots.iter().all(|snapshot| copy.cut.matches(&snapshot.source.opened)) {
             return Err(Trouble::Lost("a transaction started in the meantime".to_owned()));
         }
         Ok(snapshots)

@@ -6,7 +6,7 @@ use super::epochs;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::{RaftGroup, listed};
-use crate::status::{Node, behind, expected, release};
+use crate::status::{Node, behind, expected};
 use eraft_base::types::NodeId;
 use eraft_proto::admin::notice::Cause;
 use eraft_proto::admin::{MemberStatus, Status};
@@ -195,7 +195,7 @@ fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
 }
 
 fn is_rolled_back(group: &RaftGroup<'_>, status: &Status) -> bool {
-    log_version_max(status) < group.log_version()
+    status.log_version_max < group.log_version()
 }
 
 /// Reports the nodes that run an earlier release than their group has recorded. It may be all of them.
@@ -221,18 +221,6 @@ fn rolled_back(group: &RaftGroup<'_>) -> Vec<Finding> {
         )
     };
     group.answers().filter(|(_, status)| is_rolled_back(group, status)).map(finding).collect()
-}
-
-/// The highest log version that the node's release can apply. The first four releases all report 0.1.0.
-fn log_version_max(status: &Status) -> u32 {
-    match release(status) {
-        [0, 1, 0] => 7,
-        [0, 1, 4] => 9,
-        [0, 1, 5] => 10,
-        [0, 1, 6 | 7] => 11,
-        _ if status.log_version_max != 0 => status.log_version_max,
-        _ => u32::MAX,
-    }
 }
 
 /// Such a member ignores its leader on purpose, and has its own finding.
@@ -386,7 +374,7 @@ fn notices(group: &RaftGroup<'_>, is_wanted: fn(Cause) -> bool) -> Vec<Finding> 
         for notice in &status.notices {
             reporters.entry((notice.cause(), &notice.text)).or_default().push(id);
         }
-        // A waiting node has only one notice, and so has a node of an earlier release.
+        // A waiting node has only one notice.
         if status.notices.is_empty() && !status.notice.is_empty() {
             let cause = if status.is(NodeRole::Waiting) { Cause::Membership } else { Cause::Unknown };
             reporters.entry((cause, &status.notice)).or_default().push(id);

@@ -767,9 +767,10 @@ fn inspect_reports_outdated_addresses_and_different_limits() {
 
 #[test]
 fn inspect_blames_the_version_of_a_silent_member_only_after_the_upgrade() {
-    for (log_version, check) in [(10, "reach"), (11, "versions")] {
+    for (log_version, check) in [(12, "reach"), (13, "versions")] {
         let found = kv(|id, status| {
-            status.version = if id == 3 { "0.1.5" } else { "0.1.6" }.to_owned();
+            status.version = if id == 3 { "0.1.8" } else { "0.1.9" }.to_owned();
+            status.log_version_max = if id == 3 { 12 } else { 13 };
             status.identities = Some(Identities { log_version, ..Identities::default() });
             status.members[2].answers = false;
         });

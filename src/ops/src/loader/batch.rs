@@ -9,7 +9,7 @@ use super::Lifetime;
 use crate::error::{Error, outcome};
 use crate::text::shown;
 use eraft_base::limits::Limit;
-use eraft_client::{Client, ErrorCode, Outcome, Refused};
+use eraft_client::{Client, Outcome, Refused};
 use eraft_env::timers::Clock;
 
 /// A batch is sent when it has this many keys, or bytes. Other clients of the group wait while it is applied.
@@ -78,7 +78,7 @@ impl Batch {
     }
 
     /// Writes the records, with one request if `is_batching`. If that is rejected, single puts find out which record is at
-    /// fault, or succeed on a group that does not support batches.
+    /// fault.
     pub(super) async fn send(
         self,
         client: Arc<Client>,
@@ -109,7 +109,7 @@ impl Batch {
     }
 }
 
-/// Writes `records` with the oldest kind of request that can hold them.
+/// Writes `records` with the simplest kind of request that can hold them.
 async fn write(client: &Client, records: &[Record], now_ms: u64) -> Outcome<()> {
     match records {
         _ if records.iter().any(|it| it.lifetime != Lifetime::Permanent) => {
@@ -134,7 +134,6 @@ async fn write(client: &Client, records: &[Record], now_ms: u64) -> Outcome<()> 
 /// Whether the request was not executed, and repeating it would not help.
 fn is_rejection(result: &Outcome<()>) -> bool {
     matches!(result, Outcome::Refused(Refused { unavailable: false, .. }))
-        || result.code() == Some(ErrorCode::UpgradeRequired)
 }
 
 async fn retried<F: Future<Output = Outcome<()>>>(request: impl Fn() -> F) -> Outcome<()> {

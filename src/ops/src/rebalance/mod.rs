@@ -113,13 +113,6 @@ fn sample(cluster: &ClusterStatus) -> Result<Sample, Error> {
                 .get(shard)
                 .is_some_and(|placement| placement.owner == Some(GroupId(status.group)))
             {
-                if held.requests > held.requests_total {
-                    let message = format!(
-                        "rebalance: {} runs an earlier version; finish the rolling upgrade",
-                        node.name()
-                    );
-                    return Err(Error::new(ErrorKind::Refused, message));
-                }
                 requests.insert((shard, node.id), held.requests_total);
                 if status.role == "leader" && status.config == config.num.0 {
                     bytes[shard] = Some(held.bytes);

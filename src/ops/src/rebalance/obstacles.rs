@@ -14,9 +14,6 @@ use eraft_proto::admin::Status;
 use eraft_proto::ctrler::Registry;
 use eraft_proto::status::NodeRole;
 
-/// The first release that counts every kind of request as load.
-const COUNTS_ALL_REQUESTS: [u64; 3] = [0, 1, 5];
-
 /// Checks the findings of `inspect`. Those that are not named here neither endanger a migration nor keep it from finishing.
 pub(super) fn check_findings(findings: &[Finding]) -> Result<(), String> {
     let blocks = |finding: &&Finding| match finding.check {
@@ -81,19 +78,6 @@ pub(super) fn check_upgrade(cluster: &ClusterStatus) -> Result<(), String> {
             leader.group
         ))
     })
-}
-
-/// Checks that a low load is not just one that the nodes do not count.
-pub(super) fn check_counters(cluster: &ClusterStatus) -> Result<(), String> {
-    leaders(cluster).find(|leader| leader.txn.is_some() && release(leader) < COUNTS_ALL_REQUESTS).map_or(
-        Ok(()),
-        |leader| {
-            Err(format!(
-                "group {} runs version {}, which does not count transactions; upgrade it",
-                leader.group, leader.version
-            ))
-        },
-    )
 }
 
 /// Checks that the controllers would let `group` hand over and receive shards.
@@ -288,7 +272,7 @@ mod tests {
             });
             super::super::scaler::space(&cluster.nodes)[&GroupId(101)]
         };
-        assert_eq!([Some(0), None, Some(600)].map(space), [250, 200, 0]);
+        assert_eq!([Some(0), Some(100), Some(600)].map(space), [250, 200, 0]);
     }
 
     #[test]
@@ -329,11 +313,5 @@ mod tests {
         assert_eq!(check("0.1.9", 10, 3), [false, true]);
         assert!(check_upgrade(&cluster).is_ok());
         assert!(check_upgrade(&edited(|status| upgrade(status, "0.1.10", 10))).is_err());
-        let counts = |version: &str| {
-            check_counters(&edited(|status| {
-                (status.version, status.txn) = (version.into(), Some(Default::default()))
-            }))
-        };
-        assert!(counts("0.1.4").is_err() && counts("0.1.5").is_ok());
     }
 }

@@ -281,7 +281,7 @@ impl Scaler {
         if let Some(relief) = relieve(load, &full, &options) {
             return relief;
         }
-        let may_shrink = obstacles::check_upgrade(status).and_then(|()| obstacles::check_counters(status));
+        let may_shrink = obstacles::check_upgrade(status);
         match (advise(load, &space(&status.nodes), &options), may_shrink) {
             ((Advice::Leave(_), reason), Err(why)) => (Advice::Keep, format!("{reason}, but {why}")),
             ((Advice::Keep, reason), _) if !full.is_empty() => (

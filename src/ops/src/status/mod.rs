@@ -76,10 +76,9 @@ pub(crate) fn release(status: &Status) -> [u64; 3] {
     std::array::from_fn(|_| numbers.next().unwrap_or_default())
 }
 
-/// Returns the free space above the disk reserve. A node before 0.1.6 does not report its reserve, so the default of those releases is assumed.
+/// Returns the free space above the disk reserve.
 pub(crate) fn usable_bytes(status: &Status, process: &Process) -> u64 {
-    let default = (process.disk_size_bytes / 100).min(256 << 20);
-    process.disk_free_bytes.saturating_sub(status.disk_reserve_bytes.unwrap_or(default))
+    process.disk_free_bytes.saturating_sub(status.disk_reserve_bytes.unwrap_or_default())
 }
 
 /// The nodes of one Raft group.

@@ -149,8 +149,14 @@ fn cluster_methods(client: &Client) -> Vec<Method<'_>> {
     };
     let unpin = || ctrler::change::Change::Unpin(1);
     let change = execute(Mutation::Change(ctrler::Change { change: Some(unpin()) }));
-    let report =
-        Operation::Report(ctrler::Report { group: 5, reached: 3, holds: true, ..Default::default() });
+    let reporter = Some(Identities { log_version: 11, ..Identities::default() });
+    let report = Operation::Report(ctrler::Report {
+        group: 5,
+        reached: 3,
+        holds: true,
+        sender: reporter,
+        ..Default::default()
+    });
     let (source, by) =
         (TenureId { group, epoch: ConfigNum(1) }, TenureId { group: GroupId(6), epoch: three });
     let handover = Handover { source, by, sender, expected: None };

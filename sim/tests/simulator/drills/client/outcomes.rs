@@ -21,7 +21,7 @@ use crate::drills::{Checked, Choose as _, in_case, ms, same, within};
 /// A final refusal ends an operation. The outcome of a write is unknown if an earlier attempt may have been executed.
 pub(super) async fn reports_refusals(mut drill: Drill) -> Checked {
     let quota = "the group takes only deletes: its keys and values have reached the --quota of 1";
-    let upgrade = "conditional writes, idempotency keys and watches need a later version on some members";
+    let upgrade = "this request needs a later version on some members";
     let sequence = "number 9 is 4 or more above 1, the lowest one that is not acknowledged";
     let refusals = [
         (RefusedFull, quota, Temporary(ErrorCode::QuotaExceeded)),
@@ -129,12 +129,10 @@ pub(super) async fn stops_when_rejected_everywhere(mut drill: Drill) -> Checked 
     let servers = drill.servers(size).await;
     let untrusted =
         Accept::Reject(drill.draw.one_of(&[Code::Unauthenticated, Code::PermissionDenied]), FORBIDDEN);
-    let too_old = refuse(RefusedMalformed, "the request contains no operation");
     let cases = [
         (refuse(RefusedNotServed, WRONG_SERVICE), Accept::Yes, ErrorCode::WrongService),
         (Act::Break(Code::FailedPrecondition, WRONG_CLUSTER), Accept::Yes, ErrorCode::WrongCluster),
         (Act::Hold, untrusted, ErrorCode::PermissionDenied),
-        (too_old.clone(), Accept::Yes, ErrorCode::UpgradeRequired),
     ];
     for (act, accept, code) in cases {
         servers.accept(0..size, Accept::Yes);
@@ -148,9 +146,5 @@ pub(super) async fn stops_when_rejected_everywhere(mut drill: Drill) -> Checked 
         in_case(code, same("the result", store.delete_if("k", "v").await.result(), Err(Permanent(code))))?;
         in_case(code, same("the visits", servers.take().visits, (0..size).collect()))?;
     }
-    servers.script(move |seen| if seen.is_get() { serve(seen) } else { too_old.clone() });
-    let mut watch = servers.store(size).watch("k");
-    same("a watch's first value", watch.next().await.map(|it| it.result()), Some(Ok(Some("k".into()))))?;
-    let failure = Err(Permanent(ErrorCode::UpgradeRequired));
-    same("a watch at old nodes", watch.next().await.map(|it| it.result()), Some(failure))
+    Ok(())
 }

@@ -220,8 +220,6 @@ async fn check_referral(group: &Group, found: Option<&Found>) -> Checked {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Third {
     Upgraded,
-    /// It runs a version without group IDs.
-    Old,
     /// It is down, and an operator excludes it.
     Excluded,
 }
@@ -231,7 +229,8 @@ pub(super) async fn agreement(rig: Rig, third: Third) -> Checked {
     let mut group = Group::new(&rig, 3);
     group.node.start().await?;
     let address = group.node.address;
-    rpc::discover(address, pb::Hello { log_version: 2, ..group.peer(2).hello() }).await?;
+    let previous = group.peer(2).hello().log_version - 1;
+    rpc::discover(address, pb::Hello { log_version: previous, ..group.peer(2).hello() }).await?;
     if third == Third::Excluded {
         for (cluster, id, reason) in
             [("other", 3, "cluster mismatch"), (CLUSTER, 1, "n1 received this request")]
@@ -252,23 +251,17 @@ pub(super) async fn agreement(rig: Rig, third: Third) -> Checked {
         group.membership.voters.remove(&NodeId(3));
         group.membership.records.remove(&NodeId(3));
     } else {
-        let mut hello = group.peer(3).hello();
-        if third == Third::Old {
-            hello.log_version = 1;
-        }
-        rpc::discover(address, hello).await?;
+        rpc::discover(address, group.peer(3).hello()).await?;
         respond(&rig, &group, 3, Response::Agrees);
     }
     respond(&rig, &group, 2, Response::Agrees);
     let status = group.node.until("a bootstrap", TWO_POLLS_MS, |status| status.role != "waiting").await?;
     let has_id = identity_in(&status).is_some_and(|identity| identity.id != 0);
-    same("whether the new group has an ID", has_id, third != Third::Old)?;
+    same("whether the new group has an ID", has_id, true)?;
     group.record(ID.0, status.store);
     let mut expected =
         pb::Belongs { store: status.store, term: 0, ..belongs(1, &group.membership, identity_in(&status)) };
-    if has_id {
-        expected.identities.get_or_insert_default().log_version = 2; // the lowest among the members
-    }
+    expected.identities.get_or_insert_default().log_version = previous; // the lowest among the members
     same("the new group", rpc::discover(address, group.peer(2).hello()).await?, Some(expected))?;
     mentions(
         "the text",

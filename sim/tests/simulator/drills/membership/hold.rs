@@ -1,7 +1,6 @@
-//! Holds the upgrade of a group of an earlier release, rolls a member back, and finishes the upgrade.
+//! Holds the upgrade of a group of the previous release, rolls a member back, and finishes the upgrade.
 
 use eraft::proto::admin::Status;
-use eraft::proto::kv::{self, RefusedReason, mutation, request};
 use eraft::proto::raft::Identities;
 use eraft::replica::{Identity, Service};
 use eraft::service::upgrade;
@@ -11,9 +10,6 @@ use super::node::{ID, NEVER_MS, PROMPTLY_MS};
 use super::upgrade::{IDENTITY_ENTRY, run_version};
 use crate::drills::rig::{Rig, rpc};
 use crate::drills::{Checked, mentions, same, sleep_ms};
-
-/// The first log version with batches of puts.
-const BATCHES: u32 = 5;
 
 /// The only member that is started with the hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,37 +26,26 @@ struct Version {
     recorded: u32,
     /// The entries that record a version, in a follower's log.
     entries: usize,
-    accepts_batches: bool,
     /// Whether the real node reports that it holds the upgrade.
     holds: bool,
 }
 
 impl Version {
     fn unfinished(recorded: u32, holds: bool) -> Self {
-        Self { recorded, entries: 0, accepts_batches: recorded >= BATCHES, holds }
+        Self { recorded, entries: 0, holds }
     }
 
     fn finished(recorded: u32) -> Self {
-        Self { recorded, entries: 1, accepts_batches: true, holds: false }
+        Self { recorded, entries: 1, holds: false }
     }
 }
 
 async fn check_version(group: &Group, when: &str, expected: Version) -> Checked {
     sleep_ms(500).await;
-    // The session is not open, so the batch is refused even if it enters the log.
-    let batch = mutation::Operation::PutBatch(kv::PutBatch { puts: vec![kv::Put::default()] });
-    let execute = kv::Execute {
-        client: Some(kv::ClientId { high: 1, low: 1 }),
-        sequence: 1,
-        mutation: Some(kv::Mutation { operation: Some(batch) }),
-        ..Default::default()
-    };
-    let refusal = rpc::refusal(group.node.address, request::Operation::Execute(execute)).await?;
     let status = group.node.settle().await?;
     let found = Version {
         recorded: status.identities.unwrap_or_default().log_version,
         entries: group.peer(2).script().commands.values().filter(|it| it.starts_with(IDENTITY_ENTRY)).count(),
-        accepts_batches: refusal.reason() != RefusedReason::RefusedNotUpgraded,
         holds: status.holds_upgrade,
     };
     same(&format!("the version {when}"), found, expected)
@@ -75,6 +60,9 @@ async fn upgrading(rig: &Rig, old: u32) -> Checked<Group> {
             Some(Identities { log_version: old, ..identities(group.identity) });
         run_version(&group, id, version, true);
     }
+    rpc::greet(group.node.address, group.peer(3).hello()).await?;
+    let has_recorded = |status: &Status| status.identities.unwrap_or_default().log_version == old;
+    group.node.until("the recorded version", PROMPTLY_MS, has_recorded).await?;
     Ok(group)
 }
 
@@ -105,7 +93,7 @@ fn current_version() -> u32 {
 
 pub(super) async fn run(rig: Rig, holder: Holder) -> Checked {
     let current = current_version();
-    let old = rig.pick(&[BATCHES - 1, current - 1]);
+    let old = current - 1;
     let mut group = upgrading(&rig, old).await?;
     let has_flag = holder == Holder::Leader;
     if holder == Holder::Follower {
@@ -136,7 +124,7 @@ pub(super) async fn run(rig: Rig, holder: Holder) -> Checked {
 
 pub(super) async fn without_hold(rig: Rig) -> Checked {
     let current = current_version();
-    let old = rig.pick(&[BATCHES - 1, current - 1]);
+    let old = current - 1;
     let mut group = upgrading(&rig, old).await?;
     // The hold of an earlier upgrade stays in a member's hello.
     group.peer(2).script().hello.held_version = old;
@@ -152,9 +140,6 @@ pub(super) async fn without_hold(rig: Rig) -> Checked {
 pub(super) async fn later_release(rig: Rig) -> Checked {
     let later = current_version() + 1;
     let mut group = upgrading(&rig, later).await?;
-    rpc::greet(group.node.address, group.peer(3).hello()).await?;
-    let has_recorded = |status: &Status| status.identities.unwrap_or_default().log_version == later;
-    group.node.until("the later version", PROMPTLY_MS, has_recorded).await?;
     let refusal = group.node.start().await.err().unwrap_or_default();
     mentions("the refusal", &refusal, &format!("has finished an upgrade to log version {later}"), true)
 }

@@ -30,7 +30,6 @@ drills! {
     malformed_messages_and_records_have_no_effect: malformed::run,
     blocked_bootstrap_names_its_obstacle: bootstrap::obstacles,
     bootstrap_completes_when_three_nodes_agree: |rig| bootstrap::agreement(rig, bootstrap::Third::Upgraded),
-    bootstrap_completes_with_an_old_node: |rig| bootstrap::agreement(rig, bootstrap::Third::Old),
     bootstrap_completes_without_an_excluded_node: |rig| bootstrap::agreement(rig, bootstrap::Third::Excluded),
     joining_node_waits_for_a_group: bootstrap::joining,
     discovery_polls_with_backoff: bootstrap::backoff,
@@ -49,7 +48,7 @@ drills! {
     node_notices_its_uncommitted_removal: |rig| notices::removal(rig, notices::Removal::Appended),
     node_notices_a_removal_that_it_has_missed: |rig| notices::removal(rig, notices::Removal::Missed),
     leader_detects_a_log_regression: regression::run,
-    rolling_upgrade_enables_a_feature_once_all_members_have_it: upgrade::run,
+    group_with_old_data_serves_all_requests_and_rejects_an_old_member: upgrade::run,
     upgrade_is_held_by_its_leader_until_it_is_finished: |rig| hold::run(rig, hold::Holder::Leader),
     upgrade_is_held_by_a_follower_until_it_is_finished: |rig| hold::run(rig, hold::Holder::Follower),
     upgrade_without_a_hold_ends_with_its_last_member: hold::without_hold,
@@ -58,7 +57,6 @@ drills! {
     only_a_later_epoch_fences_a_member: epochs::fencing,
     forced_recovery_creates_a_new_group_from_a_follower: epochs::recovery,
     registry_of_groups_matches_its_model: registry::run,
-    registry_works_on_controllers_without_an_id: registry::without_id,
     shard_group_claims_its_record_at_the_controllers: registration::run,
 }
 

@@ -8,10 +8,10 @@ use eraft::replica::Service;
 use eraft::types::{ConfigNum, GroupId};
 use futures_util::future::join;
 
-use super::group::{Group, identities, identity_in};
+use super::group::identity_in;
 use super::node::{ID, Node};
-use crate::drills::rig::{Conduct, Rig};
-use crate::drills::{Checked, mentions, same, sleep_ms};
+use crate::drills::rig::Rig;
+use crate::drills::{Checked, same, sleep_ms};
 
 const REQUESTS: usize = 40;
 /// The groups that send requests. One more group stays joined.
@@ -200,25 +200,6 @@ async fn check_queries(rig: &Rig, client: &Client, own: GroupIdentity, latest: C
         found.into_result()?.config.map(|config| config.num),
         Some(joined?),
     )
-}
-
-/// Checks controllers that have no ID, because one of them runs an earlier version.
-pub(super) async fn without_id(rig: Rig) -> Checked {
-    let mut group = Group::of_service(&rig, 2, Service::Ctrler);
-    let sender = identities(group.identity.take());
-    group.peer(2).script().hello.log_version = 1;
-    group.set_conduct(Conduct::Follower);
-    group.node.enable_elections();
-    group.join().await?;
-    group.node.settle().await?;
-    let client = client_of(&rig, &group.node);
-    let latest = join_group(&rig, &client, GROUPS[0]).await?;
-    client.claim(GROUPS[0], ID, sender, Claim::Register).await.into_result()?;
-    let unclaimed = Record { is_joined: true, is_active: true, ..Record::default() };
-    check_registry(&rig, &client, sender, &GROUPS[..1], &[unclaimed], latest).await?;
-    let follower = Identities { cluster: Some(GroupIdentity { id: 9, epoch: 0, nonce: 0 }), ..sender };
-    let error = client.registry(follower, &GROUPS[..1]).await.err().unwrap_or_default();
-    mentions("the text", &error, "the controllers do not report that cluster ID", true)
 }
 
 #[cfg(test)]

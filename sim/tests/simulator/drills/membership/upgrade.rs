@@ -1,9 +1,9 @@
-//! Upgrades a group that the first release created, and checks that no feature is used before all members support it.
+//! Starts a group on the data of the first release, and checks that it serves before it has store IDs, a group ID and a log version.
 
 use eraft::env::spawn;
 use eraft::errors::ErrorCode;
 use eraft::machine::kv::KvMachine;
-use eraft::proto::kv::{self, RefusedReason, mutation, request};
+use eraft::proto::kv::{self, mutation, request};
 use eraft::proto::raft::raft_server::RaftServer;
 use eraft::proto::raft::{self as pb, GroupIdentity};
 use eraft::raft::Payload;
@@ -78,7 +78,7 @@ async fn check_features(group: &Group, when: &str, expected: [bool; 3]) -> Check
         mutation,
         ..Default::default()
     };
-    let refusal = rpc::refusal(group.node.address, request::Operation::Execute(execute)).await?;
+    rpc::refusal(group.node.address, request::Operation::Execute(execute)).await?;
     let found = Features {
         store_ids: !member_in(&status, 3).address.is_empty(),
         group_id: identity_in(&status).is_some(),
@@ -86,8 +86,6 @@ async fn check_features(group: &Group, when: &str, expected: [bool; 3]) -> Check
     };
     let [store_ids, group_id, conditional_writes] = expected;
     same(&format!("the features {when}"), found, Features { store_ids, group_id, conditional_writes })?;
-    let is_gated = refusal.reason() == RefusedReason::RefusedNotUpgraded;
-    same(&format!("whether a conditional write needs an upgrade {when}"), is_gated, !conditional_writes)?;
     let entries = group
         .peer(2)
         .script()
@@ -101,7 +99,7 @@ async fn check_features(group: &Group, when: &str, expected: [bool; 3]) -> Check
 pub(super) async fn run(rig: Rig) -> Checked {
     let mut group = Group::new(&rig, 3);
     let current = group.peer(2).hello().log_version;
-    run_version(&group, 2, 0, false);
+    run_version(&group, 2, current, false);
     group.node.start_with(Program::Custom(|parts| Box::pin(serve_without_store_id(parts)))).await?;
     group.node.lead(100, NEVER_MS).await?;
     for is_silent in [true, false] {
@@ -114,7 +112,7 @@ pub(super) async fn run(rig: Rig) -> Checked {
             if is_silent { "no response from n3;" } else { "no response" },
             is_silent,
         )?;
-        run_version(&group, 3, 0, false);
+        run_version(&group, 3, current, false);
         sleep_ms(150).await;
     }
     same("the notice of a node without a store ID", group.node.status().await?.notice.as_str(), "")?;
@@ -131,22 +129,18 @@ pub(super) async fn run(rig: Rig) -> Checked {
 
     run_version(&group, 2, current, true);
     restart_without_third(&mut group).await?;
-    check_features(&group, "while n3 is down", [false; 3]).await?;
-    let steps = [
-        (2, false, [false; 3]),
-        (current, false, [false, false, true]),
-        (1, true, [true, false, false]),
-        (2, true, [true, true, false]),
-        (3, true, [true; 3]),
-    ];
-    for (version, has_store_id, expected) in steps {
-        run_version(&group, 3, version, has_store_id);
-        let when = format!(
-            "while n3 has log version {version} and {} store ID",
-            if has_store_id { "a" } else { "no" }
-        );
-        check_features(&group, &when, expected).await?;
+    check_features(&group, "while n3 is down", [false, false, true]).await?;
+    for (log_version, reason) in
+        [(11, "n3 runs a release before 0.1.8"), (12, "has not finished the upgrade")]
+    {
+        let greeted =
+            rpc::greet(group.node.address, pb::Hello { log_version, ..group.peer(3).hello() }).await;
+        mentions("the refusal", &format!("{greeted:?}"), reason, true)?;
     }
+    run_version(&group, 3, current, false);
+    check_features(&group, "while n3 has no store ID", [false, false, true]).await?;
+    run_version(&group, 3, current, true);
+    check_features(&group, "once n3 has a store ID", [true; 3]).await?;
     restart_without_third(&mut group).await?;
     check_features(&group, "while n3 is down after the upgrade", [true; 3]).await
 }

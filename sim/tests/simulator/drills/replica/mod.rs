@@ -68,7 +68,6 @@ drills! {
     large_snapshot_is_throttled_under_client_load: throttle::pauses,
     requests_need_an_allowed_role: access::roles,
     client_streams_are_limited_and_check_format_and_cluster: access::client_streams,
-    new_operations_are_refused_while_a_member_is_older: access::older_member,
     invalid_peer_stream_is_closed_with_a_reason: transport::invalid_streams,
     leader_reconnects_to_a_silent_peer_with_backoff: transport::reconnection,
     round_trips_to_peers_are_measured: metrics::round_trips,

@@ -244,9 +244,11 @@ impl<M: Served> StartingNode<M> {
                 return Err(NodeError::from(error).into());
             }
         };
-        if builder.holds_upgrade
-            && let Err(error) = upgrade::hold(&*volume).await
-        {
+        let held = match builder.holds_upgrade {
+            true => upgrade::hold(&*volume).await,
+            false => upgrade::check_stored_hold(&*volume).await,
+        };
+        if let Err(error) = held {
             tasks.shutdown().await;
             return Err(error.into());
         }

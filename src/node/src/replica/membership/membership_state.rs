@@ -159,7 +159,6 @@ impl MembershipState {
         fn holds_upgrade() -> bool;
         fn hold() -> Option<LogVersion>;
         fn has_unstored_hold() -> bool;
-        fn knows_member_below(log_version: LogVersion) -> bool;
 
         fn list_notice() -> Option<String>;
         fn notice(now: Moment) -> String;

@@ -53,6 +53,11 @@ impl<M: 'static> Backup for ClientService<M> {
         let caller = Caller::of(request.extensions());
         let pb::ReadRequest { cluster_id, shards, known, waits, keeps_deadlines } = request.into_inner();
         self.pipeline.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
+        if !keeps_deadlines {
+            return Err(Status::failed_precondition(
+                "cannot save a backup with this release of the command, which would make expiring keys permanent; upgrade the command",
+            ));
+        }
         let one = self.copies.clone().try_acquire_owned().map_err(|_| {
             let id = self.pipeline.identity.id;
             Status::resource_exhausted(format!(
@@ -62,15 +67,8 @@ impl<M: 'static> Backup for ClientService<M> {
         let (frames, receiver) = mpsc::channel(Limit::StreamQueue.of(FRAMES_PER_STREAM_MAX));
         let silence_max = if waits { WAITING_SILENCE_MAX } else { SILENCE_MAX };
         let splitter = Splitter::default();
-        let mut copy = Copy {
-            pipeline: self.pipeline.clone(),
-            frames,
-            splitter,
-            silence_max,
-            keeps_deadlines,
-            omitted: 0,
-            _one: one,
-        };
+        let mut copy =
+            Copy { pipeline: self.pipeline.clone(), frames, splitter, silence_max, omitted: 0, _one: one };
         let state = self.up_to_date().await?;
         if let Some(reason) = reason_not_to_copy(&self.pipeline.handle, &shards) {
             return Err(Status::unavailable(reason));
@@ -148,8 +146,6 @@ struct Copy {
     frames: mpsc::Sender<Bytes>,
     splitter: Splitter,
     silence_max: Duration,
-    /// False for a reader of an earlier release, which would make expiring keys permanent.
-    keeps_deadlines: bool,
     /// The number of keys that have been omitted from the current shard.
     omitted: u64,
     _one: OwnedSemaphorePermit,
@@ -175,7 +171,7 @@ impl Copy {
                 let activity = machine.locate(state, shard).and_then(|located| {
                     let (view, clock) = (shard_view(state, &prefix), &surroundings.clock);
                     let (stamp, data_epoch) = (
-                        crate::service::machines::txn::stamp(handle, clock).ok(),
+                        Some(crate::service::machines::txn::stamp(handle, clock)),
                         located.map_or(0, |it| it.1),
                     );
                     let mut activity = txn::activity_at(&view, clock.wall_ms())?;
@@ -248,9 +244,9 @@ impl Copy {
         let Some((last, _)) = page.last() else { return Ok(None) };
         *range = range.after(last);
         let read = page.len();
-        let mut page = self.readable(without_leased(state, prefix, page)).await?;
-        page.retain(|pair| self.keeps_deadlines || pair.deadline_ms == 0);
-        mutate!(self.pipeline.handle.mutants(), (), BackupDeadlineDropped => page.iter_mut().for_each(|pair| pair.deadline_ms = 0));
+        let page = self.readable(without_leased(state, prefix, page)).await?;
+        let page = mutate!(self.pipeline.handle.mutants(), page,
+            BackupDeadlineDropped => page.into_iter().map(|pair| pb::Pair { deadline_ms: 0, ..pair }).collect());
         self.omitted += (read - page.len()) as u64;
         Ok(Some(page))
     }

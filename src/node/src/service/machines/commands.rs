@@ -136,9 +136,6 @@ impl NodePipeline {
         shard: Option<ShardId>,
         parent: Option<TraceParent>,
     ) -> Result<Bytes, Refusal> {
-        if let Some(refusal) = writes::unsupported(&operation, &self.handle) {
-            return Err(refusal);
-        }
         if let Some(step) = writes::step_of(&mut operation) {
             txn::complete(step, &self.handle, &self.surroundings.clock)?;
         }

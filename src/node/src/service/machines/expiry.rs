@@ -10,15 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::records::RecordBytes;
-use crate::replica::LogVersion;
 use crate::replica::{Decision, Handle};
 use crate::service::pipeline::erased::AnyServed;
 use eraft_base::limits::Limit;
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_env::timers::{Clock, PAUSE_MIN};
-use eraft_machine::session::{
-    EXPIRED_PER_COMMAND, ExpiryQueue, IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS,
-};
+use eraft_machine::session::{EXPIRED_PER_COMMAND, ExpiryQueue, IDEMPOTENCY_KEPT_MS};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::command;
 
@@ -30,13 +27,8 @@ const INTERVALS_KEPT: usize = (IDEMPOTENCY_KEPT_MS / INTERVAL.as_millis() as u64
     + 1
     + PAUSE_MIN.as_secs().div_ceil(INTERVAL.as_secs())) as usize;
 
-/// More entries than a group commits in ten minutes.
-const UNREACHED_ENTRIES: u64 = 1_000_000_000;
-
-/// The number of entries for which a new record is safe from a jump of the log's time.
-pub(crate) fn kept_entries(handle: &Handle) -> u64 {
-    if handle.all_apply(LogVersion::EXPIRY) { UNREACHED_ENTRIES } else { IDEMPOTENCY_KEPT_ENTRIES }
-}
+/// The number of entries for which a new record is safe from a jump of the log's time. No group commits as many in ten minutes.
+pub(super) const KEPT_ENTRIES: u64 = 1_000_000_000;
 
 /// The ends of each queue in the latest intervals, oldest first.
 #[derive(Default)]
@@ -72,9 +64,7 @@ pub(crate) async fn run(machine: AnyServed, handle: Handle, records: Arc<RecordB
             let operation = Some(command::Operation::Expire(pb::Expire { below: numbers.end }));
             let entry = machine.entry(pb::Command { time_ms: 0, limits: machine.limits(), operation }, shard);
             for _ in numbers.step_by(Limit::ExpiredRecords.of(EXPIRED_PER_COMMAND) as usize) {
-                let may_propose =
-                    handle.leadership().term().is_some() && handle.all_apply(LogVersion::EXPIRY);
-                if !may_propose
+                if handle.leadership().term().is_none()
                     || !matches!(handle.propose_timed(entry.clone(), until).await.0, Decision::Done(..))
                 {
                     break;

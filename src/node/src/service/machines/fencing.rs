@@ -2,7 +2,7 @@
 //! of an identity that a caller names.
 //!
 //! The pipeline checks the route of every request. Requests to the controllers and those of a migration also name identities in their
-//! operation, which releases before 0.1.4 check too. An identity that is absent is not checked, except for the confirmation of a shard.
+//! operation. An identity that is absent is not checked, except for the confirmation of a shard.
 
 use super::services::NodePipeline;
 use crate::replica::LogVersion;
@@ -13,7 +13,7 @@ use eraft_base::mutants::mutate;
 use eraft_base::types::GroupId;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{handovers, registry};
-use eraft_proto::ctrler::{Claim, Query};
+use eraft_proto::ctrler::Query;
 use eraft_proto::fencing::Relation;
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{RefusedReason, done, request};
@@ -60,16 +60,6 @@ impl NodePipeline {
             mutate!(self.handle.mutants(), (), FencingRequestUnchecked => return Ok(()));
             return self.check_addressee(operation);
         };
-        // Controllers without an ID may still have members of an earlier version, which would not record the sender.
-        if self.handle.identities().of_group().id == 0 {
-            (report.sender, report.claim) = (None, Claim::None.into());
-        }
-        if !self.handle.all_apply(LogVersion::FLOOR) {
-            report.version = 0;
-        }
-        if !self.handle.all_apply(LogVersion::HANDOVERS) {
-            report.receiving_since = 0;
-        }
         if !self.handle.all_apply(LogVersion::HANDOVER_ENDS) {
             report.handover = None;
         }
@@ -114,11 +104,10 @@ impl NodePipeline {
         });
         match found {
             Ok(mut answer) => {
-                if let Some(registry) =
-                    answer.registry.as_mut().filter(|_| self.handle.all_apply(LogVersion::FLOOR))
-                {
+                if let Some(registry) = &mut answer.registry {
+                    // Groups of 0.1.8 report no versions and no addresses without these two fields.
                     registry.version_floor.get_or_insert(0);
-                    registry.accepts_addresses = self.handle.all_apply(LogVersion::ADDRESSES);
+                    registry.accepts_addresses = true;
                     registry.accepts_handovers = self.handle.all_apply(LogVersion::HANDOVER_ENDS);
                 }
                 accepted(id, done::Result::Query(answer), state.at.index.0)
@@ -207,7 +196,7 @@ mod tests {
             )
         };
         assert_eq!(pull(own.cluster, own.group), Ok(()));
-        assert_eq!(pull(None, None), Ok(()), "an earlier version");
+        assert_eq!(pull(None, None), Ok(()), "the sender has no identities yet");
         assert_eq!(
             pull(identity(3, 1, 5), own.group),
             Ok(()),

@@ -9,6 +9,7 @@ pub(crate) mod epochs;
 pub(crate) mod expiry;
 pub(crate) mod fencing;
 pub(crate) mod kv;
+mod other_groups;
 mod queries;
 pub(crate) mod records;
 pub(crate) mod room;

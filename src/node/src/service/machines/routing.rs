@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use super::other_groups;
 use super::services::NodePipeline;
-use super::txn;
 use crate::replica::Service;
 use crate::service::Refusal;
 use crate::service::pipeline::flow::{Call, Flow};
@@ -22,16 +22,23 @@ impl NodePipeline {
         if let Err(mismatch) = self.check_identities(&mut call.operation) {
             return Flow::reply(call.responder, refusal(id, mismatch.reason(), mismatch.to_string(), 0));
         }
-        if let Operation::Pull(pull) = &mut call.operation {
-            call.responder.set_caller_version(txn::log_version_of(pull));
-            // Refusing the first pull keeps the shard in service here.
-            let needed =
-                txn::log_version_to_receive(&self.handle, &self.services.monitor, ShardId(pull.shard));
-            if txn::log_version_of(pull) < needed {
-                let pulled = eraft_proto::shardkv::Pulled { what: Some(txn::withheld()), client_requests: 0 };
-                return Flow::reply(call.responder, accepted(id, pb::done::Result::Pulled(pulled), 0));
+        match (&mut call.operation, self.identity.service) {
+            (Operation::Report(report), Service::Ctrler) => {
+                if let Err(refused) = other_groups::check_report(report) {
+                    return Flow::reply(call.responder, refusal_of(id, refused));
+                }
             }
-            self.services.live_migration.admit_pull(pull, &self.handle, &self.surroundings);
+            (Operation::Pull(pull), Service::Shard(_)) => {
+                call.responder.set_caller_version(pull.log_version);
+                // Refusing the first pull keeps the shard in service here.
+                let needed = self.services.monitor.log_version_of(ShardId(pull.shard));
+                if let Err(not_yet) = other_groups::check_pull(pull, needed) {
+                    let pulled = eraft_proto::shardkv::Pulled { what: Some(not_yet), client_requests: 0 };
+                    return Flow::reply(call.responder, accepted(id, pb::done::Result::Pulled(pulled), 0));
+                }
+                self.services.live_migration.admit_pull(pull, &self.handle, &self.surroundings);
+            }
+            _ => {}
         }
         Flow::Next(call)
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::services::{MachineServices, NodePipeline};
 use super::shardkv::withheld;
-use super::{txn, writes};
-use crate::replica::{LogVersion, Service};
+use super::{other_groups, writes};
+use crate::replica::Service;
 use crate::service::Refusal;
 use crate::service::admission::limited;
 use crate::service::pipeline::answered::{Answered, Begun};
@@ -56,7 +56,7 @@ impl Services for MachineServices {
 
     fn finish(pipeline: &NodePipeline, begun: &Begun, reply: &mut pb::Reply) {
         if let Some(log_version) = begun.caller_version {
-            txn::withhold_state(reply, log_version);
+            other_groups::withhold_state(reply, log_version);
         }
         if let Some(reply::Outcome::Done(pb::Done { result: Some(pb::done::Result::Query(answer)), .. })) =
             &mut reply.outcome
@@ -86,10 +86,6 @@ impl NodePipeline {
         match &*asked {
             request::Operation::Report(report) if report.claim() != Claim::None => {
                 check_member(report.group, report.node)?
-            }
-            request::Operation::Advertise(_) if !self.handle.all_apply(LogVersion::ADDRESSES) => {
-                let detail = "the controllers have not finished their rolling upgrade";
-                return Err(Refusal::new(RefusedReason::RefusedNotUpgraded, detail));
             }
             request::Operation::Advertise(advertise) => {
                 check_member(advertise.group.as_ref().map_or(0, |it| it.group), advertise.node)?

@@ -1,13 +1,11 @@
 //! Validates and completes writes before they are proposed.
 
 use super::expiry;
-use crate::replica::LogVersion;
-use crate::replica::{Denial, Handle};
+use crate::replica::{Handle, LogVersion};
 use crate::service::Refusal;
 use eraft_env::caller::Caller;
 use eraft_machine::kv::keys_of;
 use eraft_machine::session::IDEMPOTENCY_KEPT_MS;
-use eraft_proto::ctrler::{Change, change};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{RefusedReason, command, mutation, request};
 
@@ -46,7 +44,7 @@ pub(crate) fn scope_idempotency(operation: &mut request::Operation, caller: &Cal
         if !holder.is_empty() && !handle.all_apply(LogVersion::HOLDER_SCOPES) {
             holder.clear();
         }
-        (*keep_ms, *keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
+        (*keep_ms, *keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::KEPT_ENTRIES);
     }
 }
 
@@ -67,7 +65,7 @@ pub(crate) fn invalid(write: &pb::Write) -> Option<Refusal> {
     } else {
         return None;
     };
-    // A client takes "malformed" to mean that the node is too old to decode the write.
+    // A client of 0.1.8 takes "malformed" to mean that the node is too old to decode the write.
     Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
 }
 
@@ -92,50 +90,4 @@ pub(crate) fn step_of(command: &mut command::Operation) -> Option<&mut eraft_pro
 pub(crate) fn weight(command: &command::Operation) -> u32 {
     let keys = mutation_of(command).map_or(0, |mutation| keys_of(mutation).count());
     u32::try_from(keys).unwrap_or(u32::MAX).max(1)
-}
-
-/// Returns the refusal of `command` if some member of the group may be unable to apply it.
-pub(crate) fn unsupported(command: &command::Operation, handle: &Handle) -> Option<Refusal> {
-    let is_supported = || handle.all_apply(LogVersion::BATCHES);
-    let refusal = match mutation_of(command)? {
-        mutation::Operation::Write(_) if !handle.accepts_conditional_writes() => {
-            let detail = "conditional writes, idempotency keys and watches need a later version on some members of the group; \
-                          finish the rolling upgrade";
-            Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
-        }
-        mutation::Operation::PutBatch(_)
-        | mutation::Operation::Change(Change { change: Some(change::Change::Reassign(_)) })
-            if !is_supported() =>
-        {
-            not_upgraded()
-        }
-        mutation::Operation::Change(Change { change: Some(change::Change::Resize(_)) })
-            if !handle.all_apply(LogVersion::RESIZE) =>
-        {
-            not_upgraded()
-        }
-        mutation::Operation::Change(Change { change: Some(change::Change::Stop(_)) })
-            if !handle.all_apply(LogVersion::STOPS) =>
-        {
-            not_upgraded()
-        }
-        _ => return None,
-    };
-    Some(at_leader(refusal, handle))
-}
-
-/// Returns `refusal` at the leader, and sends the client on elsewhere. A follower may not have heard from the other members. It must
-/// refuse too, because it may lead by the time its loop handles the proposal.
-pub(super) fn at_leader<M>(refusal: Refusal, handle: &Handle<M>) -> Refusal {
-    match handle.leadership().term() {
-        Some(_) => refusal,
-        None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
-    }
-}
-
-/// The refusal of a command whose log version some member may not know.
-pub(crate) fn not_upgraded() -> Refusal {
-    let detail = "this request needs a later version on some members of the group, or a member has been down since the leader \
-                  started; finish the rolling upgrade and start all members, or run `eraft upgrade finish` if it is held";
-    Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
 }

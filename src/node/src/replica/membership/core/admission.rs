@@ -98,7 +98,7 @@ mod tests {
         let mut core = second_of(&[1, 2], &[]);
         core.identities = own;
         let hello =
-            Hello { identities: Some(theirs), log_version: LogVersion::IDENTITIES.0, ..Hello::default() };
+            Hello { identities: Some(theirs), log_version: LogVersion::CURRENT.0, ..Hello::default() };
         core.check_identities(&hello, is_recorded)
     }
 
@@ -175,14 +175,5 @@ mod tests {
             assert!(check(own, theirs, true).is_ok() && check(own, theirs, false).is_err());
         }
         assert_eq!(check(without, without, false), Ok(()), "neither is upgraded completely");
-    }
-
-    #[test]
-    fn check_version_rejects_an_earlier_version_once_the_group_has_an_id() {
-        let mut core = second_of(&[1, 2], &[]);
-        let hello = Hello { from: 2, log_version: 1, ..Hello::default() };
-        assert_eq!(core.check_version(&hello), Ok(()));
-        core.identities = identities(7, 0, 0);
-        assert_eq!(core.check_version(&hello), Err(Rejection::EarlierVersion(NodeId(2))));
     }
 }

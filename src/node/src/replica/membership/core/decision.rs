@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use crate::replica::log_version::UPGRADE_PATH;
 use eraft_base::types::NodeId;
 use eraft_env::timers::Moment;
 use eraft_proto::admin::Status;
@@ -103,8 +104,10 @@ pub(crate) enum Rejection {
     Fenced(GroupIdentity),
     #[error("{from} belongs to group {theirs}, but this node belongs to group {own}")]
     OtherIdentity { from: NodeId, theirs: GroupIdentity, own: GroupIdentity },
-    #[error("{0} runs an earlier version that does not check group identities; upgrade it")]
-    EarlierVersion(NodeId),
+    #[error("{0} runs a release before 0.1.8; {UPGRADE_PATH}")]
+    EarlierRelease(NodeId),
+    #[error("{0} runs 0.1.8, but its group has not finished the upgrade to that release; {UPGRADE_PATH}")]
+    UnfinishedUpgrade(NodeId),
     #[error("{0} runs an earlier version than the rest of its group, and cannot apply its log; upgrade it")]
     Downgraded(NodeId),
     #[error("{0} is no member of the group any more")]

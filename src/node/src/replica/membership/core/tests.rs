@@ -150,19 +150,16 @@ fn admit_reports_no_removal_to_a_member_of_another_group() {
     assert!(!is_told(22), "its group knows another n2");
 }
 
-/// A member of the first release would apply what it does not know as something else than the others do.
 #[test]
-fn all_apply_waits_for_the_log_version_of_every_member() {
+fn may_upgrade_to_waits_for_the_log_version_of_every_member() {
     let mut core = second_of(&[1, 2], &[]);
-    assert!(!core.all_apply(LogVersion(1)), "n1 may be of any version");
-    let mut says = |log_version| {
-        core.admit(&pb::Hello { log_version, ..first(11, 12) }).expect("it is a member");
-        core.all_apply(LogVersion(1))
+    assert!(!core.may_upgrade_to(LogVersion::CURRENT), "n1 may run the previous release");
+    let identities = Some(pb::Identities { log_version: LogVersion::PREVIOUS.0, ..Default::default() });
+    let mut says = |LogVersion(log_version)| {
+        core.admit(&pb::Hello { log_version, identities, ..first(11, 12) }).expect("it is a member");
+        core.may_upgrade_to(LogVersion::CURRENT)
     };
-    assert!(!says(0) && says(1) && says(2));
-    assert!(
-        !second_of(&[1, 2, 3], &[]).all_apply(LogVersion(1)) && second_of(&[2], &[]).all_apply(LogVersion(1))
-    );
+    assert!(!says(LogVersion::PREVIOUS) && says(LogVersion::CURRENT));
 }
 
 /// Nothing keeps lost members that come back as a majority from serving beside the one that went on without them.

@@ -14,23 +14,26 @@ use eraft_raft::Membership;
 impl MembershipCore {
     /// Rejects a peer that cannot apply this node's log, whichever group the peer belongs to.
     pub(super) fn check_version(&self, hello: &Hello) -> Result<(), Rejection> {
-        // This keeps true that all members of a group with an ID understand identities in the log.
-        if self.identities.of_group().id != 0 && LogVersion(hello.log_version) < LogVersion::IDENTITIES {
-            return Err(Rejection::EarlierVersion(NodeId(hello.from)));
+        let (from, latest) = (NodeId(hello.from), LogVersion(hello.log_version));
+        if latest < LogVersion::PREVIOUS {
+            return Err(Rejection::EarlierRelease(from));
+        }
+        // Below the baseline, the previous release admits older members. As the leader, it would send them this node's entries.
+        let recorded =
+            self.recorded_version().max(LogVersion(hello.identities.unwrap_or_default().log_version));
+        if latest < LogVersion::CURRENT && self.is_initialized() && recorded < LogVersion::BASELINE {
+            return Err(Rejection::UnfinishedUpgrade(from));
         }
         if hello.log_version < self.identities.log_version {
-            return Err(Rejection::Downgraded(NodeId(hello.from)));
+            return Err(Rejection::Downgraded(from));
         }
         Ok(())
     }
 
-    /// Whether all members can apply entries of this log version, and can still do so after any rollback that a hold allows.
+    /// Whether all members can apply entries of this log version, and can still do so after any rollback that a hold allows. A hold that
+    /// begins before a version is recorded must find no entries of that version, so the members' hellos are not enough.
     pub fn all_apply(&self, log_version: LogVersion) -> bool {
-        if mutate!(self.mutants, self.recorded_version() >= log_version, TxnNeedsEveryMember => false) {
-            return true;
-        }
-        // A hold that begins before a version is recorded must find no entries of that version.
-        log_version < LogVersion::HOLDS && self.may_upgrade_to(log_version)
+        self.recorded_version() >= log_version
     }
 
     /// Whether the group may start to use this log version without an operator.
@@ -45,13 +48,6 @@ impl MembershipCore {
             *node == self.id() || self.log_versions.get(node).is_some_and(|latest| *latest >= log_version)
         };
         self.members().into_iter().flat_map(Membership::members).filter(|node| !applies(node)).collect()
-    }
-
-    /// Whether some member has contacted this node with a version that cannot apply entries of this log version.
-    pub fn knows_member_below(&self, log_version: LogVersion) -> bool {
-        let is_below =
-            |node: &NodeId| self.log_versions.get(node).is_some_and(|latest| *latest < log_version);
-        self.members().is_some_and(|members| members.members().iter().any(is_below))
     }
 
     /// Whether this node holds the upgrade of its group. A hold ends when the group records the held version, which never decreases, so
@@ -117,6 +113,39 @@ mod tests {
     fn sole_member(recorded: LogVersion, held_version: u32) -> MembershipCore {
         let identities = Some(Identities { log_version: recorded.0, ..Identities::default() });
         second_of(&[2], &[]).restored(GroupRecord { identities, fenced_by: None, held_version })
+    }
+
+    /// Checks a peer that can apply `latest`, in a group whose recorded version is `own` on this node and `theirs` on the peer.
+    fn check(latest: u32, own: u32, theirs: u32) -> Result<(), Rejection> {
+        let identities = Some(Identities { log_version: theirs, ..Identities::default() });
+        let hello = Hello { from: 3, log_version: latest, identities, ..Hello::default() };
+        sole_member(LogVersion(own), 0).check_version(&hello)
+    }
+
+    #[test]
+    fn check_version_rejects_a_release_before_the_previous_one() {
+        for (latest, recorded) in [(0, 0), (10, 10), (11, 0), (11, 11), (11, 13)] {
+            let rejection = check(latest, recorded, recorded).expect_err("it is too old");
+            assert_eq!(rejection, Rejection::EarlierRelease(NodeId(3)));
+            assert!(rejection.to_string().contains("to 0.1.8 first, or stop all nodes"), "{rejection}");
+        }
+    }
+
+    #[test]
+    fn check_version_admits_the_previous_release_from_the_baseline_until_the_finish() {
+        assert_eq!(check(12, 12, 12), Ok(()));
+        assert_eq!(check(12, 11, 11), Ok(()), "the group holds the upgrade to the previous release");
+        assert_eq!(check(12, 10, 12), Ok(()), "this node has missed the finish of that upgrade");
+        assert_eq!(check(12, 12, 0), Ok(()), "the peer has an empty directory");
+        assert_eq!(check(12, 10, 10), Err(Rejection::UnfinishedUpgrade(NodeId(3))));
+        assert_eq!(check(12, 13, 12), Err(Rejection::Downgraded(NodeId(3))));
+    }
+
+    #[test]
+    fn check_version_admits_this_release_at_any_recorded_version() {
+        for recorded in 0..=LogVersion::CURRENT.0 {
+            assert_eq!(check(LogVersion::CURRENT.0, recorded, recorded), Ok(()), "{recorded}");
+        }
     }
 
     #[test]

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::replica::Handle;
-use crate::replica::LogVersion;
 use crate::service::DEADLINE_MS_MAX;
 use crate::service::machines::writes;
 use eraft_base::types::ShardId;
@@ -76,10 +75,8 @@ impl LiveMigration {
     }
 
     /// Whether this node's group may start a live migration now.
-    pub(super) fn is_allowed<M>(&self, handle: &Handle<M>, env: &Env) -> bool {
-        self.is_enabled
-            && handle.all_apply(LogVersion::LIVE_MIGRATION)
-            && !env.buggify.forces(Point::OldProtocol)
+    pub(super) fn is_allowed(&self, env: &Env) -> bool {
+        self.is_enabled && !env.buggify.forces(Point::OldProtocol)
     }
 
     /// The number of client requests that this node has served.
@@ -104,7 +101,7 @@ impl LiveMigration {
     /// that the pull asks for.
     pub(crate) fn admit_pull<M>(&self, pull: &mut pb::Pull, handle: &Handle<M>, env: &Env) {
         let Some(live) = pull.live else { return };
-        if pull.after.is_empty() && !self.is_allowed(handle, env) {
+        if pull.after.is_empty() && !self.is_allowed(env) {
             pull.live = None;
         } else if handle.leadership().term().is_some() {
             self.throttle(ShardId(pull.shard), live, env.clock.now());

@@ -18,56 +18,25 @@ mod signals;
 mod waits;
 mod worker;
 
-use prost::Message as _;
-
 use crate::replica::LogVersion;
-use crate::replica::{Denial, Handle, TxnMonitor as _};
+use crate::replica::{Denial, Handle};
 use crate::service::Refusal;
-use eraft_base::types::ShardId;
+use eraft_base::mutants::mutate;
 use eraft_env::timers::Clock;
 use eraft_machine::txn::{
-    CLOCK_VERSION_MAX, LOG_VERSION_QUEUES, STATE_KEY, check_step, clock_at, keeps_ttl, load_state,
-    transaction_of,
+    CLOCK_VERSION_MAX, LOG_VERSION_OPEN_TURNS, check_step, clock_at, keeps_ttl, load_state, transaction_of,
 };
 use eraft_machine::view::{View, ViewError};
-use eraft_proto::kv::{self, RefusedReason, done, mutation_result, reply};
-use eraft_proto::shardkv::{Pull, pulled};
+use eraft_proto::kv::{self, RefusedReason, done, mutation_result};
 use eraft_proto::txn as pb;
 use eraft_proto::txn::step::Kind;
 
 pub(crate) use monitor::Monitor;
 pub(crate) use worker::Worker;
 
-/// Whether all members of the group can apply steps. A group that has applied one need not hear from every member again.
-fn is_supported<M>(handle: &Handle<M>) -> bool {
-    handle.txn_monitor().is_some_and(|monitor| monitor.is_in_use()) || handle.all_apply(LogVersion::STEPS)
-}
-
-/// The latest log version of steps that all members of the group can apply, or 0.
+/// The latest log version of steps that all members of the group can apply.
 pub(crate) fn log_version<M>(handle: &Handle<M>) -> u32 {
-    if handle.all_apply(LogVersion::KEEP_TTL) {
-        return LogVersion::KEEP_TTL.0;
-    }
-    stamped_version(handle).unwrap_or_else(|| if is_supported(handle) { LogVersion::STEPS.0 } else { 0 })
-}
-
-/// The [`log_version`] that the new owner of `shard` needs, as far as this node knows. [`withhold_state`] has the last word.
-pub(crate) fn log_version_to_receive<M>(handle: &Handle<M>, monitor: &Monitor, shard: ShardId) -> u32 {
-    let of_shard = monitor.lock().log_versions.get(&Some(shard)).copied().unwrap_or_default();
-    if monitor.is_in_use() { of_shard.max(stamped_version(handle).unwrap_or(LogVersion::STEPS.0)) } else { 0 }
-}
-
-/// The latest version that all members can apply, among those with which every step is stamped.
-fn stamped_version<M>(handle: &Handle<M>) -> Option<u32> {
-    [LogVersion::OPEN_TURNS, LogVersion::QUEUES]
-        .into_iter()
-        .find(|version| handle.all_apply(*version))
-        .map(|version| version.0)
-}
-
-/// The [`log_version`] of the group that has sent `pull`.
-pub(crate) fn log_version_of(pull: &Pull) -> u32 {
-    if pull.supports_versions { pull.log_version.max(LogVersion::STEPS.0) } else { 0 }
+    if handle.all_apply(LogVersion::KEEP_TTL) { LogVersion::KEEP_TTL.0 } else { LOG_VERSION_OPEN_TURNS }
 }
 
 fn step_result(done: &done::Result) -> Option<&pb::StepResult> {
@@ -101,70 +70,48 @@ pub(crate) fn invalid(step: &pb::Step) -> Option<Refusal> {
         }
         Ok(()) => return None,
     };
-    // A client takes "malformed" to mean that the node is too old to decode the step.
+    // A client of 0.1.8 takes "malformed" to mean that the node is too old to decode the step.
     Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
 }
 
-/// Returns the stamp for a step that this node proposes now, or the reason why it must not propose one.
-pub(crate) fn stamp<M>(handle: &Handle<M>, clock: &Clock) -> Result<pb::Stamp, Refusal> {
-    match (handle.leadership().term(), is_supported(handle)) {
-        // Without a term, the replica refuses the step and names the leader.
-        (term, true) => {
-            let log_version = stamped_version(handle).unwrap_or_default();
-            Ok(pb::Stamp {
-                term: term.unwrap_or_default().0,
-                monotonic_ms: clock.now().0.as_millis() as u64,
-                log_version,
-            })
-        }
-        (Some(_), false) => Err(super::writes::not_upgraded()),
-        (None, false) => {
-            Err(Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()))
-        }
+/// Returns the stamp for a step that this node proposes now. Without a term, the replica refuses the step and names the leader.
+pub(crate) fn stamp<M>(handle: &Handle<M>, clock: &Clock) -> pb::Stamp {
+    pb::Stamp {
+        term: handle.leadership().term().unwrap_or_default().0,
+        monotonic_ms: clock.now().0.as_millis() as u64,
+        log_version: LOG_VERSION_OPEN_TURNS,
     }
 }
 
 /// Sets the fields of a client's `step` that the leader decides, or returns the reason why it must not propose the step.
 pub(crate) fn complete<M>(step: &mut pb::Step, handle: &Handle<M>, clock: &Clock) -> Result<(), Refusal> {
+    mutate!(handle.mutants(), (),
+        TxnNeedsEveryMember if !handle.has_heard_from_all() && handle.txn_monitor().and_then(|it| it.status(clock.now())).is_none()
+            => return Err(not_upgraded(handle)));
     let keeps_ttl = transaction_of(step).is_some_and(keeps_ttl);
-    let stamp = step.stamp.insert(stamp(handle, clock)?);
+    let stamp = step.stamp.insert(stamp(handle, clock));
     if keeps_ttl {
         if !handle.all_apply(LogVersion::KEEP_TTL) {
-            return Err(super::writes::at_leader(super::writes::not_upgraded(), handle));
+            return Err(not_upgraded(handle));
         }
         // The shard's state records the stamp, and so stays away from groups that could neither commit nor repeat this step.
         stamp.log_version = LogVersion::KEEP_TTL.0;
     }
-    if matches!(step.kind, Some(Kind::Acquire(_))) && stamp.log_version < LOG_VERSION_QUEUES {
-        return Err(super::writes::not_upgraded());
-    }
     if let Some(Kind::Track(track)) = &mut step.kind {
         track.exceeds_clock = track.version_min > CLOCK_VERSION_MAX;
-        if track.exceeds_clock && !handle.all_apply(LogVersion::JUMPS) {
-            return Err(super::writes::not_upgraded());
-        }
     }
     Ok(())
 }
 
-/// The answer to a pull by a group that would ignore the locks of a shard.
-pub(crate) fn withheld() -> pulled::What {
-    let reason = "the source group keeps versions, but a member of the new owner runs an earlier version, holds its upgrade, or has \
-                  been down since its leader started; finish the rolling upgrade and start all members";
-    pulled::What::NotYet(reason.to_owned())
-}
-
-/// Withholds a chunk with a shard's state, if the shard has passed the new owner's `log_version` while it was being pulled.
-pub(crate) fn withhold_state(reply: &mut kv::Reply, log_version: u32) {
-    let needed =
-        |state: &[u8]| pb::State::decode(state).unwrap_or_default().log_version.max(LogVersion::STEPS.0);
-    if let Some(reply::Outcome::Done(kv::Done { result: Some(done::Result::Pulled(pulled)), .. })) =
-        &mut reply.outcome
-        && let Some(pulled::What::Chunk(chunk)) = &pulled.what
-        && chunk.pairs.iter().any(|pair| pair.key == STATE_KEY && needed(&pair.value) > log_version)
-    {
-        pulled.what = Some(withheld());
+/// The refusal of a step whose log version the group has not recorded. A follower may not know of the latest record, so it sends the
+/// client on. It must refuse too, because it may lead by the time its loop handles the proposal.
+fn not_upgraded<M>(handle: &Handle<M>) -> Refusal {
+    if handle.leadership().term().is_none() {
+        return Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string());
     }
+    let detail = "this request needs a later version on some members of the group, or a member has been down since the leader \
+                  started; finish the rolling upgrade and start all members, or run `eraft upgrade finish` if it is held";
+    Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
 }
 
 impl Refusal {

@@ -52,6 +52,15 @@ impl Monitor {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Ordering::Acquire)
+    }
+
+    /// The log version in the state of `shard`, or 0 if this node does not know it.
+    pub(crate) fn log_version_of(&self, shard: ShardId) -> u32 {
+        self.lock().log_versions.get(&Some(shard)).copied().unwrap_or_default()
+    }
+
     /// Makes the worker look at a shard that keeps versions, or that may do so.
     pub(super) fn mark(&self, shard: Option<ShardId>) {
         self.is_in_use.store(true, Ordering::Release);
@@ -89,10 +98,6 @@ impl Monitor {
 }
 
 impl TxnMonitor for Monitor {
-    fn is_in_use(&self) -> bool {
-        self.is_in_use.load(Ordering::Acquire)
-    }
-
     fn status(&self, now: Moment) -> Option<pb::Status> {
         let Known { shards, lag: (lag, lagged), gaps, .. } = &*self.lock();
         let watch_lag = if now.since(*lagged) > LAG_KEPT { 0 } else { *lag };

@@ -190,7 +190,7 @@ impl NodePipeline {
         Asked { id, shard, .. }: Asked,
         read: impl FnOnce(&dyn View, pb::State) -> Result<T, ViewError> + Send + 'static,
     ) -> Continued<T> {
-        let (machine, stamp) = (self.machine.clone(), stamp(&self.handle, &self.surroundings.clock).ok());
+        let (machine, stamp) = (self.machine.clone(), Some(stamp(&self.handle, &self.surroundings.clock)));
         let result = self.handle.inspect(move |view| match machine.locate(view, shard)? {
             Ok((prefix, data_epoch)) => {
                 let within = Within::new(view, &prefix);

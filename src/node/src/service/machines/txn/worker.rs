@@ -18,9 +18,7 @@ use eraft_client::{Client, Store};
 use eraft_env::park;
 use eraft_env::timers::{Clock, Moment};
 use eraft_machine::shardkv::data_of_key;
-use eraft_machine::txn::{
-    LOG_VERSION_QUEUES, STATE_KEY, histories, is_locked, load_pending, load_state, ms_until_tick,
-};
+use eraft_machine::txn::{STATE_KEY, histories, is_locked, load_pending, load_state, ms_until_tick};
 use eraft_machine::view::{View, ViewError, Within};
 use eraft_proto::kv::{self, command};
 use eraft_proto::txn as pb;
@@ -205,7 +203,7 @@ impl Worker {
         // The same holds for the old copy of a shard in a restored group.
         let may_work =
             is_original && shard.is_none_or(|shard| reason_not_to_serve(&self.handle, shard, true).is_none());
-        let stamp = stamp(&self.handle, &self.clock).unwrap_or_default();
+        let stamp = stamp(&self.handle, &self.clock);
         let tick_ms = can_expire.then(|| ms_until_tick(&state, stamp, data_epoch));
         tick_ms.into_iter().for_each(|ms| tasks.look_again(shard, now.after(Duration::from_millis(ms))));
         if may_work
@@ -213,9 +211,7 @@ impl Worker {
         {
             tasks.start((shard, Task::Tick), || self.expire(shard, data_epoch));
         }
-        if stamp.log_version >= LOG_VERSION_QUEUES {
-            histories(&state).for_each(|history| self.plan_history(shard, &history, tasks));
-        }
+        histories(&state).for_each(|history| self.plan_history(shard, &history, tasks));
         if let (Some(id), Some(ctrlers), 1..) = (shard, &self.ctrlers, state.leased_keys) {
             if may_work {
                 mutate!(self.handle.mutants(), tasks.start((shard, Task::Audit(data_epoch)), || self.keep_auditing(id, ctrlers)),
@@ -295,7 +291,7 @@ impl Worker {
     }
 
     async fn propose(&self, shard: Option<ShardId>, kind: Kind) -> Option<pb::StepResult> {
-        let stamp = Some(stamp(&self.handle, &self.clock).ok()?);
+        let stamp = Some(stamp(&self.handle, &self.clock));
         let step = pb::Step { stamp, idempotency: None, kind: Some(kind) };
         let operation = Some(command::Operation::Step(Box::new(step)));
         let command = kv::Command { time_ms: self.clock.wall_ms(), limits: self.machine.limits(), operation };

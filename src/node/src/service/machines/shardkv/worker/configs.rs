@@ -12,7 +12,6 @@ use super::Worker;
 use super::concerns::{Concerns, TOLD_AFTER, TOLD_AFTER_FAILURES, Topic};
 use super::registration::Checked;
 use crate::replica::Decision;
-use crate::replica::LogVersion;
 use eraft_base::errors::ErrorCode;
 use eraft_base::limits::Limit;
 use eraft_base::types::ConfigNum;
@@ -232,10 +231,8 @@ impl Worker {
 
     async fn adopt(&self, adopt: pb::Adopt, until_pulled: bool) -> Result<(), String> {
         self.learn_handovers().await?;
-        let until_pulled = until_pulled
-            && self.handle.all_apply(LogVersion::UNTIL_PULLED)
-            && !self.surroundings.buggify.forces(Point::OldMember);
-        let live = until_pulled && self.live.is_allowed(&self.handle, &self.surroundings);
+        let until_pulled = until_pulled && !self.surroundings.buggify.forces(Point::OldMember);
+        let live = until_pulled && self.live.is_allowed(&self.surroundings);
         let adopt = pb::Adopt { until_pulled, live, ..adopt };
         match self.propose(command::Operation::Adopt(adopt)).await? {
             ShardReply::Adopted(_) => Ok(()),

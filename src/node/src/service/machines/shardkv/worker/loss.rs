@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Failed, Worker};
-use crate::replica::LogVersion;
 use eraft_base::types::{GroupId, ShardId};
 use eraft_machine::shardkv::{ShardState, Versions, disposable_copies, leaving_copies};
 use eraft_machine::txn::version_to_report;
@@ -32,7 +31,7 @@ impl Worker {
     /// Adopts the controllers' version floor, if it is higher than the group's. Returns the group's versions if it had to read them.
     pub(super) async fn adopt_version_floor(&self, registry: &Registry) -> Result<Option<Versions>, Failed> {
         let floor = registry.version_floor();
-        if floor == 0 || !self.handle.all_apply(LogVersion::FLOOR) {
+        if floor == 0 {
             return Ok(None);
         }
         let versions = self.versions().await?;
@@ -44,7 +43,7 @@ impl Worker {
 
     /// Adopts the controllers' version floor, and raises it if the group's versions are ahead of it and of the clock.
     pub(super) async fn exchange_version_floor(&self, registry: &Registry) -> Result<(), Failed> {
-        let Some(floor) = registry.version_floor else { return Ok(()) };
+        let floor = registry.version_floor();
         let versions = match self.adopt_version_floor(registry).await? {
             Some(versions) => versions,
             None => self.versions().await?,
@@ -83,8 +82,8 @@ impl Worker {
     async fn end_received(&self, owner: GroupId, copies: Vec<(pb::Confirm, Fate)>) -> Result<(), Failed> {
         let own = self.handle.identities();
         let (registry, latest) = self.ctrlers.registry(own, &[self.group, owner]).await?;
-        // Controllers of an earlier version have no registry, and a replaced group must change nothing.
-        if registry.groups.is_empty() || registry.of(self.group).check(own.of_group()).is_err() {
+        // A replaced group must change nothing.
+        if registry.of(self.group).check(own.of_group()).is_err() {
             return Ok(());
         }
         let record = registry.of(owner);
@@ -96,10 +95,8 @@ impl Worker {
             let mut witnesses =
                 statuses.iter().filter(|status| fate == Fate::Deleted || status.is(NodeRole::Leader));
             if has_left || witnesses.any(|status| has_received(status, &copy)) {
-                if self.handle.all_apply(LogVersion::UNTIL_PULLED) {
-                    let pb::Confirm { shard, epoch, by } = copy;
-                    self.propose(command::Operation::Freeze(pb::Freeze { shard, epoch, by })).await?;
-                }
+                let pb::Confirm { shard, epoch, by } = copy;
+                self.propose(command::Operation::Freeze(pb::Freeze { shard, epoch, by })).await?;
                 if fate == Fate::Frozen {
                     continue;
                 }

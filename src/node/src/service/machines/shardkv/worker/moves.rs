@@ -350,7 +350,7 @@ impl Worker {
             after.is_empty()
                 && !self.handle.is_replaying()
                 && !has_moved_on
-                && self.live.is_allowed(&self.handle, &self.surroundings)
+                && self.live.is_allowed(&self.surroundings)
         };
         let live = (cursor.is_some() || may_start()).then(pb::LivePull::default);
         let pull = Pull { source, shard, task, handover, is_recordable, is_recorded: AtomicBool::new(false) };
@@ -452,8 +452,7 @@ impl Worker {
         let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
         let log_version = txn::log_version(&self.handle);
-        let answer =
-            client.pull_up_to(log_version, shard, handover, &after, pairs_max, live).await.into_result();
+        let answer = client.pull(log_version, shard, handover, &after, pairs_max, live).await.into_result();
         let now = clock.now();
         match &answer {
             Ok(_) => source.answered(limits, now.since(asked)),
@@ -500,11 +499,8 @@ impl Worker {
         live: Option<pb::LivePull>,
     ) -> Result<StateDigest, Failed> {
         let log_version = txn::log_version(&self.handle);
-        let (answer, _) = source
-            .for_small()
-            .pull_up_to(log_version, shard, handover, BEHIND_ALL, 1, live)
-            .await
-            .into_result()?;
+        let (answer, _) =
+            source.for_small().pull(log_version, shard, handover, BEHIND_ALL, 1, live).await.into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };
         let size: StateDigest = whole.and_then(|whole| whole.content).unwrap_or_default().into();
         source.is_there(size);

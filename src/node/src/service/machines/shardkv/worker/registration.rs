@@ -39,7 +39,7 @@ impl Worker {
         }
         let registration = registry.of(self.group);
         self.fence_if_superseded(&registration);
-        if own.cluster.is_some() && !registry.groups.is_empty() && !registration.active {
+        if own.cluster.is_some() && !registration.active {
             self.look_for_second_owner().await?;
         }
         let checked = registration.check(group);
@@ -52,7 +52,7 @@ impl Worker {
         self.tell(|topic| *topic == Topic::Identity, concerns);
         if conflict.is_none() {
             self.exchange_version_floor(&registry).await?;
-            if registry.accepts_addresses && registration.current().is_some() {
+            if registration.current().is_some() {
                 // A failure is repaired by the next comparison.
                 let _ = self.report_addresses(&registration, latest).await;
             }
