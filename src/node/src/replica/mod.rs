@@ -21,6 +21,7 @@ mod log_version;
 mod machine;
 pub mod members;
 mod membership;
+pub(crate) mod migrate;
 mod node_list;
 mod options;
 mod outcome;

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::error::NodeError;
-use crate::replica::{FORMAT_VERSION, Identity, LOG_STORE, ReplicaError, group_file};
+use crate::replica::{FORMAT_VERSION, Identity, LOG_STORE, ReplicaError, group_file, migrate};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::Env;
@@ -117,11 +117,10 @@ pub(super) async fn check_identity(
         if stores.is_empty() && group_file::read(volume).await?.identities.is_some() {
             return Err(ReplicaError::Inconsistent(STORES_ARE_MISSING.to_owned()).into());
         }
-        if found.store != 0 && !stores.is_empty() {
-            return Ok(StoreId(found.store));
+        if let Some(store) = migrate::store_id(&found).filter(|_| !stores.is_empty()) {
+            return Ok(store);
         }
-        // Give the directory a new id. Older data directories have none yet. One without stores was emptied, or was made a
-        // moment ago, so that no other node knows its id.
+        // Give the directory a new ID. One without stores was emptied, or was made a moment ago, so that no other node knows its ID.
         volume.replace_file(IDENTITY_FILE, own.encode_to_vec()).await?;
         Ok(StoreId(own.store))
     }

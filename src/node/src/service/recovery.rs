@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::directory::{IDENTITY_FILE, read_identity};
 use super::error::NodeError;
-use crate::replica::{LogVersion, group_file, recover};
+use crate::replica::{LogVersion, group_file, migrate, recover};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::Env;
 use eraft_machine::txn;
@@ -100,9 +100,7 @@ pub async fn force_new_group(
     let mut identity = read_identity(volume).await?;
     let id = NodeId(identity.node_id);
     let random = |site| surroundings.draws.own_site(site, id.0).next().between(1, u64::MAX);
-    if identity.store == 0 {
-        identity.store = random("store");
-    }
+    identity.store = migrate::store_id(&identity).map_or_else(|| random("store"), |store| store.0);
     let survivor = recover::survivor(volume, id).await?;
     let mut record = group_file::read(volume).await?;
     let mut group = record.identities.unwrap_or_default().of_group();

@@ -8,8 +8,6 @@ use eraft_machine::StateDigest;
 pub(super) const FORMAT: u32 = 1;
 /// The format version of a file with expiring keys, which is the highest that this program reads.
 pub(super) const FORMAT_DEADLINES: u32 = 2;
-/// The version that all releases before 0.1.4 report.
-const VERSION_BEFORE_DEADLINES: &str = "0.1.0";
 
 /// Describes a backup. It is stored as JSON in the last frame of the file. Fields may be added but are never renamed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,7 +42,7 @@ pub struct Manifest {
     /// See [`Self::omitted_keys`].
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) omitted_keys: u64,
-    /// Whether some omitted keys belong to a group that may have members older than 0.1.4.
+    /// See [`Self::may_omit_expiring_keys`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) omitted_by_old_nodes: bool,
     /// One part per shard, in file order.
@@ -164,7 +162,7 @@ impl Manifest {
 
     /// Whether the omitted keys may include some with a time to live, because the command or a node was older than 0.1.4.
     pub fn may_omit_expiring_keys(&self) -> bool {
-        self.omitted_by_old_nodes || self.omitted_keys > 0 && self.version == VERSION_BEFORE_DEADLINES
+        self.omitted_by_old_nodes
     }
 
     /// The total size of the keys and values that a restore writes.

@@ -24,6 +24,8 @@ pub(super) const MAGIC: [u8; 8] = *b"ERAFTBK1";
 pub(super) const END: [u8; 8] = *b"ERAFTEND";
 /// The size of the trailer, which holds the manifest's offset and [`END`].
 const TRAILER_BYTES: u64 = 16;
+/// The version that all releases before 0.1.4 report. They omitted the keys with a time to live.
+const VERSION_BEFORE_DEADLINES: &str = "0.1.0";
 
 /// An open backup file with a valid manifest. The data frames are verified as they are read.
 #[derive(Clone, Debug)]
@@ -72,14 +74,7 @@ impl Backup {
         if frame.kind != Kind::Manifest || frame.end != end {
             return Err("the trailer does not point to the manifest".to_owned());
         }
-        let manifest: Manifest = serde_json::from_slice(&frame.content)
-            .map_err(|error| format!("cannot parse the manifest: {error}"))?;
-        if manifest.format > FORMAT_DEADLINES {
-            return Err(format!(
-                "the file has format version {}, but this eraft supports only up to {FORMAT_DEADLINES}; upgrade eraft",
-                manifest.format
-            ));
-        }
+        let manifest = current_manifest(&frame.content)?;
         manifest.check(begin, at)?;
         Ok((manifest, bytes))
     }
@@ -96,6 +91,22 @@ impl Backup {
         let (pairs, checksum) = (Vec::new().into_iter(), Xxh3Default::new());
         Changes { backup: self.clone(), part, offset, seen: 0, last: None, checksum, pairs }
     }
+}
+
+/// Parses the manifest of any release into the current form. Format 1 differs from format 2 only in that no pair has a deadline. The
+/// identities and clock readings that a release did not write are empty, as they are for a cluster that has none.
+fn current_manifest(json: &[u8]) -> Result<Manifest, String> {
+    let mut manifest: Manifest =
+        serde_json::from_slice(json).map_err(|error| format!("cannot parse the manifest: {error}"))?;
+    if manifest.format > FORMAT_DEADLINES {
+        return Err(format!(
+            "the file has format version {}, but this eraft supports only up to {FORMAT_DEADLINES}; upgrade eraft",
+            manifest.format
+        ));
+    }
+    manifest.omitted_by_old_nodes |=
+        manifest.omitted_keys > 0 && manifest.version == VERSION_BEFORE_DEADLINES;
+    Ok(manifest)
 }
 
 /// Iterates over the changes in one part. The iteration ends after the first error.

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::error::from_io;
 use super::files::{FileLock, lock_opened, names_in};
-use super::split_keys::SAVED_MANIFEST;
+use super::migrate::split_keys::SAVED_MANIFEST;
 use super::values::SUFFIX;
 use super::volume::LOCK_FILE;
 use super::{manifest, private};

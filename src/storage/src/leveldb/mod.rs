@@ -4,7 +4,7 @@
 //! - `writer` and `committer`: one thread per store, which group-commits batches.
 //! - `values`: files for large values, compression, and the garbage collection of those files and of deleted keys.
 //! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
-//! - `split_keys`: the upgrade of stores in which a deleted key could return.
+//! - `migrate`: the stores of earlier releases.
 //! - [`volume`]: the data directory.
 //! - `private`: the modes of new files and directories.
 //! - `copy`: inspection of a stopped node's data directory.
@@ -32,10 +32,10 @@ mod error;
 mod files;
 mod handle;
 mod manifest;
+mod migrate;
 #[doc(hidden)] // shared with eraft-node and the command line
 pub mod private;
 mod recovery;
-mod split_keys;
 mod values;
 pub mod volume;
 pub mod wal;
@@ -58,17 +58,9 @@ pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};
 use super::{BoxFuture, StorageError, Store};
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, Visitor};
 use handle::{Database, Snapshot};
+use migrate::markers;
 use values::{Pins, Releaser, Values};
 use writer::Writer;
-
-/// An empty file in each store that was created or verified by release 0.1.7 or a later one.
-const VERIFIED_FILE: &str = "VERIFIED";
-
-/// The file need not be durable, because its loss only repeats the verification.
-fn mark_verified(directory: &Path) -> Result<(), StorageError> {
-    let path = directory.join(VERIFIED_FILE);
-    private::create(&path).map(drop).map_err(|error| error::from_io("creating", &path, &error))
-}
 
 /// An open LevelDB store. Dropping it completes the queued writes and stops the writer thread, which may
 /// block for an fsync. The database is closed once its last snapshot is dropped, and can then be reopened
@@ -126,11 +118,11 @@ impl Store for LevelDbStore {
     }
 
     fn needs_verification(&self) -> bool {
-        !self.values.directory.join(VERIFIED_FILE).exists()
+        !markers::is_verified(&self.values.directory)
     }
 
     fn mark_verified(&self) -> Result<(), StorageError> {
-        mark_verified(&self.values.directory)
+        markers::mark_verified(&self.values.directory)
     }
 
     fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {

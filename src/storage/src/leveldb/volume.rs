@@ -26,9 +26,10 @@ use super::files::{
     replace_file, sync_directory, sync_parent,
 };
 use super::handle::{BLOCK_BYTES, Database, Sizes};
-use super::split_keys::SplitKeys;
-use super::values::{Compression, MARKER_FILE};
-use super::{LevelDbStore, mark_verified, private, recovery};
+use super::migrate::markers::{ENCODED_FILE, mark_verified};
+use super::migrate::split_keys::SplitKeys;
+use super::values::Compression;
+use super::{LevelDbStore, private, recovery};
 use crate::names::{LOG_STORE, STORES_DIRECTORY, check_file_name, check_store_name};
 use crate::{BoxFuture, StorageError, Store, Volume};
 use eraft_base::mutants::Mutants;
@@ -237,7 +238,7 @@ impl Directory {
     /// Deletes the stores and obsolete tables that were being created or deleted when the process ended.
     fn sweep(&self) -> Result<(), StorageError> {
         for name in
-            names_in(&self.stores)?.iter().filter(|name| name.starts_with('.') && *name != MARKER_FILE)
+            names_in(&self.stores)?.iter().filter(|name| name.starts_with('.') && *name != ENCODED_FILE)
         {
             let path = self.stores.join(name);
             tracing::warn!(

@@ -7,6 +7,7 @@
 //! If the log starts after the state ends, entries are missing and the replica refuses to start too. The exception is a replica whose
 //! state is missing or corrupt and that has peers: it waits for a snapshot.
 
+use crate::replica::migrate;
 use crate::replica::outcome::ReplicaError;
 use crate::replica::stores::findings;
 use crate::replica::stores::log_store::{LOG_STORE, LogStore};
@@ -104,10 +105,7 @@ async fn open_stores(
     // The membership in an existing log takes precedence.
     let members = &log.membership().clone();
     let (mut pointer, state) = open_state(volume, members, is_survivor, config.mutants).await?;
-    let is_upgraded = state.store().needs_verification();
-    if is_upgraded {
-        state.store().mark_verified()?;
-    }
+    let is_upgraded = migrate::finish_verification(state.store())?;
     let (stores, mut has_partial_snapshot, mut earlier) = (volume.list().await?, false, Vec::new());
     for name in &stores {
         match pointer::store_number(name) {

@@ -67,7 +67,7 @@ impl LogStore {
                 .map_err(|error| corrupt(HARD_STATE_KEY, error.to_string()))?,
         };
         let mut entries = Vec::new();
-        // Compacted entries are ignored, because they could return under release 0.1.6 and earlier.
+        // Compacted entries must be skipped; see `migrate`.
         let mut range = KeyRange::prefix(&[ENTRY_PREFIX]).after(&entry_key(base.position.index));
         loop {
             let page = store.page(&range, OPEN_PAGE.lowered(Limit::StoragePage)).map_err(read)?;

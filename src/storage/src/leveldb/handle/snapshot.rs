@@ -1,7 +1,7 @@
 //! A point-in-time view that several threads can read.
 //!
 //! It holds a [`Cursor`], and never one of LevelDB's own snapshots. Those make compactions keep old versions, and LevelDB 1.22 can
-//! then undo a deletion, as `split_keys` explains.
+//! then undo a deletion, as `migrate::split_keys` explains.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -10,8 +10,9 @@ use super::encoding::{Location, Payload, Stored, is_encoded};
 use super::{SUFFIX, Values};
 use crate::StorageError;
 use crate::leveldb::error::from_io;
-use crate::leveldb::files::{names_in, remove_if_linked, sync_directory, sync_parent};
+use crate::leveldb::files::{names_in, remove_if_linked, sync_directory};
 use crate::leveldb::handle::WriteBatch;
+use crate::leveldb::migrate::markers::mark_encoded;
 use crate::leveldb::private;
 
 /// Only values of at least this size go to a value file.
@@ -44,10 +45,6 @@ fn scaled(size: u64) -> u64 {
 pub(super) fn file_bytes() -> u64 {
     scaled(if cfg!(test) { 512 << 10 } else { 16 << 20 })
 }
-
-/// An empty file next to the stores, which is created before the first encoded value. Earlier versions would return encoded
-/// values to clients. They take every hidden name for an unfinished store, fail to delete this one as a directory, and exit.
-pub(in crate::leveldb) const MARKER_FILE: &str = ".this-data-needs-a-newer-eraft";
 
 /// A key with its new payload, or with `None` for a delete.
 pub(in crate::leveldb) type Write<'a> = (&'a [u8], Option<Payload<'a>>);
@@ -117,9 +114,7 @@ impl Appender {
             batch.add(key, stored.as_deref());
         }
         if needs_marker && !self.has_marker {
-            let path = self.values.directory.with_file_name(MARKER_FILE);
-            private::create(&path).map_err(|error| from_io("creating", &path, &error))?;
-            sync_parent(&path)?;
+            mark_encoded(&self.values.directory)?;
             self.has_marker = true;
         }
         Ok(batch)

@@ -31,7 +31,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 #[cfg(feature = "mutants")]
 pub use self::appender::use_small_value_files;
-pub(super) use self::appender::{Appender, MARKER_FILE, Write};
+pub(super) use self::appender::{Appender, Write};
 #[cfg(feature = "mutants")]
 pub use self::collector::use_frequent_compactions;
 pub(super) use self::collector::{Collector, Releaser};

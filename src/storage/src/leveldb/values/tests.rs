@@ -14,10 +14,11 @@ use super::appender::file_bytes;
 use super::compactor::{Backlog, Compactor, Sample};
 use super::obsolete::links_directory;
 use super::space::Usage;
-use super::{Compression, Database, MARKER_FILE, SUFFIX, Values};
+use super::{Compression, Database, SUFFIX, Values};
 use crate::leveldb::committer::SharedCommitter;
 use crate::leveldb::copy::Copy;
 use crate::leveldb::files::names_in;
+use crate::leveldb::migrate::markers::ENCODED_FILE;
 use crate::leveldb::{LevelDbStore, LevelDbVolume, SHORT_VIEW, Sizes};
 use crate::{Store, Volume as _};
 use eraft_env::random::Draws;
@@ -65,7 +66,7 @@ fn await_files_at_most(path: &Path, count: usize) {
 #[tokio::test]
 async fn value_files_are_used_only_for_large_writes_and_lock_out_earlier_versions() {
     let (directory, mut model) = (TempDir::new().unwrap(), Model::new());
-    let (path, marker) = (directory.path(), directory.path().join("stores").join(MARKER_FILE));
+    let (path, marker) = (directory.path(), directory.path().join("stores").join(ENCODED_FILE));
     let store = open(path, Compression::None).await;
     put(&*store, &mut model, 0..3, 0).await;
     assert_eq!((files(path).len(), marker.exists()), (0, false));

@@ -18,7 +18,6 @@ const HISTORY_MAX: usize = 64;
 pub(crate) async fn maintain(ctrlers: Arc<Client>, configured: Vec<String>, volume: Arc<dyn Volume>) {
     // The file is only a hint, so a corrupt one counts as missing.
     let mut stored: KnownCtrlers = group_file::read_as(&*volume, FILE).await.unwrap_or_default();
-    // A file of an earlier release has no history.
     ctrlers.epochs().controllers.restore_history(&history(&stored, &[]));
     // Changed flags take precedence. A clone of a cluster must not find the controllers of the original.
     let learned = if stored.configured == configured { stored.learned.clone() } else { Vec::new() };

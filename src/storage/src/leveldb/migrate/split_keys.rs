@@ -14,25 +14,28 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::error::{from_io, from_leveldb};
-use super::files::{length_if_there, replace_file, sync_directory};
-use super::handle::{Caching, Database, WriteBatch};
-use super::manifest::{self, Manifest, SplitKey};
 use crate::StorageError;
+use crate::leveldb::error::{from_io, from_leveldb};
+use crate::leveldb::files::{length_if_there, replace_file, sync_directory};
+use crate::leveldb::handle::{Caching, Database, WriteBatch};
+use crate::leveldb::manifest::{self, Manifest, SplitKey};
 use eraft_base::mutants::{Mutants, mutate};
 
 /// The copy of the MANIFEST. LevelDB ignores this name.
-pub(super) const SAVED_MANIFEST: &str = "SPLIT-KEYS";
+pub(in crate::leveldb) const SAVED_MANIFEST: &str = "SPLIT-KEYS";
 
 /// The split keys of a store, which are recorded durably.
-pub(super) struct SplitKeys {
+pub(in crate::leveldb) struct SplitKeys {
     directory: PathBuf,
     keys: Vec<SplitKey>,
 }
 
 impl SplitKeys {
     /// Must be called before LevelDB opens the store in `directory`. Returns `None` if no key is split.
-    pub(super) fn record(directory: &Path, manifest: Manifest) -> Result<Option<Self>, StorageError> {
+    pub(in crate::leveldb) fn record(
+        directory: &Path,
+        manifest: Manifest,
+    ) -> Result<Option<Self>, StorageError> {
         mutate!(Mutants::of_process(), (), StorageSplitKeysIgnored => return Ok(None));
         let saved = directory.join(SAVED_MANIFEST);
         let mut keys = manifest.split_keys;
@@ -51,7 +54,7 @@ impl SplitKeys {
     }
 
     /// Writes the new tombstones. This must be the first write to `database`, and the name of its log must be durable.
-    pub(super) fn delete_again(self, database: &Database) -> Result<(), StorageError> {
+    pub(in crate::leveldb) fn delete_again(self, database: &Database) -> Result<(), StorageError> {
         let failed = |message: String| from_leveldb("upgrading the store in", &self.directory, &message);
         let mut cursor = database.cursor(Caching::Bypass);
         let mut batch = WriteBatch::new();
