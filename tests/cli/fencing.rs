@@ -396,7 +396,7 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
     let operation = Some(kv::request::Operation::Arrived(confirm));
     let call = kv::Call {
         hello: Some(kv::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() }),
-        request: Some(kv::Request { id: 1, deadline_ms: 30_000, operation, shard: None }),
+        request: Some(kv::Request { id: 1, deadline_ms: 30_000, operation, ..Default::default() }),
     };
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client =

@@ -28,7 +28,6 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
 use super::cluster::Cluster;
-use crate::Routed;
 use crate::context::Context;
 use crate::patience::{Path, ROUND_TRIP_FACTOR_MAX, SlowAnswer};
 use eraft_base::errors::for_display;
@@ -39,7 +38,7 @@ use eraft_base::types::NodeId;
 use eraft_env::direct::{self, Opened, Session};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Frames, Party, Route};
-use eraft_env::timers::Moment;
+use eraft_env::timers::{Clock, Moment, Pauses};
 use eraft_env::{Env, channel_frames, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv as pb;
@@ -85,10 +84,17 @@ pub(super) enum Lost {
 
 /// A request, and the channel for its reply.
 struct Asked {
-    request: Routed,
+    request: pb::Request,
+    /// See [`CallOptions::pauses`](crate::context::CallOptions::pauses).
+    pauses: Option<Pauses>,
     waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
     /// The time at which the caller stops waiting.
     until: Moment,
+}
+
+/// Whether a request that was made at `pauses` has waited through a pause of this process, and must not be sent.
+pub(super) fn predates_pause(pauses: Option<Pauses>, clock: &Clock) -> bool {
+    pauses.is_some_and(|pauses| pauses != clock.pauses())
 }
 
 /// A handle on the task that owns the stream.
@@ -208,7 +214,8 @@ impl Connection {
     /// Passes `request` to the stream. Returns the future of its reply, and what remains of `left`.
     pub(super) async fn enqueue(
         &self,
-        request: Routed,
+        request: pb::Request,
+        pauses: Option<Pauses>,
         mut left: Duration,
     ) -> Result<(impl Future<Output = Result<pb::Reply, Lost>> + Send + Unpin + use<>, Duration), Lost> {
         let (waiter, reply) = oneshot::channel();
@@ -217,7 +224,7 @@ impl Connection {
         let until = now.after(left);
         let ended =
             || Lost::NotSent("the client's background task for this connection has exited".to_owned());
-        let queued = match self.line.send_alone(Asked { request, waiter, until }, now) {
+        let queued = match self.line.send_alone(Asked { request, pauses, waiter, until }, now) {
             Some(order) => self.requests.try_send(order),
             None => Ok(()),
         };
@@ -482,7 +489,7 @@ impl Task {
         let mut joiner = Joiner::default();
         let reason = loop {
             // A node closes a stream that stays silent through a long pause. So a pause after this check delays no request for long.
-            if let Some(asked) = next.take_if(|asked| asked.request.predates_pause(&clock)) {
+            if let Some(asked) = next.take_if(|asked| predates_pause(asked.pauses, &clock)) {
                 let _ = asked.waiter.send(Err(Lost::Paused));
             }
             // Skip a request whose caller stopped waiting before it was sent.

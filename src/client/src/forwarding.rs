@@ -10,7 +10,6 @@ use eraft_base::mutants::mutate;
 use eraft_base::types::GroupId;
 use eraft_env::Env;
 use eraft_env::timers::Moment;
-use eraft_env::trace::Traced;
 use eraft_machine::ctrler::Config;
 use eraft_proto::ctrler::{Query, query};
 use eraft_proto::kv as pb;
@@ -68,7 +67,7 @@ impl Context {
         let query = Query { which: Some(query::Which::Latest(true)), stale: true, ..Query::default() };
         let (deadline_ms, operation) = (self.options.attempt_ms, Some(request::Operation::Query(query)));
         let request = pb::Request { deadline_ms, operation, ..pb::Request::default() };
-        let reply = self.host()?.call(Traced { request, ..Traced::default() })?;
+        let reply = self.host()?.call(request)?;
         let reply = self.clock().within(Duration::from_millis(deadline_ms), reply).await?;
         let reply::Outcome::Done(pb::Done { result: Some(done::Result::Query(answer)), .. }) =
             reply.outcome?

@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::{Epochs, Routed};
+use crate::Epochs;
 use eraft_base::types::GroupId;
 use eraft_env::BoxFuture;
-use eraft_env::trace::Traced;
 use eraft_proto::kv as pb;
 use eraft_proto::raft::GroupIdentity;
 
@@ -45,10 +44,5 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Executes `request` on the node. Returns `None` if the node has stopped and did not accept the request.
-    fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>>;
-
-    /// Like [`Self::call`], with a route for the node to check.
-    fn call_routed(&self, request: Routed) -> Option<BoxFuture<pb::Reply>> {
-        self.call(request.traced)
-    }
+    fn call(&self, request: pb::Request) -> Option<BoxFuture<pb::Reply>>;
 }

@@ -67,7 +67,6 @@ mod host;
 mod lost_configs;
 mod members;
 mod patience;
-mod routed;
 mod scan;
 mod session;
 mod shards;
@@ -110,8 +109,6 @@ pub use host::Host;
 #[doc(hidden)]
 pub use members::look_up;
 pub use members::{members, named_members};
-#[doc(hidden)]
-pub use routed::Routed;
 pub use scan::Page;
 #[cfg(not(madsim))]
 pub use store::{Builder, connect};

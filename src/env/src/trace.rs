@@ -8,9 +8,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut};
-use prost::encoding::{self, DecodeContext, WireType};
-use prost::{DecodeError, Message};
+use bytes::Bytes;
 
 use super::random::Draw;
 use super::timers::Moment;
@@ -135,6 +133,19 @@ pub enum TraceContext {
 }
 
 impl TraceContext {
+    /// Reads the trace context of `request`. A valid parent takes precedence over an ID.
+    pub fn of(request: &Request) -> Option<Self> {
+        let parent = TraceParent::from_bytes(&request.trace_parent).map(Self::Parent);
+        parent.or_else(|| TraceId::from_bytes(&request.trace_id).map(Self::Id))
+    }
+
+    /// Makes this the trace context of `request`.
+    pub fn attach(self, request: &mut Request) {
+        request.trace_id = Bytes::copy_from_slice(&self.trace().to_bytes());
+        request.trace_parent =
+            self.parent().map(|parent| Bytes::copy_from_slice(&parent.to_bytes())).unwrap_or_default();
+    }
+
     pub fn trace(self) -> TraceId {
         match self {
             Self::Id(trace) | Self::Parent(TraceParent { trace, .. }) => trace,
@@ -158,73 +169,6 @@ impl From<TraceId> for TraceContext {
 impl From<TraceParent> for TraceContext {
     fn from(parent: TraceParent) -> Self {
         Self::Parent(parent)
-    }
-}
-
-/// The encoding of a request on a client stream, with the trace context in additional fields. They are not fields of
-/// [`Request`], because adding them would break programs that construct that struct.
-#[derive(Debug, Default, PartialEq)]
-#[doc(hidden)]
-pub struct Traced {
-    pub request: Request,
-    pub trace: Option<TraceContext>,
-}
-
-/// The numbers of those fields, which `proto/kv.proto` reserves. Older nodes read only the trace ID, so it is sent with a parent too.
-const TRACE_TAG: u32 = 24;
-const PARENT_TAG: u32 = 25;
-
-fn encode_field(tag: u32, value: &[u8], buf: &mut impl BufMut) {
-    encoding::encode_key(tag, WireType::LengthDelimited, buf);
-    encoding::encode_varint(value.len() as u64, buf);
-    buf.put_slice(value);
-}
-
-impl Message for Traced {
-    fn encode_raw(&self, buf: &mut impl BufMut) {
-        self.request.encode_raw(buf);
-        let Some(context) = self.trace else { return };
-        encode_field(TRACE_TAG, &context.trace().to_bytes(), buf);
-        if let Some(parent) = context.parent() {
-            encode_field(PARENT_TAG, &parent.to_bytes(), buf);
-        }
-    }
-
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        buf: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        if tag != TRACE_TAG && tag != PARENT_TAG {
-            return self.request.merge_field(tag, wire_type, buf, context);
-        }
-        let mut value = bytes::Bytes::new();
-        encoding::bytes::merge(wire_type, &mut value, buf, context)?;
-        // A parent takes precedence over an ID, in whichever order they arrive.
-        self.trace = match tag {
-            PARENT_TAG => TraceParent::from_bytes(&value).map(Into::into).or(self.trace),
-            _ => self.trace.or(TraceId::from_bytes(&value).map(Into::into)),
-        };
-        Ok(())
-    }
-
-    fn encoded_len(&self) -> usize {
-        // The key, one byte for the length, and the value.
-        let field = |tag, bytes: usize| encoding::key_len(tag) + 1 + bytes;
-        let trace = match self.trace {
-            None => 0,
-            Some(TraceContext::Id(_)) => field(TRACE_TAG, size_of::<u128>()),
-            Some(TraceContext::Parent(_)) => {
-                field(TRACE_TAG, size_of::<u128>()) + field(PARENT_TAG, PARENT_BYTES)
-            }
-        };
-        self.request.encoded_len() + trace
-    }
-
-    fn clear(&mut self) {
-        *self = Self::default();
     }
 }
 
@@ -287,12 +231,14 @@ pub struct SlowRequest {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+
     use super::*;
 
-    /// Nodes and clients of the first release know only the request.
+    /// Nodes and clients of the previous release use these bytes.
     #[test]
-    fn a_trace_travels_as_a_further_field_of_its_request() {
-        let request = Request { id: 7, deadline_ms: 5_000, operation: None, shard: Some(3) };
+    fn trace_context_has_a_stable_encoding() {
+        let request = Request { id: 7, deadline_ms: 5_000, shard: Some(3), ..Request::default() };
         let plain = request.encode_to_vec();
         let field = [&[0xC2, 0x01, 16][..], &9_u128.to_be_bytes()].concat();
         let parent = TraceParent { trace: TraceId(9), span: 5, is_sampled: true };
@@ -301,23 +247,21 @@ mod tests {
         for (trace, further) in
             [(None, &[][..]), (Some(TraceId(9).into()), &field), (Some(parent.into()), &both)]
         {
-            let traced = Traced { request: request.clone(), trace };
-            let bytes = traced.encode_to_vec();
-            assert_eq!((&bytes, traced.encoded_len()), (&[&plain, further].concat(), bytes.len()));
-            assert_eq!(Request::decode(&bytes[..]).as_ref(), Ok(&request));
-            assert_eq!(Traced::decode(&bytes[..]), Ok(traced));
+            let mut traced = request.clone();
+            trace.into_iter().for_each(|trace: TraceContext| trace.attach(&mut traced));
+            assert_eq!(traced.encode_to_vec(), [&plain, further].concat());
+            assert_eq!(TraceContext::of(&traced), trace);
         }
     }
 
     #[test]
-    fn traced_keeps_the_trace_id_if_the_parent_is_invalid() {
+    fn trace_context_keeps_the_trace_id_if_the_parent_is_invalid() {
         let valid = TraceParent { trace: TraceId(9), span: 5, is_sampled: false }.to_bytes();
         let no_span = [&valid[..16], &[0; 9]].concat();
         for parent in [&valid[..24], &[&valid[..], &[0]].concat(), &no_span, &[0; 25], &[]] {
-            let mut bytes = Vec::new();
-            encode_field(TRACE_TAG, &valid[..16], &mut bytes);
-            encode_field(PARENT_TAG, parent, &mut bytes);
-            assert_eq!(Traced::decode(&bytes[..]).unwrap().trace, Some(TraceId(9).into()), "{parent:?}");
+            let (trace_id, trace_parent) = (valid[..16].to_vec().into(), parent.to_vec().into());
+            let request = Request { trace_id, trace_parent, ..Request::default() };
+            assert_eq!(TraceContext::of(&request), Some(TraceId(9).into()), "{parent:?}");
         }
     }
 

@@ -104,7 +104,7 @@ async fn expect_refusals(
         Caller::new(caller::Party { name, id, roles: vec![role], nodes: None, has_tls: true, refusals: None })
     });
     let request = |(_, operation, route): &Probe| {
-        (pb::Request { id: 0, deadline_ms, operation: Some(operation.clone()), shard: None }, *route)
+        (pb::Request { id: 0, deadline_ms, operation: Some(operation.clone()), ..Default::default() }, *route)
     };
     let exchange = async {
         let channel = world.net.link().dial(places::address(node)).await.map_err(|error| error.reason)?;

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::NodeId;
-use eraft_client::Routed;
 use eraft_env::caller::Caller;
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Party, Route};
-use eraft_env::trace::Traced;
 use eraft_env::{incoming, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv::kv_client::KvClient;
@@ -29,11 +27,7 @@ pub(crate) async fn exchange(
     let route = Route { from: Party::Client(client), to: Party::Node(node), channel: Channel::Client };
     let (link, count, mut splitter) = (world.net.link(), requests.len(), Splitter::default());
     let hello = pb::ClientHello { format_version: FORMAT_VERSION, party: client, ..Default::default() };
-    let encode = |(id, (request, identities))| {
-        let mut routed = Routed::from(Traced { request: pb::Request { id, ..request }, trace: None });
-        routed.route = identities;
-        splitter.split(&routed)
-    };
+    let encode = |(id, (request, route))| splitter.split(&pb::Request { id, route, ..request });
     let frames: Vec<_> = (1..).zip(requests).flat_map(encode).collect();
     let frames = link.outbound(route, stream::iter(frames).map(Ok).boxed());
     let frames = outgoing(Splitter::default().split(&hello), frames, |payload| pb::Frame { payload });

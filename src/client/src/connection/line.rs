@@ -159,15 +159,15 @@ struct Open {
 }
 
 impl Open {
-    fn send(&mut self, Asked { request: mut routed, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
+    fn send(&mut self, Asked { mut request, waiter, until, .. }: Asked, now: Moment) -> Result<(), ()> {
         self.last_id = mutate!(self.mutants, self.last_id + 1,
             AsyncCancelledAnswersAnother => mutated::lowest_free_id(self));
-        routed.traced.request.id = self.last_id;
-        let pb::Request { deadline_ms, operation, .. } = &routed.traced.request;
+        request.id = self.last_id;
+        let pb::Request { deadline_ms, operation, .. } = &request;
         let is_ping =
             *deadline_ms == PING_DEADLINE_MS && matches!(operation, Some(pb::request::Operation::Members(_)));
         self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now, is_ping });
-        self.splitter.split(&routed).into_iter().try_for_each(|frame| self.frames.push(frame))
+        self.splitter.split(&request).into_iter().try_for_each(|frame| self.frames.push(frame))
     }
 }
 

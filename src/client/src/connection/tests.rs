@@ -27,16 +27,15 @@ fn connection(address: SocketAddr) -> Connection {
 
 impl Connection {
     /// Sends `request` and waits up to `left` for its reply.
-    async fn call(&self, request: Routed, left: Duration) -> Result<pb::Reply, Lost> {
-        let (reply, left) = self.enqueue(request, left).await?;
+    async fn call(&self, request: pb::Request, left: Duration) -> Result<pb::Reply, Lost> {
+        let (reply, left) = self.enqueue(request, None, left).await?;
         self.surroundings.clock.within(left, reply).await.unwrap_or_else(|| Err(self.unanswered(left)))
     }
 }
 
-fn request(bytes: usize) -> Routed {
+fn request(bytes: usize) -> pb::Request {
     let get = pb::Get { key: vec![0_u8; bytes].into(), stale: false };
-    let request = pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() };
-    eraft_env::trace::Traced { request, trace: None }.into()
+    pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() }
 }
 
 /// Returns the reply frames for the `message`-th message of a stream. The first message is the hello and has no reply.
@@ -163,7 +162,7 @@ async fn a_request_leaves_at_once_if_no_other_is_under_way() {
     let (line, now) = (Line::default(), Moment::default());
     let asked = || {
         let (waiter, reply) = oneshot::channel();
-        (Asked { request: request(1), waiter, until: now }, reply)
+        (Asked { request: request(1), pauses: None, waiter, until: now }, reply)
     };
     assert!(matches!(line.send_alone(asked().0, now), Some(Some(_))), "no stream is open");
     let (frames, mut sent) = mpsc::channel(FRAMES_PER_STREAM_MAX);
@@ -223,7 +222,7 @@ async fn flush_waits_for_a_bounded_number_of_concurrent_requests() {
     let line =
         Line::default().open(Outlet::Direct(Writer::new(write)), now, Duration::ZERO, Mutants::default());
     let send_and_poll_flush = || {
-        let asked = Asked { request: request(1), waiter: oneshot::channel().0, until: now };
+        let asked = Asked { request: request(1), pauses: None, waiter: oneshot::channel().0, until: now };
         line.send(asked, now).expect("the stream is open");
         let is_flushed = line.flush(&clock, PATIENCE).now_or_never().is_some();
         assert_eq!(line.has_room_and_unsent(), (true, !is_flushed));

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
-use super::super::{ErrorCode, Outcome, Refused, Routed};
+use super::super::{ErrorCode, Outcome, Refused};
 use super::callee::Callee;
 use super::failover::{Failover, Retry};
 use super::overdue::{Ended, LARGE_BYTES, Overdue};
@@ -25,7 +25,7 @@ use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_env::names::written;
 use eraft_env::park;
 use eraft_env::timers::Moment;
-use eraft_env::trace::{TraceContext, Traced};
+use eraft_env::trace::TraceContext;
 use eraft_proto::kv::{self as pb, RefusedReason, reply, request::Operation};
 
 /// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
@@ -264,7 +264,7 @@ impl<'a> Attempts<'a> {
         if is_hasty {
             left /= HASTE;
         }
-        let request = self.routed(operation, left, route, was_locked);
+        let request = self.request_for(operation, left, route, was_locked);
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
@@ -280,7 +280,7 @@ impl<'a> Attempts<'a> {
         };
         let may_extend = mutate!(context.options.mutants, !is_hasty && start.expiry < self.extends_to, AsyncSlowTransferCut => false);
         let callee = Callee { context, connection };
-        let (mut reply, unspent) = callee.send(request, left).await?;
+        let (mut reply, unspent) = callee.send(request, self.request.pauses, left).await?;
         let margin = if may_extend { start.expiry.since(start.first_ping()) } else { Duration::ZERO };
         let answered = mutate!(context.options.mutants, clock.within(unspent.saturating_sub(margin), &mut reply).await,
             AsyncDeadlineWithoutTimer => Some((&mut reply).await));
@@ -298,7 +298,7 @@ impl<'a> Attempts<'a> {
         start.slow_answer = *connection.slow_answer();
         let Ended { reply, has_stray_copy, extended_to } = {
             let others = group.connections_besides(connection.address());
-            let copy = || self.routed(self.operation(true).0, left, route, was_locked);
+            let copy = || self.request_for(self.operation(true).0, left, route, was_locked);
             let needs_leader = self.request.needs_leader();
             let overdue = Overdue {
                 callee,
@@ -307,6 +307,7 @@ impl<'a> Attempts<'a> {
                 needs_leader,
                 deadline: self.extends_to,
                 copy: &copy,
+                pauses: self.request.pauses,
             };
             // Boxed, so that this rare step does not enlarge the future of every request.
             overdue.wait(Box::pin(reply)).boxed().await
@@ -335,7 +336,13 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns the request for `operation`, which the node has to start within `left`.
-    fn routed(&self, operation: Operation, left: Duration, route: pb::Route, was_locked: bool) -> Routed {
+    fn request_for(
+        &self,
+        operation: Operation,
+        left: Duration,
+        route: pb::Route,
+        was_locked: bool,
+    ) -> pb::Request {
         let deadline_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
         let operation = match operation {
             // A stale read need not wait for a lock, but only a lookup can skip it.
@@ -345,22 +352,22 @@ impl<'a> Attempts<'a> {
             }),
             operation => operation,
         };
-        let request = pb::Request {
-            id: 0,
+        let mut request = pb::Request {
             deadline_ms,
             operation: Some(operation),
             shard: self.request.shard.map(|shard| shard.0),
+            route: Some(route).filter(|route| *route != pb::Route::default()),
+            ..pb::Request::default()
         };
         let trace = self
             .request
             .parent
             .map(TraceContext::from)
             .or_else(|| self.context.trace.get().map(|trace| (*trace).into()));
-        Routed {
-            traced: Traced { request, trace },
-            route: Some(route).filter(|route| *route != pb::Route::default()),
-            pauses: self.request.pauses,
+        if let Some(trace) = trace {
+            trace.attach(&mut request);
         }
+        request
     }
 
     /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.

@@ -5,12 +5,10 @@ use std::time::Duration;
 use futures_util::future::Either;
 use futures_util::{FutureExt as _, Stream};
 
-use crate::Routed;
-use crate::connection::{Connection, Lost, PING_DEADLINE_MS, Role};
+use crate::connection::{Connection, Lost, PING_DEADLINE_MS, Role, predates_pause};
 use crate::context::Context;
 use crate::patience::grown;
-use eraft_env::timers::Moment;
-use eraft_env::trace::Traced;
+use eraft_env::timers::{Moment, Pauses};
 use eraft_proto::kv::{self as pb, RefusedReason, reply, request::Operation};
 
 /// The pause between two pings is the attempt timeout divided by this.
@@ -26,19 +24,20 @@ impl<'a> Callee<'a> {
     /// Hands `request` over within `left`. Returns the future of its reply, and what remains of `left`.
     pub async fn send(
         self,
-        request: Routed,
+        request: pb::Request,
+        pauses: Option<Pauses>,
         left: Duration,
     ) -> Result<(impl Future<Output = Result<pb::Reply, Lost>> + Send + Unpin + use<>, Duration), Lost> {
-        if request.predates_pause(self.context.clock()) {
+        if predates_pause(pauses, self.context.clock()) {
             return Err(Lost::Paused);
         }
         match self.context.host().filter(|host| host.address() == self.connection.address()) {
             Some(host) => {
                 let stopped = || Lost::NotSent("this node has stopped".to_owned());
-                Ok((Either::Left(host.call_routed(request).ok_or_else(stopped)?.map(Ok)), left))
+                Ok((Either::Left(host.call(request).ok_or_else(stopped)?.map(Ok)), left))
             }
             None => {
-                let (reply, left) = self.connection.enqueue(request, left).await?;
+                let (reply, left) = self.connection.enqueue(request, pauses, left).await?;
                 Ok((Either::Right(reply), left))
             }
         }
@@ -74,7 +73,7 @@ impl<'a> Callee<'a> {
         let request = pb::Request { deadline_ms: PING_DEADLINE_MS, operation, ..pb::Request::default() };
         let sent = clock.now();
         let left = self.context.attempt_timeout();
-        let reply = match self.send(Traced { request, trace: None }.into(), left).await {
+        let reply = match self.send(request, None, left).await {
             Ok((reply, _)) => reply.await.ok(),
             Err(_) => None,
         };

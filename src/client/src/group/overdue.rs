@@ -8,11 +8,10 @@ use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::callee::Callee;
-use crate::Routed;
 use crate::connection::{Connection, Lost, Role};
 use crate::patience::{Patience, Sign, SlowAnswer, Start};
 use eraft_base::mutants::mutate;
-use eraft_env::timers::Moment;
+use eraft_env::timers::{Moment, Pauses};
 use eraft_proto::kv::{self as pb, RefusedReason, done, reply};
 
 /// From this size on, a request may need longer than an attempt timeout to reach the node.
@@ -32,7 +31,9 @@ pub(super) struct Overdue<'a> {
     /// The time at which the attempt ends in any case.
     pub deadline: Moment,
     /// Creates a copy of the request.
-    pub copy: &'a (dyn Fn() -> Routed + Sync),
+    pub copy: &'a (dyn Fn() -> pb::Request + Sync),
+    /// See [`CallOptions::pauses`](crate::context::CallOptions::pauses).
+    pub pauses: Option<Pauses>,
 }
 
 /// The end of an overdue attempt.
@@ -46,7 +47,7 @@ pub(super) struct Ended {
 
 impl<'a> Overdue<'a> {
     pub async fn wait(self, reply: BoxFuture<'a, Result<pb::Reply, Lost>>) -> Ended {
-        let Self { callee, start, .. } = self;
+        let Self { callee, start, pauses, .. } = self;
         let Callee { context, connection } = callee;
         let clock = context.clock();
         let mut patience = Patience::new(start);
@@ -87,7 +88,7 @@ impl<'a> Overdue<'a> {
             if patience.repeat_at().is_some_and(|due| due <= now) {
                 patience.repeated(now);
                 let request = (self.copy)();
-                let reply = async move { callee.send(request, start.timeout).await?.0.await };
+                let reply = async move { callee.send(request, pauses, start.timeout).await?.0.await };
                 copies.push(reply.map(move |reply| (now, reply)).boxed());
             }
             tokio::select! {

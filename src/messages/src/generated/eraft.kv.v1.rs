@@ -340,6 +340,14 @@ pub struct Request {
     /// the shard that the operation concerns; required by shard groups
     #[prost(uint64, optional, tag = "7")]
     pub shard: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "14")]
+    pub route: ::core::option::Option<Route>,
+    /// a 16-byte W3C trace ID for the node's log; an invalid one is ignored
+    #[prost(bytes = "bytes", tag = "24")]
+    pub trace_id: ::prost::bytes::Bytes,
+    /// the trace ID (16 bytes), the span ID (8 bytes) and the W3C trace flags (1 byte); takes precedence
+    #[prost(bytes = "bytes", tag = "25")]
+    pub trace_parent: ::prost::bytes::Bytes,
     #[prost(
         oneof = "request::Operation",
         tags = "3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 16, 17, 18, 19, 20, 21"

@@ -380,7 +380,7 @@ mod tests {
         let of_node = |frame: Vec<Bytes>| self::frame(Place::Ctrlers, Channel::Client, true, &frame[0]);
         let query = ctrler::Query { which: Some(ctrler::query::Which::After(3)), ..Default::default() };
         let operation = Some(kv::request::Operation::Query(query));
-        let request = kv::Request { id: 1, deadline_ms: 2, operation, shard: None };
+        let request = kv::Request { id: 1, deadline_ms: 2, operation, ..Default::default() };
         assert_eq!(
             of_node(Splitter::default().split(&request)),
             ("request", "#1 query the config after 3".to_owned())
@@ -458,7 +458,7 @@ mod tests {
             id: 1,
             deadline_ms: 2,
             operation: Some(kv::request::Operation::Execute(execute)),
-            shard: None,
+            ..Default::default()
         };
         let bytes = Splitter::default().split(&request).remove(0);
         assert_eq!(

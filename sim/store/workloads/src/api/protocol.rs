@@ -43,7 +43,7 @@ const STEPS_MAX: u64 = 7;
 
 pub(super) fn request(operation: request::Operation, shard: Option<ShardId>) -> pb::Request {
     let (deadline_ms, shard) = (PATIENCE.as_millis() as u64, shard.map(|shard| shard.0));
-    pb::Request { id: 0, deadline_ms, operation: Some(operation), shard }
+    pb::Request { id: 0, deadline_ms, operation: Some(operation), shard, ..Default::default() }
 }
 
 impl ApiClient {

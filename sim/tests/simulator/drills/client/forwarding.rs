@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use eraft::client::{Client, ClientOptions, Host, Store};
 use eraft::env::BoxFuture;
-use eraft::env::trace::Traced;
 use eraft::machine::ctrler::Config;
 use eraft::proto::ctrler::query::Which;
 use eraft::proto::kv::request::Operation;
@@ -37,8 +36,8 @@ impl Host for Node {
         CLUSTER
     }
 
-    fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>> {
-        lock(&self.requests).push(request.request);
+    fn call(&self, request: pb::Request) -> Option<BoxFuture<pb::Reply>> {
+        lock(&self.requests).push(request);
         let reply: BoxFuture<_> = match lock(&self.act).clone()? {
             Act::Hold => Box::pin(std::future::pending()),
             act => Box::pin(std::future::ready(pb::Reply { id: 0, outcome: act.outcome(), cluster: 0 })),

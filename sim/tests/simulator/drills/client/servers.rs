@@ -15,7 +15,7 @@ use eraft::env::frames::{Joiner, Splitter};
 use eraft::env::link::{Frames, Hook, Link, Route};
 use eraft::env::random::Draws;
 use eraft::env::timers::Clock;
-use eraft::env::trace::{TraceContext, Traced};
+use eraft::env::trace::TraceContext;
 use eraft::mutants::Mutants;
 use eraft::proto::kv::kv_server::{Kv, KvServer};
 use eraft::proto::kv::request::Operation;
@@ -163,7 +163,8 @@ impl State {
             *hello = Some(ClientHello::decode(message).unwrap_or_default());
             return;
         }
-        let Traced { request, trace } = Traced::decode(message).unwrap_or_default();
+        let request = pb::Request::decode(message).unwrap_or_default();
+        let trace = TraceContext::of(&request);
         // A node answers a ping without its replica, so it does so even while it holds other requests.
         if request.operation == Some(pb::request::Operation::Members(pb::Members::default())) {
             let act = match self.pings.get(server) {

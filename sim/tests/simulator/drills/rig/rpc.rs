@@ -145,7 +145,13 @@ pub async fn refusal_in(
     let cluster_id = cluster.to_owned();
     let call = kv::Call {
         hello: Some(kv::ClientHello { format_version: FORMAT_VERSION, cluster_id, ..Default::default() }),
-        request: Some(kv::Request { id: 1, deadline_ms: 1_000, operation: Some(operation), shard: Some(0) }),
+        request: Some(kv::Request {
+            id: 1,
+            deadline_ms: 1_000,
+            operation: Some(operation),
+            shard: Some(0),
+            ..Default::default()
+        }),
     };
     let mut client = KvClient::new(dial(node).await?);
     let reply = client.call(kv::Frame { payload: call.encode_to_vec().into() }).await.map_err(text)?;

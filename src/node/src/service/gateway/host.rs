@@ -10,11 +10,10 @@ use crate::replica::{Service, cluster_name};
 use crate::service::RateLimiter;
 use crate::service::machines::services::NodePipeline;
 use eraft_base::types::GroupId;
-use eraft_client::{Client, ClientOptions, Epochs, Host, Routed};
+use eraft_client::{Client, ClientOptions, Epochs, Host};
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::names::one_dialable;
-use eraft_env::trace::Traced;
 use eraft_machine::kv::KvLimits;
 use eraft_proto::kv as pb;
 use eraft_proto::raft::GroupIdentity;
@@ -65,14 +64,10 @@ impl Host for Node {
         }
     }
 
-    fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>> {
-        self.call_routed(request.into())
-    }
-
-    fn call_routed(&self, request: Routed) -> Option<BoxFuture<pb::Reply>> {
+    fn call(&self, request: pb::Request) -> Option<BoxFuture<pb::Reply>> {
         let service = self.service.upgrade()?;
         Some(Box::pin(
-            async move { service.answer_routed(request, &Caller::internal().forwarding(true)).await },
+            async move { service.answer(request, &Caller::internal().forwarding(true), None).await },
         ))
     }
 }

@@ -16,7 +16,7 @@ use crate::service::pipeline::flow::Work;
 use crate::service::pipeline::replies::refusal_of;
 use crate::service::pipeline::requests::Services;
 use eraft_base::types::{GroupId, NodeId, ShardId};
-use eraft_client::{Controllers, Routed};
+use eraft_client::Controllers;
 use eraft_env::caller::Caller;
 use eraft_proto::ctrler::Claim;
 use eraft_proto::kv as pb;
@@ -25,24 +25,23 @@ use eraft_proto::kv::{RefusedReason, reply, request};
 impl Services for MachineServices {
     fn serve(
         node: &Arc<NodePipeline>,
-        routed: Routed,
+        mut request: pb::Request,
         caller: &Caller,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
-        let Routed { mut traced, route, .. } = routed;
         // Admission depends on the caller and on the state of this node, and never waits.
         let admitted = node
-            .authorize(&traced.request, caller)
-            .and_then(|()| node.check_sender_and_readiness(&mut traced.request, caller))
-            .and_then(|()| node.limit_rate(&traced.request, caller));
-        let responder = node.responder_for(&traced, caller, admitted.is_ok(), answered);
+            .authorize(&request, caller)
+            .and_then(|()| node.check_sender_and_readiness(&mut request, caller))
+            .and_then(|()| node.limit_rate(&request, caller));
+        let responder = node.responder_for(&request, caller, admitted.is_ok(), answered);
         if let Err(refused) = admitted {
-            responder.respond(refusal_of(traced.request.id, refused));
+            responder.respond(refusal_of(request.id, refused));
             return None;
         }
         let permissions = caller.permissions().cloned();
         // Each further stage answers the request, or passes it on immediately or after a wait.
-        node.validate(traced.request, route, responder)
+        node.validate(request, responder)
             // routing.rs: the requests of migrations, transactions, locks and watches.
             .then(node, NodePipeline::check_other_group)
             .then(node, NodePipeline::wait_for_locked_keys)

@@ -23,11 +23,11 @@ use crate::service::admission::unsent::Unsent;
 use crate::service::admission::{access, limited};
 use crate::service::{RateLimiter, Refusal};
 use eraft_base::types::{NodeId, ShardId};
-use eraft_client::{Epochs, Routed};
+use eraft_client::Epochs;
 use eraft_env::Env;
 use eraft_env::caller::{Caller, Role};
 use eraft_env::spans::{self, ActiveSpan, SpanKind};
-use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceContext, Traced};
+use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceContext};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::{RefusedReason, reply, request};
 
@@ -40,7 +40,7 @@ pub(crate) trait Services: Clone + Send + Sync + 'static {
     /// reply to arrive.
     fn serve(
         pipeline: &Arc<Pipeline<Self>>,
-        request: Routed,
+        request: pb::Request,
         caller: &Caller,
         answered: &Arc<Answered>,
     ) -> Option<Work>;
@@ -106,11 +106,8 @@ impl<S: Services> Pipeline<S> {
         trace: Option<TraceContext>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
-        match Routed::decode(bytes) {
-            Ok(mut routed) => {
-                routed.traced.trace = routed.traced.trace.or(trace);
-                S::serve(self, routed, caller, answered)
-            }
+        match pb::Request::decode(bytes) {
+            Ok(request) => S::serve(self, with_default_trace(request, trace), caller, answered),
             Err(error) => {
                 let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string(), 0);
                 answered.add(Begun::default(), reply);
@@ -126,13 +123,8 @@ impl<S: Services> Pipeline<S> {
         caller: &Caller,
         trace: Option<TraceContext>,
     ) -> pb::Reply {
-        self.answer_routed(Traced { request, trace }.into(), caller).await
-    }
-
-    /// Like [`Self::answer`], for a request that may have a route.
-    pub(crate) async fn answer_routed(self: &Arc<Self>, request: Routed, caller: &Caller) -> pb::Reply {
         let answered = Arc::new(Answered::of_call(self.call_bytes.clone()));
-        if let Some(work) = S::serve(self, request, caller, &answered) {
+        if let Some(work) = S::serve(self, with_default_trace(request, trace), caller, &answered) {
             work.await;
         }
         let (begun, mut reply) = std::future::poll_fn(|context| answered.poll_next(context)).await;
@@ -143,14 +135,15 @@ impl<S: Services> Pipeline<S> {
     /// Starts to measure a request, and returns the handle for its reply. Only a request that `is_admitted` gets a span.
     pub(crate) fn responder_for(
         &self,
-        Traced { request, trace }: &Traced,
+        request: &pb::Request,
         caller: &Caller,
         is_admitted: bool,
         answered: &Arc<Answered>,
     ) -> Responder {
         let operation = measured::operation(request.operation.as_ref());
-        let span = is_admitted.then(|| self.start_span(request, operation, caller, *trace)).flatten();
-        let trace = span.as_ref().map(|active| active.span.context.into()).or(*trace);
+        let trace = TraceContext::of(request);
+        let span = is_admitted.then(|| self.start_span(request, operation, caller, trace)).flatten();
+        let trace = span.as_ref().map(|active| active.span.context.into()).or(trace);
         let slow_after = self.observer.slow_after();
         let is_timed = self.observer.wants_times() || slow_after.is_some();
         let watched = |after| Watched {
@@ -293,13 +286,8 @@ impl<S: Services> Pipeline<S> {
         self.handle.address_of(NodeId(id)).unwrap_or_default()
     }
 
-    /// Refuses a request that has no time left or no operation, or whose `route` names another cluster, group or epoch.
-    pub(crate) fn validate(
-        &self,
-        request: pb::Request,
-        route: Option<pb::Route>,
-        responder: Responder,
-    ) -> Flow<Call> {
+    /// Refuses a request that has no time left or no operation, or whose route names another cluster, group or epoch.
+    pub(crate) fn validate(&self, request: pb::Request, responder: Responder) -> Flow<Call> {
         let refuse =
             |responder, reason, detail: &str| Flow::reply(responder, refusal(request.id, reason, detail, 0));
         if request.deadline_ms == 0 {
@@ -310,7 +298,7 @@ impl<S: Services> Pipeline<S> {
         let Some(operation) = request.operation else {
             return refuse(responder, RefusedReason::RefusedMalformed, "the request contains no operation");
         };
-        if let Some(route) = route
+        if let Some(route) = request.route
             && let Err(mismatch) =
                 check_route(route, &operation, self.handle.identities(), &self.epochs, self.handle.mutants())
         {
@@ -318,6 +306,14 @@ impl<S: Services> Pipeline<S> {
         }
         Flow::Next(Call { operation, shard: request.shard.map(ShardId), deadline, responder })
     }
+}
+
+/// Gives `request` the `trace` of its stream or call, unless it has a trace context of its own.
+fn with_default_trace(mut request: pb::Request, trace: Option<TraceContext>) -> pb::Request {
+    if let Some(trace) = trace.filter(|_| TraceContext::of(&request).is_none()) {
+        trace.attach(&mut request);
+    }
+    request
 }
 
 /// Returns the roles of which `caller` needs one for `operation`.

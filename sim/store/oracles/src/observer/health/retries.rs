@@ -76,7 +76,8 @@ impl Retries {
             Some(Operation::Arrived(_)) => "confirmation of a shard",
             _ => return Ok(()),
         };
-        let hash = xxh3_64(&kv::Request { id: 0, deadline_ms: 0, ..request }.encode_to_vec());
+        let kv::Request { operation, shard, .. } = request;
+        let hash = xxh3_64(&kv::Request { operation, shard, ..Default::default() }.encode_to_vec());
         let (first, last, attempts) = self.attempts.entry((from, hash)).or_insert((at, at, 0));
         // Messages are reported when they arrive, which need not be in the order of their sending.
         *first = at.min(*first);
@@ -118,7 +119,7 @@ mod tests {
         (1..=100).all(|id| {
             let operation =
                 Some(Operation::Execute(kv::Execute { sequence: sequence_of(id), ..Default::default() }));
-            let request = kv::Request { id, deadline_ms: 1_000 - id, operation, shard: None };
+            let request = kv::Request { id, deadline_ms: 1_000 - id, operation, ..Default::default() };
             let frame = eraft_env::frames::Splitter::default().split(&request).remove(0);
             retries.sent(Duration::from_millis(id * pause_ms), Party::Client(1), &frame).is_ok()
         })
@@ -132,7 +133,7 @@ mod tests {
     #[test]
     fn retries_are_judged_alike_if_the_first_attempt_arrives_last() {
         let operation = Some(Operation::Execute(kv::Execute::default()));
-        let request = kv::Request { id: 1, deadline_ms: 1_000, operation, shard: None };
+        let request = kv::Request { id: 1, deadline_ms: 1_000, operation, ..Default::default() };
         let frame = eraft_env::frames::Splitter::default().split(&request).remove(0);
         for (pause_ms, is_allowed) in [(125, true), (5, false)] {
             let mut retries = Retries::new(&plan(""));

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use eraft::env::caller::Caller;
 use eraft::env::frames::{Joiner, Splitter};
-use eraft::env::trace::{TraceContext, Traced};
+use eraft::env::trace::TraceContext;
 use eraft::proto::kv::kv_server::Kv as _;
 use eraft::proto::kv::{self, RefusedReason, reply, request};
 use eraft::replica::FORMAT_VERSION;
@@ -95,9 +95,10 @@ impl Client {
     }
 
     /// Sends `request`, and returns its ID.
-    pub fn send_request(&self, request: kv::Request, trace: Option<TraceContext>) -> u64 {
+    pub fn send_request(&self, mut request: kv::Request, trace: Option<TraceContext>) -> u64 {
         let id = request.id;
-        self.send_frames(Splitter::default().split(&Traced { request, trace }));
+        trace.into_iter().for_each(|trace| trace.attach(&mut request));
+        self.send_frames(Splitter::default().split(&request));
         id
     }
 
