@@ -256,4 +256,11 @@ pub enum Effect {
         /// The last entry included in the snapshot, and the membership at that entry.
         base: Base,
     },
+    /// Report that a leader has sent an entry that differs from a committed one, which no correct leader does. The core keeps its own entry.
+    Contradicted {
+        /// The sender.
+        leader: NodeId,
+        /// The first index at which the entries differ.
+        index: Index,
+    },
 }

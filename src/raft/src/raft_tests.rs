@@ -195,9 +195,10 @@ fn append_with_a_known_position_but_another_command_is_stored_or_dropped() {
         let mut raft = first_of(&GROUP);
         raft.config.mutants = mutants;
         step(&mut raft, append("old"));
-        step(&mut raft, append("new"));
+        let effects = step(&mut raft, append("new"));
         assert_eq!(raft.log().entry(Index(1)), Some(&entry(kept)));
-        assert_eq!(raft.contradicted_commit(&[entry("new")]).is_some(), commit == Index(1));
+        let is_report = |effect: &Effect| matches!(effect, Effect::Contradicted { index: Index(1), .. });
+        assert_eq!(effects.iter().any(is_report), commit == Index(1));
     }
 }
 

@@ -292,8 +292,7 @@ impl Raft {
     // ---- the follower's side ----
 
     /// Returns the first index at which `entries` differ from the committed part of the log. No correct leader sends such entries.
-    #[doc(hidden)]
-    pub fn contradicted_commit(&self, entries: &[Entry]) -> Option<Index> {
+    fn contradicted_commit(&self, entries: &[Entry]) -> Option<Index> {
         let mut committed = entries.iter().take_while(|entry| entry.index <= self.commit);
         let differs = |entry: &&Entry| self.log.term_at(entry.index).is_some() && !self.has_entry(entry);
         committed.find(differs).map(|entry| entry.index)
@@ -319,6 +318,8 @@ impl Raft {
         commit: Index,
         out: &mut Vec<Effect>,
     ) {
+        let contradicted = self.contradicted_commit(&entries);
+        out.extend(contradicted.map(|index| Effect::Contradicted { leader: from, index }));
         if !self.follow(from, out) {
             return;
         }
@@ -331,8 +332,8 @@ impl Raft {
             let conflict = self.conflict_at(previous.index);
             return self.send(from, Body::AppendRejected { previous: previous.index, conflict }, out);
         }
-        if self.contradicted_commit(&entries).is_some() {
-            return; // The group has lost data, or the sender is broken. This node keeps its entries, and its driver reports it.
+        if contradicted.is_some() {
+            return; // The group has lost data, or the sender is broken. This node keeps its entries.
         }
         let matched = Index(previous.index.0 + entries.len() as u64);
         self.take_over(entries, out);

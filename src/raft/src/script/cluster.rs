@@ -460,6 +460,9 @@ impl Cluster {
             Effect::Refused { id: request, reason } => {
                 format!("{id} refuses request {}: {}", request.0, text::refusal(reason))
             }
+            Effect::Contradicted { leader, index } => {
+                format!("{id} has committed another entry {index} than {leader}")
+            }
             Effect::Changing { id: request } => format!("{id} begins change {}", request.0),
             Effect::TransferEnded { given_up: true, .. } => {
                 format!("{id} gives the transfer up and leads on")

@@ -234,6 +234,7 @@ fn verb_and_object(effect: &Effect) -> (&'static str, Statement) {
         Effect::AcceptSnapshot { position, .. } => ("accept", snapshot(*position)),
         Effect::RefuseSnapshot { position, .. } => ("reject", snapshot(*position)),
         Effect::InstallSnapshot { base } => ("install", snapshot(base.position)),
+        Effect::Contradicted { .. } => ("report", "an entry that differs from a committed one".into()),
     }
 }
 

@@ -464,6 +464,7 @@ impl World {
                 Effect::ReadReady { .. } => self.stats.reads += 1,
                 Effect::TransferEnded { given_up, .. } => self.stats.transfers += u64::from(!given_up),
                 Effect::Changing { .. } => self.stats.changes += 1,
+                Effect::Contradicted { .. } => {}
                 Effect::Refused { reason: Refusal::Changing, .. } => self.stats.changes_refused += 1,
                 Effect::Proposed { .. } | Effect::Refused { .. } => {}
                 Effect::Persist(_) | Effect::Send { .. } | Effect::Arm(_) | Effect::Disarm(_) => {

@@ -19,7 +19,7 @@ use crate::replica::stores::findings;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId};
 use eraft_proto::raft as pb;
-use eraft_raft::{Body, Message, Raft};
+use eraft_raft::{Body, Effect, Message, Raft};
 use eraft_storage::StorageError;
 
 /// A committed entry of this node that a leader lacks.
@@ -69,30 +69,36 @@ impl Contradictions {
         message.body.is_request() && self.lasting(raft).is_some_and(|it| it.leader == Some(from))
     }
 
-    /// Compares a message of a leader with this node's committed entries. The core only drops a message that contradicts them, because
-    /// its released effects have no variant for a report.
+    /// Compares a leader's heartbeat with this node's commit index.
     pub fn check(&mut self, from: NodeId, message: &Message, peers: &PeerConditions, raft: &Raft) {
+        let Body::Heartbeat { commit, .. } = message.body else { return };
         if message.term < raft.hard().term {
             return;
         }
-        let lacked = match &message.body {
-            // Ordinary entries end the comparison at the first.
-            Body::Append { entries, .. } => raft.contradicted_commit(entries),
-            Body::Heartbeat { commit, .. } => {
-                // A heartbeat confirms only entries that this node has acknowledged to its sender.
-                self.latest.take_if(|it| *commit >= it.commit);
-                let own =
-                    pb::Committed { store: raft.store().0, term: message.term.0, index: raft.commit().0 };
-                self.report((*commit < raft.commit()).then_some(own));
-                let names_own = |leader: &pb::Condition| {
-                    let mut ahead = leader.stores_ahead.iter().zip(&leader.commits_ahead);
-                    ahead.any(|named| named == (&own.store, &own.index))
-                };
-                peers.reported(from).is_some_and(names_own).then(|| raft.commit())
-            }
-            _ => None,
+        // A heartbeat confirms only entries that this node has acknowledged to its sender.
+        self.latest.take_if(|it| commit >= it.commit);
+        let own = pb::Committed { store: raft.store().0, term: message.term.0, index: raft.commit().0 };
+        self.report((commit < raft.commit()).then_some(own));
+        let names_own = |leader: &pb::Condition| {
+            let mut ahead = leader.stores_ahead.iter().zip(&leader.commits_ahead);
+            ahead.any(|named| named == (&own.store, &own.index))
         };
-        let Some(index) = lacked else { return };
+        if peers.reported(from).is_some_and(names_own) {
+            self.found(from, raft.commit(), raft);
+        }
+    }
+
+    /// Notes the contradictions among the `effects` of a step. That cannot wait for their execution, because this node must ignore the
+    /// leader's next message already.
+    pub fn stepped(&mut self, raft: &Raft, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::Contradicted { leader, index } = *effect {
+                self.found(leader, index, raft);
+            }
+        }
+    }
+
+    fn found(&mut self, from: NodeId, index: Index, raft: &Raft) {
         let previous =
             self.latest.replace(Contradiction { leader: Some(from), index, commit: raft.commit() });
         if previous.is_none_or(|previous| previous.leader != Some(from)) {

@@ -84,6 +84,7 @@ impl Driver {
                 }
                 Effect::RefuseSnapshot { .. } => self.snapshot_receiver.reject_offer(),
                 Effect::InstallSnapshot { base } => self.install_snapshot(base).await?,
+                Effect::Contradicted { .. } => {} // `step` has noted it
             }
         }
         Ok(())

@@ -507,6 +507,7 @@ impl Driver {
         self.proposals.record_progress(self.raft.commit(), self.raft.durable(), || self.context.now());
         let (input, effects) = (observed.as_ref(), &self.effects[first_effect..]);
         self.context.observe(&Observed::Stepped { input, effects, raft: &self.raft });
+        self.contradictions.stepped(&self.raft, effects);
         self.failover.stepped(&self.raft, effects, &mut self.timers, &self.context);
         if was_leader && !self.raft.is_leader() {
             for reply in self.proposals.leadership_lost() {

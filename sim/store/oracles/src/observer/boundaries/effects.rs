@@ -119,6 +119,8 @@ impl Drivers {
             Effect::Apply(_) | Effect::Arm(_) | Effect::Disarm(_) => {}
             // The simulated operator compares the reply with the group's members and leader.
             Effect::Changing { .. } | Effect::TransferEnded { .. } => {}
+            // It asks for no write and no message.
+            Effect::Contradicted { .. } => {}
         }
     }
 

@@ -49,6 +49,8 @@ impl Shadow {
         for effect in step.effects {
             let is_checked_elsewhere = match effect {
                 Effect::Persist(_) | Effect::Apply(_) | Effect::Arm(_) | Effect::Disarm(_) => true,
+                // Only a leader that has broken another rule causes it.
+                Effect::Contradicted { .. } => true,
                 Effect::SendSnapshot { .. } => leads,
                 Effect::ReadReady { .. } => step.led,
                 Effect::Send { message, .. } if message.term == self.hard.term => match message.body {
