@@ -79,13 +79,8 @@ pub fn print_usage(error: &clap::Error) -> io::Result<()> {
 
 /// The error for `what`, such as "the file", when it exceeds `limit` bytes. Its kind is [`ErrorKind::FileTooLarge`].
 pub fn too_large(what: &str, limit: usize) -> io::Error {
-    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let (shift, unit) =
-        units.into_iter().find(|(shift, _)| limit.trailing_zeros() >= *shift).unwrap_or((0, "bytes"));
-    io::Error::new(
-        ErrorKind::FileTooLarge,
-        format!("{what} exceeds the size limit of {} {unit}", limit >> shift),
-    )
+    let limit = bytesize::ByteSize(limit as u64);
+    io::Error::new(ErrorKind::FileTooLarge, format!("{what} exceeds the size limit of {limit:.0}"))
 }
 
 /// Reads all of `reader`, or fails as soon as it has yielded more than `limit` bytes. This also bounds pipes and devices,

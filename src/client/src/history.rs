@@ -404,10 +404,7 @@ impl Serialize for Text<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(self.0) {
             Ok(text) => serializer.serialize_str(text),
-            Err(_) => {
-                let hex: String = self.0.iter().map(|byte| format!("{byte:02x}")).collect();
-                serializer.collect_map([("hex", hex)])
-            }
+            Err(_) => serializer.collect_map([("hex", data_encoding::HEXLOWER.encode(self.0))]),
         }
     }
 }

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use eraft_machine::kv::ETag;
 use eraft_machine::view::redacted;
@@ -179,6 +180,10 @@ fn keys_with(prefix: &[u8]) -> String {
     }
 }
 
+/// The bytes of a prefix that are percent-encoded.
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
+
 /// The tag is a hash of this text, so changing the text would take all leases away from their holders.
 impl fmt::Display for Permissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -186,12 +191,7 @@ impl fmt::Display for Permissions {
             f.write_str(if position == 0 { "" } else { "&" })?;
             f.write_str(if *may_write { "write=" } else { "read=" })?;
             f.write_str(if prefix.is_empty() { ALL_KEYS } else { "" })?;
-            for byte in prefix {
-                match byte.is_ascii_alphanumeric() || b"-._~/:".contains(byte) {
-                    true => write!(f, "{}", char::from(*byte))?,
-                    false => write!(f, "%{byte:02X}")?,
-                }
-            }
+            write!(f, "{}", percent_encode(prefix, ESCAPED))?;
         }
         Ok(())
     }
@@ -236,14 +236,10 @@ fn rule(parameter: &str) -> Result<Rule, InvalidRule> {
     Ok(Rule { prefix, may_write: name == "write" })
 }
 
+/// Returns `None` if a `%` starts no escape. The library would keep such a `%`, and so turn a typo into another prefix.
 fn percent_decoded(text: &str) -> Option<Bytes> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::new();
-    while let Some(byte) = bytes.next() {
-        let mut digit = || char::from(bytes.next()?).to_digit(16);
-        decoded.push(if byte == b'%' { (digit()? * 16 + digit()?) as u8 } else { byte });
-    }
-    Some(decoded.into())
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    text.split('%').skip(1).all(is_escape).then(|| percent_decode_str(text).collect())
 }
 
 #[cfg(test)]
@@ -263,6 +259,11 @@ mod tests {
         assert_eq!(id("write=app/&read=config/"), 0x3b81_7d4a_ffff_ffff);
         assert_eq!(id("read=config%2f&read=app/&write=app/x&write=app/"), id("write=app/&read=config/"));
         assert_ne!(id("write=app/&write=config/"), id("write=app/&read=config/"));
+    }
+
+    #[test]
+    fn display_escapes_the_same_bytes_in_every_release() {
+        assert_eq!(parsed("read=aZ9-._~/:%2a%20%26%ff+").to_string(), "read=aZ9-._~/:%2A%20%26%FF%2B");
     }
 
     #[test]

@@ -141,7 +141,7 @@ mod tests {
     fn encoding_is_stable() {
         let location = Location { file: 1, offset: 2, length: 3, checksum: 4 };
         let stored = Stored::InFile { location, is_compressed: false }.encode();
-        let hex: String = stored.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = data_encoding::HEXLOWER.encode(&stored);
         let numbers = "0100000000000000020000000000000003000000000000000400000000000000";
         assert_eq!(hex, format!("e79a510cb36df8248e47d1953ac67b0201{numbers}"));
         assert_eq!(read(&[&MAGIC[..], b"\x02\x02\0\0\0\x20ab"].concat()), Some(b"ab".to_vec()));
