@@ -136,11 +136,12 @@ fn policy_never_reverses_a_change_under_a_steady_load_with_noise() {
 fn space_is_the_smallest_quota_or_disk_of_a_groups_nodes() {
     let node = |group, quota_bytes, disk_free_bytes| {
         let process = Some(Process { disk_size_bytes: 9_000, disk_free_bytes, ..Process::default() });
-        let status = Status { bytes: 100, quota_bytes, process, ..Status::default() };
+        let status =
+            Status { bytes: 100, quota_bytes, disk_reserve_bytes: Some(90), process, ..Status::default() };
         Node::new(Service::Shard(GroupId(group)), NodeId(1), ([127, 0, 0, 1], 1).into(), Ok(status), 0)
     };
     let nodes = [node(1, 0, 8_000), node(1, 700, 8_000), node(2, 700, 400), node(2, 0, 8_000)];
-    // The default reserve takes 90 of the 400 free bytes.
+    // The reserve takes 90 of the 400 free bytes.
     assert_eq!(space(&nodes), [(GroupId(1), 700), (GroupId(2), 255)].into());
 }
 
