@@ -29,7 +29,7 @@ impl Group {
         Self { service, port, size, db: db.to_owned(), flags, running: BTreeMap::new() }
     }
 
-    fn started(service: &'static str, size: u16, db: &Path, flags: &[&str]) -> Self {
+    pub fn started(service: &'static str, size: u16, db: &Path, flags: &[&str]) -> Self {
         let mut group = Self::new(service, (free_ports(size), size), db, flags);
         (1..=size).for_each(|id| group.start(id));
         group
@@ -402,7 +402,7 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
     let operation = Some(kv::request::Operation::Arrived(confirm));
     let call = kv::Call {
         hello: Some(kv::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() }),
-        request: Some(kv::Request { id: 1, deadline_ms: 30_000, operation, shard: None }),
+        request: Some(kv::Request { id: 1, deadline_ms: 30_000, operation, ..Default::default() }),
     };
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client =

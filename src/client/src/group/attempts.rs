@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
-use super::super::{ErrorCode, Outcome, Refused, Routed};
+use super::super::{ErrorCode, Outcome, Refused};
 use super::callee::Callee;
 use super::failover::{Failover, Retry};
 use super::overdue::{Ended, LARGE_BYTES, Overdue};
@@ -25,7 +25,7 @@ use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_env::names::written;
 use eraft_env::park;
 use eraft_env::timers::Moment;
-use eraft_env::trace::{TraceContext, Traced};
+use eraft_env::trace::TraceContext;
 use eraft_proto::kv::{self as pb, RefusedReason, reply, request::Operation};
 
 /// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
@@ -33,8 +33,6 @@ const HASTE: u32 = 32;
 
 /// The most bytes of a request. The connection adds its id.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
-
-const TOO_OLD: &str = "this request needs a later version on this node; finish the rolling upgrade";
 
 const PAUSED: &str = "the write or its connection is older than a pause or suspension of the process, so the cluster may have forgotten its idempotency key";
 
@@ -86,8 +84,6 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
-    /// Those of them that do not know the request, because they have not been upgraded.
-    too_old_at: BTreeSet<SocketAddr>,
     /// Whether one of them belongs to another cluster, so that the group may be at other addresses.
     has_met_other_cluster: bool,
     /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
@@ -114,7 +110,6 @@ impl<'a> Attempts<'a> {
             maybe_taken: false,
             timeouts: BTreeMap::new(),
             barred_at,
-            too_old_at: BTreeSet::new(),
             has_met_other_cluster: false,
             turn: None,
             last: None,
@@ -269,7 +264,7 @@ impl<'a> Attempts<'a> {
         if is_hasty {
             left /= HASTE;
         }
-        let request = self.routed(operation, left, route, was_locked);
+        let request = self.request_for(operation, left, route, was_locked);
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
@@ -285,7 +280,7 @@ impl<'a> Attempts<'a> {
         };
         let may_extend = mutate!(context.options.mutants, !is_hasty && start.expiry < self.extends_to, AsyncSlowTransferCut => false);
         let callee = Callee { context, connection };
-        let (mut reply, unspent) = callee.send(request, left).await?;
+        let (mut reply, unspent) = callee.send(request, self.request.pauses, left).await?;
         let margin = if may_extend { start.expiry.since(start.first_ping()) } else { Duration::ZERO };
         let answered = mutate!(context.options.mutants, clock.within(unspent.saturating_sub(margin), &mut reply).await,
             AsyncDeadlineWithoutTimer => Some((&mut reply).await));
@@ -303,7 +298,7 @@ impl<'a> Attempts<'a> {
         start.slow_answer = *connection.slow_answer();
         let Ended { reply, has_stray_copy, extended_to } = {
             let others = group.connections_besides(connection.address());
-            let copy = || self.routed(self.operation(true).0, left, route, was_locked);
+            let copy = || self.request_for(self.operation(true).0, left, route, was_locked);
             let needs_leader = self.request.needs_leader();
             let overdue = Overdue {
                 callee,
@@ -312,6 +307,7 @@ impl<'a> Attempts<'a> {
                 needs_leader,
                 deadline: self.extends_to,
                 copy: &copy,
+                pauses: self.request.pauses,
             };
             // Boxed, so that this rare step does not enlarge the future of every request.
             overdue.wait(Box::pin(reply)).boxed().await
@@ -340,7 +336,13 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns the request for `operation`, which the node has to start within `left`.
-    fn routed(&self, operation: Operation, left: Duration, route: pb::Route, was_locked: bool) -> Routed {
+    fn request_for(
+        &self,
+        operation: Operation,
+        left: Duration,
+        route: pb::Route,
+        was_locked: bool,
+    ) -> pb::Request {
         let deadline_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
         let operation = match operation {
             // A stale read need not wait for a lock, but only a lookup can skip it.
@@ -350,22 +352,22 @@ impl<'a> Attempts<'a> {
             }),
             operation => operation,
         };
-        let request = pb::Request {
-            id: 0,
+        let mut request = pb::Request {
             deadline_ms,
             operation: Some(operation),
             shard: self.request.shard.map(|shard| shard.0),
+            route: Some(route).filter(|route| *route != pb::Route::default()),
+            ..pb::Request::default()
         };
         let trace = self
             .request
             .parent
             .map(TraceContext::from)
             .or_else(|| self.context.trace.get().map(|trace| (*trace).into()));
-        Routed {
-            traced: Traced { request, trace },
-            route: Some(route).filter(|route| *route != pb::Route::default()),
-            pauses: self.request.pauses,
+        if let Some(trace) = trace {
+            trace.attach(&mut request);
         }
+        request
     }
 
     /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.
@@ -398,15 +400,6 @@ impl<'a> Attempts<'a> {
             self.lacked_time = Some(node);
             self.make_time_for_longer_attempt();
         }
-        // An upgraded follower would redirect the request forever if its leader is too old to execute it.
-        if let Some(old) =
-            self.too_old_at.first().filter(|_| refused.reason() == RefusedReason::RefusedNotLeader)
-        {
-            let leader = Referral::new(refused.leader, &refused.leader_address).and_then(|it| it.address);
-            if leader.is_none_or(|leader| self.too_old_at.contains(&leader)) {
-                return (None, TOO_OLD.replace("this node", &written(*old)));
-            }
-        }
         let attempt = match refused.reason() {
             RefusedReason::RefusedNotLeader
             | RefusedReason::RefusedOverloaded
@@ -420,16 +413,6 @@ impl<'a> Attempts<'a> {
                 if ErrorCode::from_message(&refused.detail) == Some(ErrorCode::WrongShard) =>
             {
                 Attempt::OtherShard
-            }
-            // An older node decodes the request as an empty one.
-            RefusedReason::RefusedMalformed if self.request.is_recent() => {
-                let detail = "conditional writes, idempotency keys and watches need a later version on this node; finish the \
-                              rolling upgrade";
-                return (None, detail.to_owned());
-            }
-            RefusedReason::RefusedMalformed if self.request.needs_versions() => {
-                self.too_old_at.extend(group.lock().get(&node).map(|connection| connection.address()));
-                return (None, TOO_OLD.to_owned());
             }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
             RefusedReason::RefusedFull
@@ -552,24 +535,8 @@ impl<'a> Attempts<'a> {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::testing::{options, refused, start_node, surroundings};
+    use crate::testing::{options, surroundings};
     use eraft_proto::kv::request;
-
-    #[tokio::test]
-    async fn attempts_end_if_the_leader_of_upgraded_followers_is_too_old() {
-        let leader =
-            start_node(|_| refused(RefusedReason::RefusedMalformed, "the request is empty", 0)).await;
-        let (reason, leader_address) = (RefusedReason::RefusedNotLeader.into(), leader.to_string());
-        let redirect = pb::Refused { reason, leader: 2, leader_address, ..Default::default() };
-        let mut options = options(start_node(move |_| reply::Outcome::Refused(redirect.clone())).await);
-        let follower = start_node(|_| refused(RefusedReason::RefusedNotLeader, "names no leader", 0)).await;
-        options.nodes.extend([(NodeId(2), leader), (NodeId(3), follower)]);
-        let error = crate::Store::from(crate::Client::new(options, surroundings(), None))
-            .get_item("a")
-            .await
-            .unwrap_err();
-        assert_eq!((error.code(), error.is_retryable()), (ErrorCode::UpgradeRequired, false), "{error}");
-    }
 
     /// If the list has one address, the silent leader comes behind it again.
     #[test]

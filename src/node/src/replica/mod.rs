@@ -21,6 +21,7 @@ mod log_version;
 mod machine;
 pub mod members;
 mod membership;
+pub(crate) mod migrate;
 mod node_list;
 mod options;
 mod outcome;
@@ -73,7 +74,7 @@ pub(crate) use event::Recipient;
 pub use handle::Handle;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
-pub(crate) use log_version::LogVersion;
+pub(crate) use log_version::{LogVersion, UPGRADE_PATH};
 pub(crate) use machine::{AnyAnswer, AnyMachine, AnyQuery, AnyReply, DynMachine, Typed};
 pub(crate) use membership::fencing::file as group_file;
 #[doc(hidden)] // shared with the operations crate
