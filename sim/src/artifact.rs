@@ -26,6 +26,7 @@ use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
 use crate::scenario;
 use crate::schedule::Plan;
+use crate::stored;
 use crate::trace::Record;
 
 /// The maximum number of history lines in an artifact.
@@ -84,6 +85,9 @@ pub struct Artifact {
     /// Plan settings in the file that this build does not recognize, with their values.
     #[serde(skip)]
     pub unknown: Vec<String>,
+    /// One sentence for each kind of fault in the file that no longer exists, and that `plan` therefore lacks.
+    #[serde(skip)]
+    pub retired: Vec<String>,
 }
 
 /// The size of a run.
@@ -175,6 +179,7 @@ impl Artifact {
             history_tail: tail.iter().map(|line| (*line).to_owned()).collect(),
             trace_tail: outcome.trace_tail.clone(),
             unknown: Vec::new(),
+            retired: Vec::new(),
         }
     }
 
@@ -270,10 +275,11 @@ impl Artifact {
                     .to_owned(),
             );
         }
-        let mut artifact: Self = serde_json::from_str(text).map_err(malformed_at)?;
+        let (text, retired) = stored::without_retired_ids(text);
+        let mut artifact = Self { retired, ..serde_json::from_str(&text).map_err(malformed_at)? };
         artifact.plan.configuration.check().map_err(|why| format!(": {why}"))?;
         scenario::check_repeats(&artifact.plan.steps).map_err(|why| format!(": steps: {why}"))?;
-        let written: Value = serde_json::from_str(text).map_err(malformed_at)?;
+        let written: Value = serde_json::from_str(&text).map_err(malformed_at)?;
         let understood = serde_json::to_value(&artifact.plan).map_err(malformed_at)?;
         ignored(&written["plan"], &understood, "", &mut artifact.unknown);
         Ok(artifact)

@@ -41,7 +41,7 @@ impl Artifact {
         unmatched
     }
 
-    /// In words: the settings, buggify points and oracles of the plan that this build does not know.
+    /// In words: the faults, settings, buggify points and oracles of the plan that this build does not know.
     pub fn foreign(&self) -> Vec<String> {
         let settings = self.unknown.iter().map(|setting| format!("this build has no setting {setting}"));
         let is_point = |point: &&String| buggify_catalogue().any(|(known, _)| known == point.as_str());
@@ -50,7 +50,7 @@ impl Artifact {
         let is_oracle = |check: &&String| oracles::ids().any(|known| known == check.as_str());
         let checks = self.plan.configuration.checks.iter().filter(|check| !is_oracle(check));
         let checks = checks.map(|check| format!("this build has no oracle {check}"));
-        settings.chain(points).chain(checks).collect()
+        self.retired.iter().cloned().chain(settings).chain(points).chain(checks).collect()
     }
 }
 

@@ -71,7 +71,8 @@ impl Entry {
             )),
             None => (!is_same).then(|| format!("this open failure no longer ends in {wanted}: {}", ending())),
         };
-        Ok(wrong.map_or(Ok(outcome), Err))
+        let explained = |wrong: String| [&[wrong][..], &self.artifact.retired].concat().join("; ");
+        Ok(wrong.map(explained).map_or(Ok(outcome), Err))
     }
 
     /// Lists the reasons why the expected outcome may prove little, such as faults that no longer fire.

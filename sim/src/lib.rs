@@ -12,8 +12,6 @@ pub mod cli;
 pub mod comparison;
 pub mod corpus;
 mod diagnosis;
-#[cfg(madsim)]
-mod drills;
 pub mod explain;
 mod failed_write;
 pub mod forever;
@@ -28,6 +26,7 @@ pub mod runner;
 #[doc(hidden)]
 pub mod script;
 pub mod shrink;
+mod stored;
 #[cfg(madsim)]
 mod sweep;
 pub mod words;

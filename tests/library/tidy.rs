@@ -130,8 +130,8 @@ const PURE_SIM_LAYERS: Layers = &[
 const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
     &["plural", "parallel", "failure"],
-    &["scenario", "schedule", "words", "recorded", "failed_write"],
-    &["scene", "artifact", "runner", "diagnosis", "drills"],
+    &["scenario", "schedule", "words", "recorded", "failed_write", "stored"],
+    &["scene", "artifact", "runner", "diagnosis"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world", "log_lines"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence", "sweep"],
     &["cli", "main"],

@@ -5,6 +5,7 @@ use std::path::Path;
 pub(crate) use eraft_sim_schedulers::finding::Finding;
 
 use super::{Artifact, ArtifactError, Head};
+use crate::stored;
 
 /// An artifact of either kind.
 pub(crate) enum AnyArtifact {
@@ -15,7 +16,7 @@ pub(crate) enum AnyArtifact {
 impl AnyArtifact {
     pub fn read(path: &Path) -> Result<Self, ArtifactError> {
         super::read_with(path, |text| match Head::parse(text)?.counterexample {
-            Some(_) => Finding::parse(text).map(Box::new).map(Self::Finding),
+            Some(_) => Finding::parse(&stored::without_retired_ids(text).0).map(Box::new).map(Self::Finding),
             None => Artifact::parse(text).map(Box::new).map(Self::Cluster),
         })
     }

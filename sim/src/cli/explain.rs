@@ -93,9 +93,8 @@ fn explain_seed(
 ) -> Result<u8, Failure> {
     super::check_mutant(arguments.mutant.as_deref())?;
     let source = arguments.overrides.read(&arguments.artifact)?.within(arguments.premises.scope());
-    let sources = super::drills::runnable(vec![source])?;
     check_output(&arguments.html, &arguments.artifact)?;
-    let request = sources[0].request(seed, arguments.mutant.as_deref());
+    let request = source.request(seed, arguments.mutant.as_deref());
     write(arguments, &explain::draw_run(simulate, &request, None, Vec::new())?, &[], &Plot::default(), out)
 }
 

@@ -196,7 +196,7 @@ impl Arguments {
         let shard = self.shard.unwrap_or(Shard::WHOLE);
         let sources: Vec<Source> =
             self.scenarios.iter().map(|path| self.overrides.read(path)).collect::<Result<_, _>>()?;
-        let sources = if is_default { self.default_sources()? } else { super::drills::runnable(sources)? };
+        let sources = if is_default { self.default_sources()? } else { sources };
         check_names(&sources)?;
         let mut campaign = Campaign {
             sources: sources.into_iter().map(|source| source.within(self.premises.scope())).collect(),

@@ -4,7 +4,6 @@
 mod ci;
 mod corpus;
 mod diff;
-mod drills;
 mod explain;
 mod finding;
 mod forever;

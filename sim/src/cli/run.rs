@@ -60,10 +60,8 @@ pub(super) fn execute(
 ) -> Result<u8, Failure> {
     check_mutant(arguments.mutant.as_deref())?;
     arguments.records.check(&arguments.scenario)?;
-    let sources = super::drills::runnable(vec![
-        arguments.overrides.read(&arguments.scenario)?.within(arguments.premises.scope()),
-    ])?;
-    let request = sources[0].request(arguments.seed, arguments.mutant.as_deref());
+    let source = arguments.overrides.read(&arguments.scenario)?.within(arguments.premises.scope());
+    let request = source.request(arguments.seed, arguments.mutant.as_deref());
     let until_ms = arguments.until.map(Until::millis);
     let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };
     let (mut outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;

@@ -233,7 +233,7 @@ mod tests {
         let plans = dense.iter().flat_map(|source| (0..40).map(|seed| source.request(seed, None).plan));
         let drawn: BTreeSet<FaultKind> =
             plans.flat_map(|plan| plan.faults).map(|fault| fault.kind()).collect();
-        let is_missing = |kind: &FaultKind| kind.drill_module().is_none() && !drawn.contains(kind);
+        let is_missing = |kind: &FaultKind| !drawn.contains(kind);
         assert_eq!(FaultKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
     }
 }

@@ -200,19 +200,6 @@ pub(super) fn of(action: &Action) -> Injection {
             // A running node reads its clock constantly, so the jump always has an effect.
             !running.is_empty()
         }),
-        // These name directed tests. `run_drills` delivers them after the run.
-        Action::ReplicaRequests
-        | Action::ReplicaStatus
-        | Action::ReplicaStorage
-        | Action::ReplicaSnapshots
-        | Action::ReplicaThrottle
-        | Action::ReplicaProtocol
-        | Action::ClientContract
-        | Action::ClientCommands
-        | Action::OpsAdmissionDrills
-        | Action::OpsMemberDrills
-        | Action::OpsIdentityDrills
-        | Action::OpsRunbook => Injection::new(),
         Action::ClientCrash => Injection::once(|run, fired| {
             fired.hit.iter().filter(|party| run.clients.stop_client(**party, &fired.fault.id)).count() > 0
         }),

@@ -26,7 +26,6 @@ use eraft_base::limits::Lowered;
 pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
-use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::{allowances, exemptions};
 use eraft_sim_workloads::Clients;
 #[doc(inline)]
@@ -36,7 +35,6 @@ use tokio::sync::mpsc;
 
 use crate::artifact::RunRequest;
 use crate::disk::DiskSim;
-use crate::drills;
 use crate::net::madsim_config;
 use crate::observer::Watcher;
 use crate::outcome::{Hit, Outcome};
@@ -140,30 +138,12 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
         }
     };
     crate::diagnosis::deliver_measurements(options, run.world.watcher.measurements());
-    let mut remains = run.remains(ended);
+    let remains = run.remains(ended);
     let _ = runner::catch(|| runtime.block_on(run.world.close()));
     drop(run);
     // Destructors in the nodes run here. They may panic, but the run is over.
     let _ = runner::catch(move || drop(runtime));
-    run_drills(request, &mut remains)?;
     judge::judge(request, options, remains, started)
-}
-
-/// Delivers the faults that name drills. They need no cluster, so they follow the simulated run.
-fn run_drills(request: &RunRequest, remains: &mut Remains) -> Result<(), RunError> {
-    let is_complete = remains.ended.is_some_and(|ended| ended.is_complete);
-    for kind in request.plan.faults.iter().map(|fault| fault.kind()) {
-        let Some(module) = kind.drill_module().filter(|_| is_complete && drills::are_available()) else {
-            continue;
-        };
-        let oracles = kind.oracles(&request.plan.configuration.cluster);
-        if let Some(message) = drills::run(module, request)? {
-            remains.watcher.report(Breach::new(oracles[0], message));
-        }
-        *remains.delivered.entry(kind).or_default() += 1;
-        remains.judged.extend(oracles.iter().map(|oracle| (*oracle, 1)));
-    }
-    Ok(())
 }
 
 fn open_trace(path: &std::path::Path) -> Result<Sink, RunError> {

@@ -40,6 +40,12 @@ fn artifact(directory: &Path, line: &str) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
+/// The artifact of a simulated cluster that fails when it is run with `options`.
+fn cluster_artifact(directory: &Path, options: &str) -> Value {
+    std::fs::write(directory.join("short.toml"), include_str!("../data/short.toml")).unwrap();
+    artifact(directory, &format!("run short.toml --mutant replication.quorum_off_by_one{options}"))
+}
+
 #[test]
 fn scheduler_artifact_of_the_last_release_replays_exactly() {
     let replayed = sim(Path::new(env!("CARGO_MANIFEST_DIR")), "replay tests/data/old-scheduler.json", 0);
@@ -60,6 +66,38 @@ fn cluster_artifact_of_355b9a68_loads_and_runs() {
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
     // A later release need not repeat the run exactly.
     assert!(!row(&text, "digest check").is_empty(), "{text}");
+}
+
+#[test]
+fn cluster_artifact_with_a_retired_fault_loads_and_names_its_drills() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut stored = cluster_artifact(directory.path(), "");
+    let mut add = |list: &str, item| stored.pointer_mut(list).unwrap().as_array_mut().unwrap().push(item);
+    add(
+        "/plan/faults",
+        json!({"id": "client.commands#9", "at_ms": 0, "action": "client.commands", "target": "random"}),
+    );
+    add("/plan/kinds", json!("client.commands"));
+    add("/plan/configuration/checks", json!("contract.machines"));
+    add("/hits", json!({"fault": "client.commands#9", "at_ms": 0, "parties": ["n1"]}));
+    std::fs::write(directory.path().join("old.json"), stored.to_string()).unwrap();
+    let replayed = sim(directory.path(), "replay old.json", 0);
+    assert_eq!(replayed.matches("no longer matches").count(), 1, "{replayed}");
+    assert_eq!(
+        row(&replayed, "no longer matches"),
+        "client.commands is no longer a fault, so its drills did not run; run them with `DRILL_SEEDS=0 make drills ONLY=machines`"
+    );
+}
+
+#[test]
+fn scheduler_artifact_that_skips_a_retired_oracle_replays() {
+    let directory = tempfile::tempdir().unwrap();
+    let stored = include_str!("../data/old-scheduler.json");
+    let mut artifact: Value = serde_json::from_str(stored).unwrap();
+    let (_, plan) = artifact["counterexample"].as_object_mut().unwrap().iter_mut().next().unwrap();
+    plan["setup"]["scope"] = json!({"without": {"premises": false, "oracles": ["admin.runbook"]}});
+    std::fs::write(directory.path().join("old.json"), artifact.to_string()).unwrap();
+    assert_eq!(row(&sim(directory.path(), "replay old.json", 0), "digest check"), "same as in the artifact");
 }
 
 #[test]

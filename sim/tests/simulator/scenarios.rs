@@ -89,29 +89,10 @@ fn a_fault_without_an_effect_is_not_delivered_by_another_one_of_its_kind() {
     assert_eq!(outcome.faults["disk.slow"], 1);
 }
 
-fn run_drill_scenario(arguments: &[&str]) -> std::process::Output {
-    let out = tempfile::tempdir().unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
-    command.args(["fuzz", "--seeds=0", "--out"]).arg(out.path()).args(arguments);
-    command.env("ERAFT_DRILLS", std::env::current_exe().unwrap()).output().unwrap()
-}
-
-#[test]
-fn drill_scenario_fails_with_a_mutant_and_names_the_test() {
-    let output = run_drill_scenario(&["../scenarios/swarm/machine_contract.toml", "--mutant=kv.no_dedup"]);
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("make drills ONLY=machines::"), "{output:?}");
-}
-
 #[test]
 #[ignore = "nightly"]
 fn swarm_scenario_passes_and_repeats() {
     for source in sources("swarm") {
-        if source.scenario.faults.iter().any(|fault| fault.profile.kind.drill_module().is_some()) {
-            let output = run_drill_scenario(&[&source.file]);
-            assert_eq!(output.status.code(), Some(0), "{output:?}");
-            continue;
-        }
         for seed in 0..2 {
             let request = source.request(seed, None);
             let once =
@@ -183,8 +164,7 @@ fn combined_scenarios_enable_every_fault() {
     let enabled: Vec<FaultKind> = random.map(|fault| fault.profile.kind).collect();
     // The oracle of a degradation does not allow for lost data or rejected writes, and a capacity needs a large, steady state.
     let needs_own_scenario = |kind: &FaultKind| kind.is_degradation() || *kind == FaultKind::DiskSmall;
-    let is_combinable = |kind: &FaultKind| kind.drill_module().is_none() && !needs_own_scenario(kind);
-    let is_missing = |kind: &FaultKind| is_combinable(kind) && !enabled.contains(kind);
+    let is_missing = |kind: &FaultKind| !needs_own_scenario(kind) && !enabled.contains(kind);
     assert_eq!(FaultKind::ALL.into_iter().filter(is_missing).collect::<Vec<_>>(), []);
 }
 

@@ -71,21 +71,10 @@ pub(crate) fn of(action: &Action) -> Injection {
                 "their calls are checked against the log, which only the simulator observes",
             )
         }
-        Action::ClientContract | Action::ClientCommands => {
-            Injection::Unsupported("the drills run inside the simulator and use no nodes")
-        }
         Action::OpsTransfer => Injection::TransferLeadership,
         Action::OpsMembers => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::ChangePlacement
-        }
-        Action::ReplicaRequests
-        | Action::ReplicaStatus
-        | Action::ReplicaStorage
-        | Action::ReplicaSnapshots
-        | Action::ReplicaThrottle
-        | Action::ReplicaProtocol => {
-            Injection::Unsupported("its node needs scripted peers and a simulated clock")
         }
         Action::ClientIdle
         | Action::DiskLow
@@ -103,12 +92,8 @@ pub(crate) fn of(action: &Action) -> Injection {
         | Action::OpsBadStart
         | Action::OpsDirectories
         | Action::OpsRestoreGroup
-        | Action::OpsRunbook
         | Action::OpsDataLost => {
             Injection::Unsupported("its oracle needs the simulator's view of every node")
-        }
-        Action::OpsAdmissionDrills | Action::OpsMemberDrills | Action::OpsIdentityDrills => {
-            Injection::Unsupported("its scripted peers exist only in the simulator")
         }
         Action::OpsOtherList
         | Action::OpsNoMount

@@ -39,14 +39,6 @@ pub const FENCING_SUPERSEDED: &str = "fencing.superseded";
 #[doc(hidden)]
 pub const FENCING_HANDOVER: &str = "fencing.handover";
 
-/// The oracles of the membership drills. Each checks only scenarios that have its fault.
-#[doc(hidden)]
-pub const MEMBERSHIP_ADMISSION: &str = "membership.admission";
-#[doc(hidden)]
-pub const MEMBERSHIP_CHANGES: &str = "membership.changes";
-#[doc(hidden)]
-pub const MEMBERSHIP_IDENTITY: &str = "membership.identity";
-
 /// The oracles of administrative operations, such as `ops.backup`. Each checks only scenarios that have its fault.
 #[doc(hidden)]
 pub const ADMIN_BACKUP: &str = "admin.backup";
@@ -67,8 +59,6 @@ pub const ADMIN_BAD_START: &str = "admin.bad_start";
 #[doc(hidden)]
 pub const ADMIN_DIRECTORIES: &str = "admin.directories";
 #[doc(hidden)]
-pub const ADMIN_RUNBOOK: &str = "admin.runbook";
-#[doc(hidden)]
 pub const ADMIN_DATA_LOST: &str = "admin.data_lost";
 #[doc(hidden)]
 pub const ADMIN_AUTOSCALE: &str = "admin.autoscale";
@@ -84,10 +74,6 @@ pub const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
 pub const GATEWAY_WATCH_ORDER: &str = "gateway.watch_order";
 #[doc(hidden)]
 pub const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
-
-/// The oracle of the `replica.*` faults. It checks only scenarios that have one of them.
-#[doc(hidden)]
-pub const REPLICA_DRILL: &str = "replica.drill";
 
 /// The oracles of availability during faults.
 #[doc(hidden)]
@@ -168,12 +154,6 @@ pub const WATCH_LAST_WRITE: &str = "watch.last_write";
 pub const FENCING_GUARDS: &str = "fencing.guards";
 #[doc(hidden)]
 pub const ADMIN_COPIES: &str = "admin.copies";
-
-/// The oracles of `client.contract` and `client.commands`. They check only scenarios that have these drills.
-#[doc(hidden)]
-pub const CLIENT_CONTRACT: &str = "contract.client";
-#[doc(hidden)]
-pub const MACHINE_CONTRACT: &str = "contract.machines";
 
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
@@ -330,21 +310,6 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's docs/operate/SECURITY.md and TROUBLESHOOTING.md",
     },
     Oracle {
-        id: MEMBERSHIP_ADMISSION,
-        about: "a node bootstraps only when all peers agree, and admits only well-formed streams from its own group",
-        source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
-    },
-    Oracle {
-        id: MEMBERSHIP_CHANGES,
-        about: "a leader accepts exactly the membership changes that keep its quorum, and replaces only silent stores",
-        source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
-    },
-    Oracle {
-        id: MEMBERSHIP_IDENTITY,
-        about: "a group uses only features that all members support, and only a later epoch replaces or fences it",
-        source: "this project's docs/operate/RECOVERY.md",
-    },
-    Oracle {
         id: ADMIN_BACKUP,
         about: "a backup restores each shard as of one log index, with its times to live and every write acknowledged before the save",
         source: "this project's docs/operate/BACKUP.md",
@@ -393,11 +358,6 @@ pub const ORACLES: &[Oracle] = &[
         id: ADMIN_DIRECTORIES,
         about: "after directories are wiped, copied, restored or moved, all members are ready and equal, no write has reached a copy's original, and no write after a restore is lost",
         source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
-    },
-    Oracle {
-        id: ADMIN_RUNBOOK,
-        about: "each step of a procedure has its documented effect or error, and inspect finds exactly the problems that exist",
-        source: "this project's docs/operate/",
     },
     Oracle {
         id: ADMIN_DATA_LOST,
@@ -500,16 +460,6 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's docs/internals/DESIGN_TRANSACTIONS.md",
     },
     Oracle {
-        id: CLIENT_CONTRACT,
-        about: "for scripted replies, the client sends the right requests to the right nodes and reports the right outcome in time",
-        source: "this project's protocol, proto/README.md",
-    },
-    Oracle {
-        id: MACHINE_CONTRACT,
-        about: "the state machines agree with their reference models on borderline commands, and report corrupt records",
-        source: "this project's protocol, proto/kv.proto and proto/ctrler.proto",
-    },
-    Oracle {
         id: GATEWAY_ERROR_CODE,
         about: "a gateway's status agrees with its error code, and only a write can have an unknown outcome",
         source: "this project's API, proto/api.proto",
@@ -608,11 +558,6 @@ pub const ORACLES: &[Oracle] = &[
         id: RESOURCE_IDLE,
         about: "an idle cluster releases its tasks, connections, queues and stores, and sends only heartbeats",
         source: "eRaft's B5: an idle node must not spin",
-    },
-    Oracle {
-        id: REPLICA_DRILL,
-        about: "a node with scripted peers gives exactly the specified replies, status fields, delays and disk writes",
-        source: "this project's settings, and proto/raft.proto",
     },
     Oracle {
         id: "sim.liveness",

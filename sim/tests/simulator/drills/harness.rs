@@ -56,7 +56,7 @@ impl Lab {
 pub fn check<F: Future<Output = Checked>>(count: u64, drill: impl Fn(Lab) -> F + Sync) {
     let chosen = std::env::var("DRILL_SEEDS").map(|text| text.parse().expect("DRILL_SEEDS"));
     let Seeds { first, end, .. } = chosen.unwrap_or(Seeds::new(0, Some(count)));
-    let mutant = std::env::var("DRILL_MUTANT").ok().filter(|id| !id.is_empty());
+    let mutant = std::env::var("DRILL_MUTANT").ok();
     let mutants = mutant.map_or_else(Mutants::default, |id| Mutants::with(id.parse().expect("DRILL_MUTANT")));
     for seed in first..end.unwrap_or(u64::MAX) {
         let once = || run(seed, mutants, &drill).unwrap_or_else(|why| panic!("DRILL_SEEDS={seed}: {why}"));

@@ -2,7 +2,7 @@
 //!
 //! Random faults rarely produce a particular sequence of replies, or reach a limit exactly. A drill scripts the peers of the code
 //! under test instead, and the seed varies its sizes, timeouts and requests. `make drills ONLY=replica::` runs some of them, and
-//! `DRILL_SEEDS=1000..2000` chooses other seeds.
+//! `DRILL_SEEDS=1000..2000` chooses other seeds. `DRILL_MUTANT=ID` enables a mutant.
 #![cfg(madsim)]
 
 /// Returns an error with the given message unless the condition holds.

@@ -12,15 +12,13 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
         id if API_ORACLES.contains(&id) || TRANSACTION_ORACLES.contains(&id) => false,
-        CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE | TXN_FAIRNESS | WATCH_LAST_WRITE => false,
         RAFT_PREMISES | SHARD_PREMISES | DRIVER_PREMISES | BOUNDARY_PREMISES => false,
         AVAILABILITY_FAILOVER | RESOURCE_RETRIES => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
-        REPLICA_DRILL | AVAILABILITY_PROGRESS => false,
+        AVAILABILITY_PROGRESS => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
-        id if id.starts_with("membership.") => false,
         id if id.starts_with("admin.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
@@ -239,17 +237,24 @@ mod tests {
         let (page, mut named) = (read("docs/test/GUARANTEES.md").unwrap(), Vec::new());
         let is_scenario =
             |name| ["swarm", "scripted"].iter().any(|it| read(&format!("scenarios/{it}/{name}")).is_ok());
+        let is_drill = |name: &&str| read(&format!("sim/tests/simulator/drills/{name}/mod.rs")).is_ok();
         for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| Guarantee")) {
             assert!(row.starts_with("| ["), "the row links to no page: {row}");
             let cells = row.trim_matches('|').split('|').skip(1);
             let cells: Vec<Vec<&str>> =
                 cells.map(|cell| cell.split('`').skip(1).step_by(2).collect()).collect();
             match &cells[..] {
-                [oracles, workloads] if !oracles.is_empty() && !workloads.is_empty() => {
+                // A drill has its own assertions.
+                [oracles, workloads]
+                    if workloads.iter().any(|name| !oracles.is_empty() || is_drill(name)) =>
+                {
                     named.extend(oracles.iter().copied());
                     for name in workloads {
                         let is_fault = crate::scenario::FaultKind::by_id(name).is_some();
-                        assert!(is_fault || is_scenario(*name), "there is no fault or scenario {name}");
+                        assert!(
+                            is_fault || is_scenario(*name) || is_drill(name),
+                            "there is no fault, scenario or drill {name}"
+                        );
                     }
                 }
                 [tests] if tests.len() > 1 => {
@@ -271,11 +276,7 @@ mod tests {
 
     #[test]
     fn every_oracle_has_a_planted_bug_or_a_test_that_sets_it_off() {
-        // The oracles of drills remain only so that released scenarios load.
-        let drills = crate::scenario::FaultKind::ALL.into_iter().filter(|kind| kind.drill_module().is_some());
-        let of_drills: Vec<&str> =
-            drills.flat_map(|kind| kind.oracles(&Cluster::default())).copied().collect();
-        for oracle in ids().filter(|oracle| !of_drills.contains(oracle)) {
+        for oracle in ids() {
             let is_expected = eraft_base::mutants::CATALOGUE.iter().any(|mutant| mutant.oracle == oracle);
             let shown: Vec<_> = SHOWN_BY_TESTS.iter().filter(|(shown, ..)| *shown == oracle).collect();
             assert!(is_expected || !shown.is_empty(), "nothing shows that {oracle} can fire");

@@ -54,7 +54,7 @@ impl Members {
         able as i64 - (self.voters.len() / 2 + 1) as i64
     }
 
-    /// membership.changes: returns the members after `change`, whose added address must be new, or the expected error.
+    /// Returns the members after `change`, whose added address must be new, or the expected error.
     fn after(&self, change: &Change) -> Result<Self, ErrorCode> {
         let (promote, remove) = (ids(&change.promote), ids(&change.remove));
         if !promote.is_subset(&self.all()) || !remove.is_subset(&(&self.all() | &self.removed)) {

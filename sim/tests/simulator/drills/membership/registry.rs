@@ -28,7 +28,7 @@ struct Record {
 }
 
 impl Record {
-    /// membership.identity: applies a claim by `sender`, and returns whether it is accepted.
+    /// Applies a claim by `sender`, and returns whether it is accepted.
     fn claim(&mut self, sender: GroupIdentity, is_data_lost: bool) -> bool {
         if !self.is_active || sender.id == 0 {
             return self.report(sender, true);

@@ -98,12 +98,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         // These faults wait for their message, so they may take effect at any later time.
         K::NetLoseOne | K::NetDuplicateOne | K::NetReorderOne => Impact::ClusterPermanently,
         // These faults start separate nodes.
-        K::OpsBadStart | K::ReplicaRequests | K::ReplicaStatus | K::ReplicaStorage => Impact::Nobody,
-        K::ReplicaSnapshots
-        | K::ReplicaThrottle
-        | K::ReplicaProtocol
-        | K::OpsDirectories
-        | K::OpsRestoreGroup => Impact::Nobody,
+        K::OpsBadStart | K::OpsDirectories | K::OpsRestoreGroup => Impact::Nobody,
         K::ClientApi | K::ClientApplication | K::DiskLow => Impact::ClientsPermanently,
         // These operations outlast their faults, and their drills stop nodes and change timeouts.
         K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsSettings => Impact::ClusterPermanently,
@@ -235,7 +230,7 @@ mod tests {
             [RESOURCE_LOG, RESOURCE_SESSIONS, RESOURCE_DISK, RESOURCE_IDLE]
                 .map(|oracle| applies_to(&plan, oracle))
         };
-        assert_eq!(enabled("replica.status", ""), [true; 4]);
+        assert_eq!(enabled("ops.directories", ""), [true; 4]);
         assert_eq!(enabled("ops.backup", ""), [true, true, true, false]);
         assert_eq!(enabled("ops.settings", "target = \"n1\"\nduration_ms = 5"), [false, true, true, false]);
         assert_eq!(enabled("client.api", "target = \"c1\""), [true, false, true, false]);

@@ -27,8 +27,7 @@ use crate::scenario::oracles::{
     ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
     GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
-use crate::scenario::oracles::{API_ORACLES, CLIENT_CONTRACT, MACHINE_CONTRACT, TRANSACTION_ORACLES};
-use crate::scenario::oracles::{MEMBERSHIP_ADMISSION, MEMBERSHIP_CHANGES, MEMBERSHIP_IDENTITY};
+use crate::scenario::oracles::{API_ORACLES, TRANSACTION_ORACLES};
 use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
 use crate::scenario::reader::{ScenarioError, Section};
@@ -66,8 +65,6 @@ const PLACEMENT: Rules =
 const ADMIN: Rules = Rules { random_targets: &[Leader, Follower, Random], is_opt_in: true, ..NODES };
 /// An operation on the whole cluster, whose target has no meaning.
 const CLUSTER_WIDE: Rules = Rules { default_target: |_| Some(Random), random_targets: &[Random], ..ADMIN };
-const REPLICA_DRILLS: Rules =
-    Rules { oracles: |_| &[crate::scenario::oracles::REPLICA_DRILL], ..CLUSTER_WIDE };
 
 // Parameters that several faults share.
 
@@ -602,18 +599,6 @@ catalogue! {
             Action::ClientTransactions { events_max, lock_contenders: 0 },
         ],
     }
-    90: "client.contract" ClientContract {
-        about: "at the end of the run, test the client library against scripted servers",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[CLIENT_CONTRACT], ..CLUSTER_WIDE },
-        describe: |_| "the client library is tested against scripted servers".to_owned(),
-    }
-    91: "client.commands" ClientCommands {
-        about: "at the end of the run, test the state machines with borderline commands and corrupt records",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[MACHINE_CONTRACT], ..CLUSTER_WIDE },
-        describe: |_| "the state machines are tested against their reference models".to_owned(),
-    }
     21: "disk.bitrot" DiskBitrot {
         about: "flip a bit in the log or the state, on at most a minority of the disks",
         parameters: {
@@ -714,24 +699,6 @@ catalogue! {
         },
         describe: |command| format!("an operator runs: {command}"),
     }
-    110: "ops.admission_drills" OpsAdmissionDrills {
-        about: "test bootstrap and the admission of peers, on isolated nodes with scripted peers",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[MEMBERSHIP_ADMISSION], ..CLUSTER_WIDE },
-        describe: |_| "the admission drills run on isolated nodes".to_owned(),
-    }
-    111: "ops.member_drills" OpsMemberDrills {
-        about: "test membership changes and disk replacement, on isolated nodes with scripted peers",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[MEMBERSHIP_CHANGES], ..CLUSTER_WIDE },
-        describe: |_| "the membership drills run on isolated nodes".to_owned(),
-    }
-    112: "ops.identity_drills" OpsIdentityDrills {
-        about: "test upgrades, fencing and the controllers' registry, on isolated nodes with scripted peers",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[MEMBERSHIP_IDENTITY], ..CLUSTER_WIDE },
-        describe: |_| "the identity drills run on isolated nodes".to_owned(),
-    }
     40: "ops.backup" OpsBackup {
         about: "save a full or incremental backup, verify it, and restore it into a new cluster",
         ends: Ends::Immediately,
@@ -819,48 +786,6 @@ catalogue! {
         ends: Ends::ByUndo(Required),
         rules: CLUSTER_WIDE,
         describe: |_| "the operator's tools pause between their checks and their actions".to_owned(),
-    }
-    80: "ops.runbook" OpsRunbook {
-        about: "follow one procedure of the manual, with typical mistakes, on separate clusters",
-        ends: Ends::Immediately,
-        rules: Rules { oracles: |_| &[crate::scenario::oracles::ADMIN_RUNBOOK], ..CLUSTER_WIDE },
-        describe: |_| "an operator follows a runbook on separate clusters".to_owned(),
-    }
-    100: "replica.requests" ReplicaRequests {
-        about: "drill a separate node: batching, backpressure, leadership transfers, and requests in flight when the replica stops",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.requests start on a separate node".to_owned(),
-    }
-    101: "replica.status" ReplicaStatus {
-        about: "drill a separate node: the quota, low disk space, lag and consistency checks",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.status start on a separate node".to_owned(),
-    }
-    102: "replica.storage" ReplicaStorage {
-        about: "drill a separate node: starts on damaged directories, log limits and compaction",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.storage start on a separate node".to_owned(),
-    }
-    103: "replica.snapshots" ReplicaSnapshots {
-        about: "drill a separate node: interrupted, resumed and invalid snapshot transfers",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.snapshots start on a separate node".to_owned(),
-    }
-    104: "replica.throttle" ReplicaThrottle {
-        about: "drill a separate node: the pauses of a large snapshot under client load",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.throttle start on a separate node".to_owned(),
-    }
-    105: "replica.protocol" ReplicaProtocol {
-        about: "drill a separate node: roles, invalid streams, reconnection, metrics and traces",
-        ends: Ends::Immediately,
-        rules: REPLICA_DRILLS,
-        describe: |_| "the drills of replica.protocol start on a separate node".to_owned(),
     }
     32: "ops.other_list" OpsOtherList {
         about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",

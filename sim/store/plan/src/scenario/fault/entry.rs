@@ -320,18 +320,6 @@ impl FaultKind {
         unmet.map_or(Ok(()), |requirement| Err(format!("{self} needs {requirement}")))
     }
 
-    /// For a fault that only names directed tests, returns their module in `sim/tests/simulator/drills`.
-    #[doc(hidden)]
-    pub fn drill_module(self) -> Option<&'static str> {
-        match self {
-            Self::OpsAdmissionDrills | Self::OpsMemberDrills | Self::OpsIdentityDrills => Some("membership"),
-            Self::OpsRunbook => Some("runbooks"),
-            Self::ClientContract => Some("client"),
-            Self::ClientCommands => Some("machines"),
-            _ => self.id().starts_with("replica.").then_some("replica"),
-        }
-    }
-
     /// Whether an operator injects this fault through the admin API, or on a node's disks.
     #[doc(hidden)]
     pub fn is_administrative(self) -> bool {

@@ -1,0 +1,64 @@
+//! Reads the formats of earlier releases. All other modules know only the current ones.
+
+use std::borrow::Cow;
+
+use serde_json::Value;
+
+/// The faults that ran drills until 0.1.8, each with the module of its drills.
+const RETIRED_FAULTS: [(&str, &str); 12] = [
+    ("client.commands", "machines"),
+    ("client.contract", "client"),
+    ("ops.admission_drills", "membership"),
+    ("ops.identity_drills", "membership"),
+    ("ops.member_drills", "membership"),
+    ("ops.runbook", "runbooks"),
+    ("replica.protocol", "replica"),
+    ("replica.requests", "replica"),
+    ("replica.snapshots", "replica"),
+    ("replica.status", "replica"),
+    ("replica.storage", "replica"),
+    ("replica.throttle", "replica"),
+];
+
+/// The oracles of those faults.
+const RETIRED_ORACLES: [&str; 7] = [
+    "admin.runbook",
+    "contract.client",
+    "contract.machines",
+    "membership.admission",
+    "membership.changes",
+    "membership.identity",
+    "replica.drill",
+];
+
+/// Removes the retired faults and oracles from the text of an artifact of either kind. Also returns a sentence for each kind of
+/// fault that was removed. Any other text is returned unchanged, so that errors have its line numbers.
+pub(crate) fn without_retired_ids(text: &str) -> (Cow<'_, str>, Vec<String>) {
+    let ids = || RETIRED_FAULTS.into_iter().map(|(id, _)| id).chain(RETIRED_ORACLES);
+    let is_affected = ids().any(|id| text.contains(&format!("\"{id}\"")));
+    let Some(mut artifact) = is_affected.then(|| serde_json::from_str::<Value>(text).ok()).flatten() else {
+        return (text.into(), Vec::new());
+    };
+    let mut remove = |list: &str, is_retired: &dyn Fn(&Value) -> bool| -> Vec<Value> {
+        let items = artifact.pointer_mut(list).and_then(Value::as_array_mut);
+        items.map(|items| items.extract_if(.., |item| is_retired(item)).collect()).unwrap_or_default()
+    };
+    let is_retired = |id: &Value| ids().any(|retired| id == retired);
+    let faults = remove("/plan/faults", &|fault| is_retired(&fault["action"]));
+    remove("/hits", &|hit| faults.iter().any(|fault| fault["id"] == hit["fault"]));
+    remove("/plan/kinds", &is_retired);
+    remove("/plan/configuration/checks", &is_retired);
+    // `--skip 'admin.*'` is stored as a list of all oracles of that family.
+    for owner in ["raft/setup", "shard/setup", "model", "seed"] {
+        remove(&format!("/counterexample/{owner}/scope/without/oracles"), &is_retired);
+    }
+    let removed =
+        RETIRED_FAULTS.into_iter().filter(|(id, _)| faults.iter().any(|fault| fault["action"] == *id));
+    let sentences = removed.map(|(id, module)| {
+        format!(
+            "{id} is no longer a fault, so its drills did not run; run them with `DRILL_SEEDS={} make drills ONLY={module}`",
+            artifact["seed"]
+        )
+    });
+    (format!("{artifact:#}").into(), sentences.collect())
+}
