@@ -2,7 +2,6 @@
 //!
 //! It contains the full plan as well as the seed, because the plan that a seed generates can change between commits.
 
-pub(crate) mod diagnosed;
 #[cfg(madsim)]
 pub(crate) mod finding;
 
@@ -11,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use eraft::untrusted::excerpt;
 use eraft_sim_plan::invocation::program;
-use eraft_sim_pure::diagnosis::Diagnosis;
+use eraft_sim_pure::diagnosis::violation::optional_keys;
 #[doc(inline)]
 pub use eraft_sim_schedulers::versions::{ARTIFACT_FORMAT, Versions};
 pub(crate) use eraft_testbed_core::files::file_word;
@@ -21,7 +20,6 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use self::diagnosed::Diagnosed;
 use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
 use crate::scenario;
@@ -57,6 +55,7 @@ pub struct Artifact {
     /// The verdict of the run.
     pub verdict: Verdict,
     /// The violation, if the run did not pass.
+    #[serde(flatten, with = "optional_keys")]
     pub violation: Option<Violation>,
     /// The digest of all events.
     #[serde(with = "hex")]
@@ -228,33 +227,15 @@ impl Artifact {
 
     /// Writes the artifact into `directory` under [`Self::file_name`].
     pub fn write_into(&self, directory: &Path) -> Result<PathBuf, ArtifactError> {
-        self.write_diagnosed_into(directory, None)
-    }
-
-    /// Like [`Self::write_into`], with the data of the violation.
-    pub(crate) fn write_diagnosed_into(
-        &self,
-        directory: &Path,
-        diagnosis: Option<&Diagnosis>,
-    ) -> Result<PathBuf, ArtifactError> {
         let path = directory.join(self.file_name());
         create_directory(directory)?;
-        self.write_diagnosed(&path, diagnosis)?;
+        self.write(&path)?;
         Ok(path)
     }
 
     /// Writes the artifact to `path`.
     pub fn write(&self, path: &Path) -> Result<(), ArtifactError> {
-        self.write_diagnosed(path, None)
-    }
-
-    /// Like [`Self::write`], with the data of the violation.
-    pub(crate) fn write_diagnosed(
-        &self,
-        path: &Path,
-        diagnosis: Option<&Diagnosis>,
-    ) -> Result<(), ArtifactError> {
-        write_text(path, &json_text(&Diagnosed { report: self, diagnosis })?)
+        write_text(path, &self.text()?)
     }
 
     /// Serializes the artifact as JSON.

@@ -11,7 +11,6 @@ pub mod artifact;
 pub mod cli;
 pub mod comparison;
 pub mod corpus;
-mod diagnosis;
 pub mod explain;
 mod failed_write;
 pub mod forever;

@@ -42,6 +42,8 @@ pub struct RunOptions {
     pub leak: Option<Leak>,
     /// The scene to fill, if the run is to be drawn.
     pub stage: Option<Stage>,
+    /// Whether the outcome is to have measurements.
+    pub is_measured: bool,
 }
 
 /// A panic, as the hook saw it.

@@ -116,9 +116,9 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
-    &["digest", "trace", "cpu", "coverage", "outcome", "exemptions", "allowances"],
+    &["digest", "trace", "cpu", "coverage", "exemptions", "allowances"],
     &["assumptions", "invocation", "spelling", "places", "oracles", "oracle_classes"],
-    &["statement", "diagnosis", "scope"],
+    &["statement", "diagnosis", "outcome", "scope"],
     &["invariants", "reference"],
     &["core", "shards", "transactions", "model"],
     &["scheduler"],
@@ -131,7 +131,7 @@ const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
     &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded", "failed_write", "stored"],
-    &["scene", "artifact", "runner", "diagnosis"],
+    &["scene", "artifact", "runner"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world", "log_lines"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison", "recurrence", "sweep"],
     &["cli", "main"],

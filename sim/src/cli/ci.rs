@@ -63,7 +63,7 @@ fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
 }
 
 fn failed_run(line: &Line) -> FailedRun {
-    FailedRun::new(line.seed, line.verdict, line.violation.as_ref(), &line.commands())
+    FailedRun::new(line.seed, line.verdict, line.violation.as_deref(), &line.commands())
 }
 
 /// Writes the campaign summary as JSON.

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use eraft::mutants::Mutants;
 use eraft_sim_pure::counterexample::Replay;
+use eraft_sim_pure::diagnosis::{Diagnosis, report};
 use serde::Serialize;
 
 use super::Failure;
 use super::output::{self, Output};
 use crate::artifact::Versions;
 use crate::artifact::finding::Finding;
-use crate::diagnosis::{self, Diagnosis};
 use crate::digest::hex;
 use crate::outcome::{Verdict, Violation};
 use crate::plural::count;
@@ -55,7 +55,7 @@ struct Run {
 
 /// Whether `replay` is identical to the run in the artifact.
 pub(super) fn is_same(finding: &Finding, replay: &Replay) -> bool {
-    replay.digest() == finding.digest && replay.violation.as_ref() == Some(&finding.violation)
+    replay.digest() == finding.digest && replay.violation.as_deref() == Some(&*finding.violation)
 }
 
 /// The `replay` command.
@@ -73,7 +73,7 @@ pub(super) fn replay(
             .as_ref()
             .is_some_and(|it| it.fingerprint == finding.violation.fingerprint),
         built_otherwise: finding.versions.differences(&Versions::current()),
-        diagnosis: replay.full_diagnosis(),
+        diagnosis: replay.violation.as_ref().map(|it| (*it.diagnosis).clone()),
         run: Run {
             source: finding.counterexample.source(),
             seed: finding.seed,
@@ -103,13 +103,13 @@ fn facts(finding: &Finding, report: &Report) -> Vec<(&'static str, String)> {
     if let Some(violation) = &run.violation {
         facts.push(("oracle", violation.oracle.clone()));
         facts.push(("violation", violation.message.clone()));
-        facts.extend(report.diagnosis.iter().flat_map(diagnosis::lines));
+        facts.extend(report::lines(&violation.diagnosis));
         facts.push(("fingerprint", violation.fingerprint.clone()));
     }
     facts.push(("digest check", word(report.digest_same).to_owned()));
     facts.push(("violation check", word(report.violation_same).to_owned()));
     if !report.violation_same {
-        let Violation { oracle, message, .. } = &finding.violation;
+        let (oracle, message) = (&finding.violation.oracle, &finding.violation.message);
         facts.push(("no longer fails with", format!("{oracle}: {message}")));
     }
     if !skipped.is_empty() {

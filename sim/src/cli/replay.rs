@@ -15,7 +15,6 @@ use super::until::{self, Until};
 use crate::artifact::finding::AnyArtifact;
 use crate::artifact::{Artifact, RunRequest, Versions};
 use crate::comparison::{Difference, Told};
-use crate::diagnosis::{self, Diagnosis};
 use crate::explain::state::State;
 use crate::fuzz::{Line, replay_command};
 use crate::outcome::Violation;
@@ -72,8 +71,6 @@ struct Report {
     /// The state of the nodes at the time of `--until`.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<State>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diagnosis: Option<Diagnosis>,
 }
 
 pub(super) fn execute(
@@ -107,7 +104,7 @@ pub(super) fn execute(
     arguments.records.check(&arguments.artifact)?;
     let trace = arguments.records.trace.clone();
     let options = RunOptions { trace, until_ms: arguments.until.map(Until::millis), ..RunOptions::default() };
-    let (outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
+    let outcome = runner::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let mut difference = artifact.difference(&Artifact::new(&request, &outcome));
     // A run that ended before the time of `--until` is complete and compared as a whole.
@@ -145,7 +142,6 @@ pub(super) fn execute(
         unmatched: if is_cut_off { artifact.foreign() } else { artifact.unmatched(&outcome) },
         run: Line::new(&request, &outcome),
         state: arguments.until.map(|until| until.state(simulate, &request)).transpose()?,
-        diagnosis,
     };
     match Output::or_default(arguments.output) {
         Output::Json => {
@@ -153,6 +149,9 @@ pub(super) fn execute(
                 serde_json::to_value(&report).map_err(|error| Failure::internal(error.to_string()))?;
             if let Some(run) = value["run"].as_object_mut().filter(|_| is_cut_off) {
                 run.remove("verdict");
+            }
+            if let Some(diagnosis) = value["run"].as_object_mut().and_then(|run| run.remove("diagnosis")) {
+                value["diagnosis"] = diagnosis;
             }
             output::json(out, &value)?;
         }
@@ -226,7 +225,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             facts.push(("events so far", word(report.digest_same).to_owned()));
         }
         (None, violation_same) => {
-            output::facts(out, &super::run::diagnosed_facts(&report.run, report.diagnosis.as_ref(), false))?;
+            output::facts(out, &super::run::facts(&report.run, false))?;
             facts.push(("digest check", word(report.digest_same).to_owned()));
             facts.push(("violation check", word(violation_same == Some(true)).to_owned()));
         }

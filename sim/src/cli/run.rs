@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
+use eraft_sim_pure::diagnosis::report;
 
 use super::output::{self, Output};
 use super::overrides::Overrides;
@@ -12,12 +13,11 @@ use super::records::Records;
 use super::until::{self, Until, WithState};
 use super::{Failure, check_mutant};
 use crate::artifact::RunRequest;
-use crate::diagnosis::{self, Diagnosed, Diagnosis};
 use crate::digest::hex;
 use crate::fuzz::schedulers::Batches;
 use crate::fuzz::{Line, shrink_command};
 use crate::outcome::{Outcome, Verdict};
-use crate::runner::{RunOptions, Simulate};
+use crate::runner::{self, RunOptions, Simulate};
 use crate::schedule::FaultEvent;
 use crate::words;
 
@@ -64,23 +64,18 @@ pub(super) fn execute(
     let request = source.request(arguments.seed, arguments.mutant.as_deref());
     let until_ms = arguments.until.map(Until::millis);
     let options = RunOptions { trace: arguments.records.trace.clone(), until_ms, ..RunOptions::default() };
-    let (mut outcome, diagnosis) = diagnosis::run(simulate, &request, &options)?;
+    let mut outcome = runner::run(simulate, &request, &options)?;
     arguments.records.write_history(&outcome)?;
     let state = arguments.until.map(|until| until.state(simulate, &request)).transpose()?;
     if let Some(state) = state.as_ref().filter(|_| !outcome.is_complete && outcome.violation.is_none()) {
         return until::print_stopped(out, Output::or_default(arguments.output), outcome.sim_seconds, state);
     }
     let not_shown = forgive(&request, &mut outcome);
-    let diagnosis = diagnosis.as_ref().filter(|_| outcome.violation.is_some());
-    let line =
-        Line { not_shown, ..Line::with_diagnosed_artifact(&request, &outcome, diagnosis, &arguments.out) };
+    let line = Line { not_shown, ..Line::with_artifact(&request, &outcome, &arguments.out) };
     match Output::or_default(arguments.output) {
-        Output::Json => output::json(
-            out,
-            &WithState { report: Diagnosed { report: &line, diagnosis }, state: state.as_ref() },
-        )?,
+        Output::Json => output::json(out, &WithState { report: &line, state: state.as_ref() })?,
         Output::Table | Output::Plain => {
-            output::facts(out, &diagnosed_facts(&line, diagnosis, arguments.details))?;
+            output::facts(out, &facts(&line, arguments.details))?;
             let silent: Vec<&str> = request.plan.silent(&outcome.judged).collect();
             if outcome.is_complete && !silent.is_empty() {
                 output::facts(
@@ -102,7 +97,7 @@ fn forgive(request: &RunRequest, outcome: &mut Outcome) -> Option<String> {
     }
     outcome.verdict = Verdict::Pass;
     let mut words: Vec<String> =
-        outcome.violation.take().map(|missing| missing.message).into_iter().collect();
+        outcome.violation.take().map(|missing| missing.message.clone()).into_iter().collect();
     let has_fired = |fault: &&FaultEvent| outcome.hits.iter().any(|hit| hit.fault == fault.id);
     let silent = request.plan.faults.iter().filter(|fault| !has_fired(fault));
     words.extend(silent.map(|fault| words::of_fault(fault, None)));
@@ -114,18 +109,8 @@ pub(super) fn print(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
     output::facts(out, &facts(line, false))
 }
 
-/// The facts of a campaign's run. Only its artifact has the diagnosis.
-pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
-    let diagnosis = line.artifact.as_deref().and_then(diagnosis::in_artifact);
-    diagnosed_facts(line, diagnosis.as_ref(), details)
-}
-
 /// The facts of a run, with the commands that show more of it.
-pub(super) fn diagnosed_facts(
-    line: &Line,
-    diagnosis: Option<&Diagnosis>,
-    details: bool,
-) -> Vec<(&'static str, String)> {
+pub(super) fn facts(line: &Line, details: bool) -> Vec<(&'static str, String)> {
     let mut facts = vec![("scenario", line.scenario.clone()), ("seed", line.seed.to_string())];
     // A scheduler has no clock, clients or planned faults.
     if !Batches::has_produced(line) {
@@ -147,7 +132,7 @@ pub(super) fn diagnosed_facts(
     if let Some(violation) = &line.violation {
         facts.push(("oracle", violation.oracle.clone()));
         facts.push(("violation", violation.message.clone()));
-        facts.extend(diagnosis.into_iter().flat_map(diagnosis::lines));
+        facts.extend(report::lines(&violation.diagnosis));
         facts.push(("fingerprint", violation.fingerprint.clone()));
     }
     if let Some(artifact) = &line.artifact {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use eraft_sim_pure::diagnosis::{Diagnosis, report};
 pub(super) use eraft_sim_pure::invocation::draw_command;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
@@ -17,7 +18,6 @@ use super::output::{self, Output};
 use super::records::check_writable;
 use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::artifact::{Artifact, Versions};
-use crate::diagnosis::{self, Diagnosis};
 use crate::explain;
 use crate::fuzz::replay_command;
 use crate::outcome::{Verdict, Violation};
@@ -173,10 +173,8 @@ pub(super) fn execute(
     // An artifact that is shrunk a second time keeps the size that it had before the first time.
     smaller.shrunk_from = Some(artifact.shrunk_from.unwrap_or(shrunk.before));
     smaller.original_seed = Some(artifact.found_by()).filter(|seed| *seed != smaller.seed);
-    // The account repeats the run, and the result of the search must survive its failure.
     smaller.write(&path)?;
-    let account = explain::account::of(simulate, &shrunk.request)?;
-    smaller.write_diagnosed(&path, account.diagnosis.as_ref())?;
+    let events = explain::account::of(simulate, &shrunk.request)?;
     let found = shrunk.outcome.violation.as_ref().map(|violation| (violation, shrunk.outcome.sim_seconds));
 
     let report = Report {
@@ -184,7 +182,7 @@ pub(super) fn execute(
         oracle: violation.oracle.clone(),
         fingerprint: violation.fingerprint.clone(),
         message: found.map_or_else(String::new, |(violation, _)| violation.message.clone()),
-        diagnosis: account.diagnosis.unwrap_or_default(),
+        diagnosis: found.map(|(violation, _)| (*violation.diagnosis).clone()).unwrap_or_default(),
         seed: smaller.seed,
         original_seed: smaller.found_by(),
         before: shrunk.before,
@@ -195,7 +193,7 @@ pub(super) fn execute(
             ended_early: shrunk.is_ended,
             wall_seconds: begun.elapsed().as_secs_f64(),
         },
-        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, Some(account.events), found),
+        schedule: words::of_run(&shrunk.request.plan, &shrunk.outcome.hits, Some(events), found),
     };
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &report)?,
@@ -251,8 +249,8 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
     let out_of_runs = !shrunk.is_complete && shrunk.runs >= runs_max;
     let report = FindingReport {
         artifact: path,
+        diagnosis: (*smaller.violation.diagnosis).clone(),
         violation: smaller.violation,
-        diagnosis: smaller.diagnosis,
         seed: finding.seed,
         before: Steps { steps: before },
         after: Steps { steps: after },
@@ -283,7 +281,7 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
 }
 
 fn violation_facts(oracle: &str, message: &str, diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
-    [("violation", format!("{oracle}: {message}"))].into_iter().chain(diagnosis::lines(diagnosis)).collect()
+    [("violation", format!("{oracle}: {message}"))].into_iter().chain(report::lines(diagnosis)).collect()
 }
 
 fn progress() -> ProgressBar {

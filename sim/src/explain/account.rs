@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use eraft_checker::Role;
+use eraft_sim_pure::diagnosis::Diagnosis;
 
 use super::evidence::{self, Subjects};
 use super::excerpt::{around, latest};
@@ -14,9 +15,8 @@ use super::operations::{self, Asked};
 use super::stall::{LEADER, ROLE, Stall};
 use super::{calls, stage_for};
 use crate::artifact::RunRequest;
-use crate::diagnosis::{self, Diagnosis};
 use crate::outcome::Hit;
-use crate::runner::{RunError, RunOptions, Simulate};
+use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::fault::seconds;
 use crate::scenario::places::{self, Place};
 use crate::scene::label::INJECTED_FAULT;
@@ -48,31 +48,23 @@ const TRANSFER_KINDS: [&str; 3] = ["snapshot", "request", "reply"];
 const TERM: usize = 0;
 const CANDIDATE: u64 = 2;
 
-/// The events of a run in the order of time, and the data of its violation.
-pub(crate) struct Account {
-    pub events: Vec<Occurrence>,
-    #[cfg_attr(not(madsim), allow(dead_code, reason = "only the commands of the simulation build print it"))]
-    pub diagnosis: Option<Diagnosis>,
-}
-
-/// Runs `request` again to observe it.
-pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Account, RunError> {
+/// Runs `request` again to observe it, and returns its events in the order of time.
+pub(crate) fn of(simulate: Simulate, request: &RunRequest) -> Result<Vec<Occurrence>, RunError> {
     let stage = stage_for(request);
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
-    let (ran, log) = logs::of(|| diagnosis::run(simulate, request, &options));
-    let (outcome, diagnosis) = ran?;
+    let (ran, log) = logs::of(|| runner::run(simulate, request, &options));
+    let outcome = ran?;
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
-    let events = match outcome.violation.as_ref().zip(diagnosis.as_ref()) {
-        Some((violation, diagnosis)) => {
-            let subjects = Subjects::of(&scene, violation, diagnosis, &operations);
+    Ok(match &outcome.violation {
+        Some(violation) => {
+            let subjects = Subjects::of(&scene, violation, &operations);
             let phases = &request.plan.configuration.phases;
             let stall = Stall::find(&scene, violation, &subjects, phases, &outcome.history);
             Failure::new(&scene, &violation.oracle, subjects, stall, &operations).events(log, &outcome.hits)
         }
         None => latest(log.calls.into_iter().map(|(_, call)| call).collect(), CALLS_MAX, "calls and results"),
-    };
-    Ok(Account { events, diagnosis })
+    })
 }
 
 /// A run with a violation.
@@ -403,8 +395,8 @@ mod tests {
     use crate::scene::STATE_NUMBERS;
 
     fn account(scene: &Scene, stated: &Statement) -> Vec<String> {
-        let violation = Violation::new("raft.log_matching", stated.text());
-        let subjects = Subjects::of(scene, &violation, stated.diagnosis(), &[]);
+        let violation = Violation::new("raft.log_matching", stated.clone());
+        let subjects = Subjects::of(scene, &violation, &[]);
         let events = Failure::new(scene, &violation.oracle, subjects, None, &[]).events(Log::default(), &[]);
         events.into_iter().map(|event| event.text).collect()
     }
@@ -494,8 +486,8 @@ mod tests {
         let calls = [call("c1", 4)].into_iter().chain((10..50).map(|at| call("c2", at))).collect::<Vec<_>>();
         let earlier = [Asked { lane: 2, end: Some(2), role: Some(Role::Unplaceable), ..Asked::default() }];
         let of_c1 = |stated: Statement, operations: &[Asked]| {
-            let violation = Violation::new("raft.read_index", stated.text());
-            let subjects = Subjects::of(&scene, &violation, stated.diagnosis(), &[]);
+            let violation = Violation::new("raft.read_index", stated.clone());
+            let subjects = Subjects::of(&scene, &violation, &[]);
             let log = Log { calls: calls.clone(), ..Log::default() };
             let events = Failure::new(&scene, &violation.oracle, subjects, None, operations).events(log, &[]);
             let texts = events.into_iter().map(|event| event.text);
@@ -563,9 +555,8 @@ mod tests {
         };
         let write = Asked { lane: 1, role: Some(Role::Conflict), is_judged: true, ..Asked::default() };
         let operations = [read, write];
-        let diagnosis = Diagnosis::default();
-        let subjects =
-            Subjects::of(&scene, &Violation::new("kv.linearizable", "it"), &diagnosis, &operations);
+        let violation = Violation::new("kv.linearizable", "it");
+        let subjects = Subjects::of(&scene, &violation, &operations);
         let events =
             Failure::new(&scene, "kv.linearizable", subjects, None, &operations).events(Log::default(), &[]);
         let texts: Vec<String> = events.into_iter().map(|event| event.text).collect();

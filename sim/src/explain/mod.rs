@@ -23,8 +23,7 @@ pub(crate) use eraft_sim_schedulers::drawing as finding;
 use eraft_testbed_core::timeline::Trials;
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::diagnosis;
-use crate::runner::{RunError, RunOptions, Simulate};
+use crate::runner::{self, RunError, RunOptions, Simulate};
 
 /// A rendered timeline.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,13 +58,14 @@ pub(crate) fn draw_run(
     let (artifact, label) = recorded.unzip();
     let stage = stage_with_replicas(request);
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
-    let (outcome, diagnosis) = diagnosis::run(simulate, request, &options)?;
-    let diagnosis = diagnosis.unwrap_or_default();
+    let outcome = runner::run(simulate, request, &options)?;
+    let diagnosis =
+        outcome.violation.as_ref().map(|violation| violation.diagnosis.clone()).unwrap_or_default();
     let (shrunk_from, original_seed) =
         artifact.map(|it| (it.shrunk_from, it.original_seed)).unwrap_or_default();
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     // A run that has not been shrunk has too many events to list.
-    let events = if shrunk_from.is_some() { Some(account::of(simulate, request)?.events) } else { None };
+    let events = if shrunk_from.is_some() { Some(account::of(simulate, request)?) } else { None };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
     // A violation during the run is its last event, so the timeline keeps the end. The history is checked
@@ -74,7 +74,7 @@ pub(crate) fn draw_run(
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
     let phases = &request.plan.configuration.phases;
     let stall = outcome.violation.as_ref().and_then(|violation| {
-        let subjects = evidence::Subjects::of(&scene, violation, &diagnosis, &operations);
+        let subjects = evidence::Subjects::of(&scene, violation, &operations);
         stall::Stall::find(&scene, violation, &subjects, phases, &outcome.history)
     });
     let actions = take_operator_actions(&mut scene);
@@ -104,8 +104,7 @@ pub(crate) fn draw_run(
     }
     scene.happenings.sort_by_key(|event| event.at);
     Ok(Drawing {
-        page: page::Content { trials, ..page::content(&shown, &diagnosis, label, events) }
-            .page(&scene, &operations),
+        page: page::Content { trials, ..page::content(&shown, label, events) }.page(&scene, &operations),
         messages: scene.flights.len(),
         operations: operations.len(),
         is_same: artifact.is_none_or(|artifact| outcome.digest == artifact.digest),

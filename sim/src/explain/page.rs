@@ -6,7 +6,6 @@ pub(super) use eraft_sim_pure::timeline::page::Content;
 
 use super::operations::Asked;
 use crate::artifact::Artifact;
-use crate::diagnosis::Diagnosis;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::scene::Scene;
 use crate::words::{self, Occurrence};
@@ -14,13 +13,12 @@ use crate::words::{self, Occurrence};
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
 /// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
-    content(artifact, &Diagnosis::default(), Some(file), None).page(scene, operations)
+    content(artifact, Some(file), None).page(scene, operations)
 }
 
 /// Describes the run of `artifact`, with its `events` if they are known, and its `file` if it has one.
 pub(super) fn content<'a>(
     artifact: &'a Artifact,
-    diagnosis: &'a Diagnosis,
     file: Option<&str>,
     events: Option<Vec<Occurrence>>,
 ) -> Content<'a> {
@@ -29,7 +27,6 @@ pub(super) fn content<'a>(
     Content {
         title: format!("{}, seed {}", artifact.scenario, artifact.seed_in_words()),
         violation,
-        diagnosis,
         story: words::of_run(&artifact.plan, &artifact.hits, events, found),
         again: again(artifact, file),
         nodes: artifact.plan.configuration.names().0,

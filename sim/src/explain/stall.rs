@@ -218,8 +218,8 @@ mod tests {
         let lane = stated.diagnosis().parties().next().unwrap_or("n1");
         scene.happened(35 * SECOND, lane, "violation", "it", 0, (0, 0));
         let oracle = fingerprint.split(':').next().unwrap();
-        let violation = Violation { fingerprint: fingerprint.to_owned(), ..Violation::new(oracle, "it") };
-        let named = Subjects::of(&scene, &violation, stated.diagnosis(), &[]);
+        let violation = Violation::new(oracle, stated.clone()).with_fingerprint(fingerprint);
+        let named = Subjects::of(&scene, &violation, &[]);
         let stall =
             Stall::find(&scene, &violation, &named, &Phases::default(), history.join("\n").as_bytes())?;
         Some((stall.at / SECOND, stall.lane))

@@ -141,7 +141,7 @@ fn run(simulate: Simulate, campaign: &Campaign, kept: Kept) -> Result<Ran, RunEr
     // The command that makes the run needs no artifact, unless its plan is that of another seed.
     let again = (kept.plan == kept.seed).then(|| planned.command());
     let request = RunRequest { seed: kept.seed, ..planned };
-    let (outcome, _, same_twice) = fuzz::run(simulate, campaign, &request)?;
+    let (outcome, same_twice) = fuzz::run(simulate, campaign, &request)?;
     let has_failed = outcome.verdict != Verdict::Pass;
     let artifact = has_failed.then(|| {
         let found = Artifact::new(&request, &outcome);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use eraft_sim_pure::diagnosis::violation::optional_keys;
 pub use eraft_sim_pure::invocation::{replay_command, shrink_command};
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::diagnosis::Diagnosis;
 use crate::digest::hex;
 use crate::outcome::{Outcome, Verdict, Violation};
 use crate::schedule::is_zero;
@@ -42,6 +42,7 @@ pub struct Line {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub migrations: u64,
     /// The reason, if the run did not pass.
+    #[serde(flatten, with = "optional_keys")]
     pub violation: Option<Violation>,
     /// Behavior that the scenario declares but this run did not exhibit. Set only for a single run; in a
     /// campaign, this is a failure.
@@ -69,25 +70,14 @@ impl Line {
     /// Builds the result of a scenario's run and, unless it passed, writes its artifact to `out`. The result
     /// is returned even if the write fails.
     pub fn with_artifact(request: &RunRequest, outcome: &Outcome, out: &Path) -> Self {
-        Self::with_diagnosed_artifact(request, outcome, None, out)
-    }
-
-    /// Like [`Self::with_artifact`], and stores the data of the violation in the artifact.
-    pub(crate) fn with_diagnosed_artifact(
-        request: &RunRequest,
-        outcome: &Outcome,
-        diagnosis: Option<&Diagnosis>,
-        out: &Path,
-    ) -> Self {
         let line = Self::new(request, outcome);
         if outcome.verdict == Verdict::Pass {
             return line;
         }
-        let (artifact, artifact_error) =
-            match Artifact::new(request, outcome).write_diagnosed_into(out, diagnosis) {
-                Ok(path) => (Some(path), None),
-                Err(error) => (None, Some(error.to_string())),
-            };
+        let (artifact, artifact_error) = match Artifact::new(request, outcome).write_into(out) {
+            Ok(path) => (Some(path), None),
+            Err(error) => (None, Some(error.to_string())),
+        };
         Self { artifact, artifact_error, again: Some(request.command()), ..line }
     }
 

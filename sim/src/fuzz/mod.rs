@@ -35,7 +35,6 @@ pub(crate) use {eraft_testbed_core::results::is_written, lock::claim};
 
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
-use crate::diagnosis::{self, Diagnosis};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{self, Scenario};
@@ -198,9 +197,9 @@ fn run_scenario(
     seed: u64,
 ) -> Result<Finished, RunError> {
     let request = source.request(seed, campaign.mutant.as_deref());
-    let (outcome, diagnosis, same_twice) = run(simulate, campaign, &request)?;
+    let (outcome, same_twice) = run(simulate, campaign, &request)?;
     Ok(Box::new(move |out| {
-        let line = Line::with_diagnosed_artifact(&request, &outcome, diagnosis.as_ref(), out);
+        let line = Line::with_artifact(&request, &outcome, out);
         Run::new(&request, outcome, line, same_twice)
     }))
 }
@@ -230,24 +229,24 @@ fn drive(
     Ok(summary)
 }
 
-/// One run of a campaign, the data of its violation, and whether it was the same when it was made a second time, if it was.
+/// One run of a campaign, and whether it was the same when it was made a second time, if it was.
 pub(crate) fn run(
     simulate: Simulate,
     campaign: &Campaign,
     request: &RunRequest,
-) -> Result<(Outcome, Option<Diagnosis>, Option<bool>), RunError> {
-    let (mut outcome, diagnosis) = diagnosis::run(simulate, request, &RunOptions::default())?;
+) -> Result<(Outcome, Option<bool>), RunError> {
+    let mut outcome = runner::run(simulate, request, &RunOptions::default())?;
     if !campaign.runs_twice(request.seed) {
-        return Ok((outcome, diagnosis, None));
+        return Ok((outcome, None));
     }
     let second = runner::run(simulate, request, &RunOptions::default())?;
     let violation = campaign::nondeterminism(request.seed, &outcome, &second);
     let is_same = violation.is_none();
     if let Some(violation) = violation {
         outcome.verdict = Verdict::Fail;
-        outcome.violation.get_or_insert(violation);
+        outcome.violation.get_or_insert(violation.into());
     }
-    Ok((outcome, diagnosis, Some(is_same)))
+    Ok((outcome, Some(is_same)))
 }
 
 impl Campaign {

@@ -15,6 +15,7 @@ pub(crate) fn fake(request: &RunRequest, _: &RunOptions) -> Result<Outcome, RunE
     std::thread::sleep(Duration::from_micros(900u64.saturating_sub(request.seed * 50)));
     Ok(Outcome {
         migrations: 0,
+        measurements: None,
         verdict: if is_bad { Verdict::Fail } else { Verdict::Pass },
         violation: is_bad.then(|| Violation::new("sim.panic", "it panicked")),
         digest: request.seed * 3,

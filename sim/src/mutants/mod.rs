@@ -248,7 +248,9 @@ impl Exam {
         let (found, core_seconds) = self.first_failure(simulate, mutant, source, first..first + seeds_max)?;
         Ok(Search {
             seeds: found.as_ref().map(|(request, _)| request.seed - first + 1),
-            oracle: found.and_then(|(_, outcome)| outcome.violation).map(|violation| violation.oracle),
+            oracle: found
+                .and_then(|(_, outcome)| outcome.violation)
+                .map(|violation| violation.oracle.clone()),
             core_seconds,
         })
     }

@@ -29,6 +29,7 @@ pub(crate) fn fake(request: &RunRequest, options: &RunOptions) -> Result<Outcome
     });
     Ok(Outcome {
         migrations: 0,
+        measurements: None,
         verdict: if is_bad { Verdict::Fail } else { Verdict::Pass },
         violation: is_bad.then(|| Violation::new("raft.monotonic", "it went back")),
         digest: plan.faults.len() as u64,
@@ -72,7 +73,7 @@ fn to_the_end(_: u64, _: &Plan) -> ControlFlow<()> {
 fn shrunk(jobs: usize, runs_max: u64) -> Shrunk {
     let request = request();
     let fingerprint =
-        fake(&request, &RunOptions::default()).unwrap().violation.expect("it fails").fingerprint;
+        fake(&request, &RunOptions::default()).unwrap().violation.expect("it fails").fingerprint.clone();
     shrink(fake, &request, &fingerprint, Effort { jobs, runs_max }, &to_the_end).unwrap()
 }
 
@@ -144,7 +145,7 @@ fn sharded_request() -> RunRequest {
 #[test]
 fn what_comes_after_the_faults_operators_and_groups_are_made_small_like_everything_else() {
     let request = sharded_request();
-    let fingerprint = Violation::new("shard.no_leak", "it stayed").fingerprint;
+    let fingerprint = Violation::new("shard.no_leak", "it stayed").fingerprint.clone();
     let effort = Effort { jobs: 2, runs_max: 10_000 };
     let Shrunk { before, after, request, .. } =
         shrink(sharded, &request, &fingerprint, effort, &to_the_end).unwrap();
@@ -167,7 +168,7 @@ fn what_comes_after_the_faults_operators_and_groups_are_made_small_like_everythi
 #[test]
 fn a_search_that_is_ended_keeps_the_smallest_plan_so_far() {
     let request = request();
-    let fingerprint = fake(&request, &RunOptions::default()).unwrap().violation.unwrap().fingerprint;
+    let fingerprint = fake(&request, &RunOptions::default()).unwrap().violation.unwrap().fingerprint.clone();
     let effort = Effort { jobs: 1, runs_max: 10_000 };
     let heard = std::sync::atomic::AtomicU64::new(0);
     let for_a_while = |_: u64, _: &Plan| match heard.fetch_add(1, Ordering::Relaxed) {
@@ -178,7 +179,7 @@ fn a_search_that_is_ended_keeps_the_smallest_plan_so_far() {
     assert!(shrunk.is_ended && !shrunk.is_out_of_runs && heard.into_inner() == 31);
     assert!(shrunk.after.operations < shrunk.before.operations, "{:?}", shrunk.after);
     let outcome = fake(&shrunk.request, &RunOptions::default()).unwrap();
-    assert_eq!(outcome.violation.map(|violation| violation.fingerprint), Some(fingerprint));
+    assert_eq!(outcome.violation.map(|violation| violation.fingerprint.clone()), Some(fingerprint));
 }
 
 /// A fake whose clients wait forever after a power loss, and for ten seconds otherwise.
@@ -199,7 +200,7 @@ static SHORT_WAITS: AtomicU64 = AtomicU64::new(0);
 
 #[test]
 fn shrink_shortens_the_waits_of_liveness_candidates_but_keeps_no_plan_that_is_only_slow() {
-    let (request, fingerprint) = (request(), Violation::new("sim.liveness", "no answer").fingerprint);
+    let (request, fingerprint) = (request(), Violation::new("sim.liveness", "no answer").fingerprint.clone());
     let shrunk =
         shrink(stuck, &request, &fingerprint, Effort { jobs: 1, runs_max: RUNS_MAX }, &to_the_end).unwrap();
     let plan = shrunk.request.plan;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::statistics::percentile;
-use crate::observer::{Ending, MeasuredOperation, Measurements};
 use crate::outcome::Hit;
+use crate::outcome::{Ending, MeasuredOperation, Measurements};
 use crate::scenario::{FaultKind, Model, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 

@@ -14,9 +14,8 @@ use super::warnings::{Missed, Warnings};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
-use crate::observer::{Ending, Measurements};
-use crate::outcome::Verdict;
-use crate::runner::{RunError, Simulate};
+use crate::outcome::{Ending, Measurements, Verdict};
+use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{Model, Override, suggestion};
 
 /// What a run's metrics are computed from.
@@ -201,11 +200,12 @@ impl Columns {
         request: &RunRequest,
         artifacts: &Path,
     ) -> Result<Row, RunError> {
-        let (mut outcome, diagnosis, measurements) = crate::diagnosis::measure(simulate, request)?;
+        let mut outcome =
+            runner::run(simulate, request, &RunOptions { is_measured: true, ..RunOptions::default() })?;
         let mut metrics = vec![None; METRICS.len()];
         let mut course = Course::default();
         let mut warnings = Warnings::of_unmeasured(&outcome);
-        if let Some(found) = &measurements {
+        if let Some(found) = &outcome.measurements {
             let interval_ms = variants[variant].interval_ms;
             let fired = Fired::all(&request.plan, &outcome.hits, found.start + found.duration);
             let run = Run { found, recovery: Recovery::of(found, &fired, interval_ms) };
@@ -226,7 +226,7 @@ impl Columns {
         }
         let mut artifact = None;
         if outcome.verdict == Verdict::Fail {
-            let line = Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
+            let line = Line::with_artifact(request, &outcome, artifacts);
             artifact = line.artifact.and_then(|path| Some(path.file_name()?.to_str()?.to_owned()));
         }
         let sampled = settings_of(request);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::course::{Fired, Recovery};
-use crate::observer::Measurements;
+use crate::outcome::Measurements;
 use crate::outcome::{Outcome, Verdict};
 use crate::scenario::{FaultKind, Target};
 use crate::schedule::{FaultEvent, Plan};

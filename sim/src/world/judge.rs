@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use eraft_checker::report::{Evidence, Report, Role, Verdict as Linearizable};
-use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
+use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value, Violation};
 use eraft_sim_pure::statement;
 
 use super::Remains;
 use super::hints::resolve;
 use super::lost::Histories;
 use crate::artifact::RunRequest;
-use crate::diagnosis;
 use crate::digest::Digest;
 use crate::failed_write::FailedWrite;
 use crate::observer::remarks::RealCall;
@@ -45,6 +44,7 @@ pub(crate) fn judge(
         epoch,
         ended,
         hits,
+        measurements,
         judged: looked,
     } = remains;
     let seen = watcher.finish();
@@ -63,7 +63,7 @@ pub(crate) fn judge(
         delivered.iter().map(|(kind, count)| (kind.id().to_owned(), *count)).collect();
     let mut judged = seen.judged;
     let mut verdict = Verdict::Pass;
-    let mut violation = watcher.breach();
+    let mut violation = watcher.violation();
     let checks = &request.plan.configuration.checks;
     let checks = |oracle: &str| checks.iter().any(|check| check == oracle);
     for (oracle, count) in
@@ -101,16 +101,13 @@ pub(crate) fn judge(
             if !silent.is_empty() {
                 message.push_str(&format!("; to skip these oracles, set [checks] skip = {silent:?}"));
             }
-            violation = Some(Breach::new("vacuous", message).with_fingerprint(fingerprint));
+            violation = Some(Violation::new("vacuous", message).with_fingerprint(fingerprint));
         }
-    }
-    if let Some(breach) = &violation {
-        diagnosis::deliver(options, &breach.diagnosis);
     }
     let digest: &Digest = &seen.digest;
     Ok(Outcome {
         verdict,
-        violation: violation.map(|breach| breach.violation),
+        violation,
         digest: digest.value(),
         records: digest.records(),
         checkpoints: digest.checkpoints().to_vec(),
@@ -132,11 +129,15 @@ pub(crate) fn judge(
         migrations: seen.migrations,
         is_complete,
         hits,
+        measurements,
     })
 }
 
 /// Combines the results of the two oracles of the clients' history. A lost write is certain, so it outweighs an undecided search.
-fn of_clients(searched: Option<(Verdict, Breach)>, lost: Option<Breach>) -> (Verdict, Option<Breach>) {
+fn of_clients(
+    searched: Option<(Verdict, Violation)>,
+    lost: Option<Violation>,
+) -> (Verdict, Option<Violation>) {
     match (searched, lost) {
         (None, None) => (Verdict::Pass, None),
         (None | Some((Verdict::Undecided, _)), Some(lost)) => (Verdict::Fail, Some(lost)),
@@ -173,7 +174,7 @@ fn all_linearizable(
     histories: &mut Histories,
     callers: &Callers<'_>,
     steps_max: Option<u64>,
-) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
+) -> Result<(u64, Option<(Verdict, Violation)>), RunError> {
     let (count, found) = linearizable(&histories.whole, callers, steps_max)?;
     if found.is_some() {
         return Ok((count, found));
@@ -192,7 +193,7 @@ fn linearizable(
     history: &[u8],
     callers: &Callers<'_>,
     steps_max: Option<u64>,
-) -> Result<(u64, Option<(Verdict, Breach)>), RunError> {
+) -> Result<(u64, Option<(Verdict, Violation)>), RunError> {
     let options = eraft_checker::Options {
         steps_max: steps_max.unwrap_or(CHECK_STEPS_MAX),
         memory_bytes_max: CHECK_MEMORY_BYTES_MAX,
@@ -208,11 +209,11 @@ fn linearizable(
         Linearizable::Linearizable => None,
         Linearizable::Undecided => {
             let message = report.reason.clone().or(report.partition.clone()).unwrap_or_default();
-            Some((Verdict::Undecided, Breach::of_kind("kv.linearizable", "undecided", message)))
+            Some((Verdict::Undecided, Violation::of_kind("kv.linearizable", "undecided", message)))
         }
         Linearizable::Violation => {
             let message = not_linearizable(history, &report, callers);
-            Some((Verdict::Fail, Breach::of_kind("kv.linearizable", "violation", message)))
+            Some((Verdict::Fail, Violation::of_kind("kv.linearizable", "violation", message)))
         }
     };
     Ok((report.operations as u64, found))
@@ -293,7 +294,7 @@ fn not_linearizable(history: &[u8], report: &Report, callers: &Callers<'_>) -> S
 
 /// Checks that an acknowledged append is in every value read later, if nothing could have overwritten the key since.
 /// This is weaker than linearizability, but does not depend on the checker: two oracles, two pieces of code.
-fn durable(history: &[u8], clients: &[u64]) -> Result<(u64, Option<Breach>), RunError> {
+fn durable(history: &[u8], clients: &[u64]) -> Result<(u64, Option<Violation>), RunError> {
     let mut open: BTreeMap<u64, Line<String>> = BTreeMap::new();
     // By key: appended pieces that must be there, and how many overwriting operations are open or unknown.
     let mut pieces: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -354,7 +355,7 @@ fn durable(history: &[u8], clients: &[u64]) -> Result<(u64, Option<Breach>), Run
                     key = Key(&asked.key),
                     expected = Value(Some(lost))
                 );
-                return Ok((judged, Some(Breach::of_kind("kv.durability", "lost append", message))));
+                return Ok((judged, Some(Violation::of_kind("kv.durability", "lost append", message))));
             }
         }
     }
@@ -382,11 +383,11 @@ mod tests {
     #[test]
     fn a_lost_append_is_seen_by_both_oracles() {
         let lost = history(&[APPEND, READS_NOTHING].concat());
-        assert_eq!(durable(&lost, &[4, 2]).unwrap().1.unwrap().violation.oracle, "kv.durability");
+        assert_eq!(durable(&lost, &[4, 2]).unwrap().1.unwrap().oracle, "kv.durability");
         let (verdict, found) =
             linearizable(&lost, &Callers { clients: &[4, 2], real_calls: &[] }, None).unwrap().1.unwrap();
         assert_eq!(verdict, Verdict::Fail);
-        assert!(found.violation.message.starts_with("the result of c2's get \"k1\" -> "), "{found:?}");
+        assert!(found.message.starts_with("the result of c2's get \"k1\" -> "), "{found:?}");
         assert_eq!(found.diagnosis.clients, ["c2", "c4"]);
         assert_eq!(found.diagnosis.keys, ["k1"]);
     }
@@ -398,7 +399,7 @@ mod tests {
         let callers = Callers { clients: &[4, 2], real_calls: &[call(2, 3), call(4, 2)] };
         let (_, found) =
             linearizable(&history(&[APPEND, READS_NOTHING].concat()), &callers, None).unwrap().1.unwrap();
-        assert!(found.violation.message.contains("c2's transaction with get \"k1\""), "{found:?}");
+        assert!(found.message.contains("c2's transaction with get \"k1\""), "{found:?}");
         assert!(found.diagnosis.evidence.iter().any(|it| it.contains("c4's append")), "{found:?}");
     }
 
@@ -406,11 +407,11 @@ mod tests {
     /// finish.
     #[test]
     fn a_lost_write_counts_more_than_a_search_without_an_end() {
-        let found = |oracle| Breach::new(oracle, "it");
+        let found = |oracle| Violation::new(oracle, "it");
         let searched = |verdict| Some((verdict, found("kv.linearizable")));
         let lost = || Some(found("kv.durability"));
         let oracle =
-            |(verdict, violation): (Verdict, Option<Breach>)| (verdict, violation.unwrap().violation.oracle);
+            |(verdict, violation): (Verdict, Option<Violation>)| (verdict, violation.unwrap().oracle.clone());
         let both = oracle(of_clients(searched(Verdict::Undecided), lost()));
         assert_eq!(both, (Verdict::Fail, "kv.durability".to_owned()));
         let alone = oracle(of_clients(searched(Verdict::Undecided), None));

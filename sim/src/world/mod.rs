@@ -37,7 +37,7 @@ use crate::artifact::RunRequest;
 use crate::disk::DiskSim;
 use crate::net::madsim_config;
 use crate::observer::Watcher;
-use crate::outcome::{Hit, Outcome};
+use crate::outcome::{Hit, Measurements, Outcome};
 use crate::runner::{self, RunError, RunOptions};
 use crate::scenario::{FaultKind, Model};
 use crate::trace::{Recorder, Sink};
@@ -69,6 +69,7 @@ pub(crate) struct Remains {
     pub(crate) epoch: Duration,
     pub(crate) ended: Option<Ended>,
     pub(crate) hits: Vec<Hit>,
+    pub(crate) measurements: Option<Measurements>,
     pub(crate) judged: BTreeMap<&'static str, u64>,
 }
 
@@ -108,11 +109,11 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
         panics::watch();
         runtime.block_on(async move {
             let (exits, exited) = mpsc::unbounded_channel();
-            let stage = crate::diagnosis::drawn_stage(options);
+            let stage = options.stage.clone();
             let leak = options.leak.clone();
             let setup = Setup { seed: request.seed, plan: &request.plan, mutants, stage, leak };
             let world = World::with_model(setup, model, Recorder::new(sink), exits);
-            if crate::diagnosis::is_measured(options) {
+            if options.is_measured {
                 world.measure();
             }
             let run = Arc::new(Run::new(world, backups));
@@ -133,11 +134,10 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
         Err(panic) => {
             // A violation even if the scenario does not check this oracle: the run is over, and nothing later was
             // checked.
-            run.world.watcher.report(panics::breach(&panic));
+            run.world.watcher.report(panics::violation(&panic));
             None
         }
     };
-    crate::diagnosis::deliver_measurements(options, run.world.watcher.measurements());
     let remains = run.remains(ended);
     let _ = runner::catch(|| runtime.block_on(run.world.close()));
     drop(run);
@@ -176,6 +176,7 @@ impl Run {
                 .unwrap_or_default(),
             ended,
             hits: lock(&world.hits).clone(),
+            measurements: world.watcher.measurements(),
             judged: {
                 let mut judged = lock(&world.judged).clone();
                 judged.insert("sim.no_lost_wakeup", world.outstanding.ended());

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::ffi::{CStr, c_char, c_int};
 use std::sync::Once;
 
-use eraft_sim_pure::diagnosis::{Breach, Client, Statement};
+use eraft_sim_pure::diagnosis::{Client, Statement, Violation};
 use eraft_sim_pure::statement;
 
 use crate::runner::Panicked;
@@ -43,10 +43,13 @@ pub(super) fn watch() {
 }
 
 /// The violation that the first `panic` since [`watch`] stands for.
-pub(super) fn breach(panic: &Panicked) -> Breach {
+pub(super) fn violation(panic: &Panicked) -> Violation {
     let Panicked { location, message } = panic;
     if message.contains("all tasks will block forever") {
-        return Breach::new("sim.no_lost_wakeup", "every task is blocked, and no timer is left to wake one");
+        return Violation::new(
+            "sim.no_lost_wakeup",
+            "every task is blocked, and no timer is left to wake one",
+        );
     }
     let machine = MACHINE.take().unwrap_or_default();
     let party = match (places::node_of(&machine), places::client_of(&machine)) {
@@ -54,5 +57,5 @@ pub(super) fn breach(panic: &Panicked) -> Breach {
         (_, Some(_)) => statement!("{client}", client = Client(machine)),
         _ => Statement::from("a task"),
     };
-    Breach::new("sim.panic", statement!("{party} panicked at {location}: {message}", party))
+    Violation::new("sim.panic", statement!("{party} panicked at {location}: {message}", party))
 }

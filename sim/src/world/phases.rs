@@ -10,7 +10,7 @@ use eraft::env::link::Party;
 use eraft::raft::Membership;
 use eraft::types::{Index, NodeId};
 use eraft_sim_pure::assumptions::Quorums;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use futures_util::StreamExt as _;
@@ -203,7 +203,7 @@ fn bound_bootstrap(world: &World) {
             "the controllers have not created their first config within {time}, although no fault has begun",
             time = wording::ms(BOOTSTRAP_WITHIN)
         );
-        world.watcher.report(Breach::of_kind("sim.liveness", "no bootstrap", message));
+        world.watcher.report(Violation::of_kind("sim.liveness", "no bootstrap", message));
     } else if waited > BOOTSTRAP_WITHIN {
         world.points.end();
         world.limit_loss(true);
@@ -313,7 +313,7 @@ async fn leader(world: &World, begun: Duration, healthy: &[NodeId]) -> Option<Du
                     timeouts = configuration.phases.leader_timeouts,
                     who = who_is_apart(&world.watcher, nodes)
                 );
-                world.watcher.report(Breach::of_kind("sim.liveness", "no leader", message));
+                world.watcher.report(Violation::of_kind("sim.liveness", "no leader", message));
             }
             return None;
         }
@@ -336,7 +336,7 @@ async fn settle(run: &Run) {
             "shard migration has not finished {within_ms} ms after the faults had stopped: {why}",
             why
         );
-        world.watcher.report(Breach::of_kind("sim.liveness", "not every shard is served", message));
+        world.watcher.report(Violation::of_kind("sim.liveness", "not every shard is served", message));
     }
 }
 
@@ -355,7 +355,7 @@ async fn no_leak(run: &Run, healthy: &[NodeId]) {
     if let Err(why) = run.checks().clean(&members).await
         && world.watcher.checks("shard.no_leak")
     {
-        world.watcher.report(wording::breach("shard.no_leak", why));
+        world.watcher.report(wording::violation("shard.no_leak", why));
     }
 }
 

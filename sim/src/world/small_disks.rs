@@ -12,7 +12,7 @@ use eraft::proto::shardkv::tenure::Stage;
 use eraft::replica::disk_margin;
 use eraft::types::{ConfigNum, GroupId, Index, NodeId, ShardId};
 use eraft_sim_cluster::world::{World, lock};
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use madsim::time::sleep;
 
@@ -318,7 +318,7 @@ impl SmallDisks {
 
 fn report(world: &World, kind: &'static str, message: Statement) {
     if world.watcher.checks(RESOURCE_SPACE) {
-        world.watcher.report(Breach::of_kind(RESOURCE_SPACE, kind, message));
+        world.watcher.report(Violation::of_kind(RESOURCE_SPACE, kind, message));
     }
 }
 

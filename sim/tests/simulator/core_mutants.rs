@@ -72,8 +72,8 @@ fn assert_found(mutant: MutantId, oracle: &str, report: &CoreReport) {
 
 /// Checks that neither the violation nor the steps have `Debug` output, and that the violation names a party of the run first.
 pub(crate) fn assert_readable(mutant: MutantId, replay: &Replay) {
-    let Replay { diagnosis, story, .. } = replay;
-    let message = &replay.violation.as_ref().expect("the replay fails").message;
+    let violation = replay.violation.as_ref().expect("the replay fails");
+    let (message, diagnosis, story) = (&violation.message, &violation.diagnosis, &replay.story);
     let steps = story.lines.iter().flat_map(|line| line.effects.iter().chain([&line.text]));
     for text in
         [message].into_iter().chain(&diagnosis.evidence).chain(&diagnosis.generated_inputs).chain(steps)
@@ -120,7 +120,9 @@ fn every_planted_bug_is_found_by_the_invariant_that_it_breaks() {
         let seed = report.violation.expect("the mutant is found").seed;
         let replay = Counterexample::of_raft_seed(seed, mutants, Scope::ALL).replay(mutants);
         assert_readable(mutant, &replay);
-        assert!(!replay.diagnosis.is_premise || !replay.diagnosis.rule.is_empty(), "{mutant:?}");
+        let diagnosis = replay.violation.expect("the replay fails").diagnosis;
+        let has_own_rule = eraft_sim::oracles::ORACLES.iter().all(|oracle| oracle.about != diagnosis.rule);
+        assert!(!diagnosis.is_premise || has_own_rule, "{mutant:?}");
     }
 }
 
@@ -154,7 +156,7 @@ fn scheduler_without_premises_finds_unsafe_changes() {
         let found = found.unwrap_or_else(|| panic!("{mutant:?} is not found"));
         let replay = Counterexample::of_raft_seed(found.seed, mutants, Scope::NO_PREMISES).replay(mutants);
         assert_eq!(replay.violation, Some(found.violation), "{mutant:?}");
-        assert!(!replay.diagnosis.is_premise, "{mutant:?}");
+        assert!(!replay.violation.as_ref().unwrap().diagnosis.is_premise, "{mutant:?}");
     }
 }
 

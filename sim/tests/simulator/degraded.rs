@@ -56,7 +56,8 @@ fn progress_oracle_reports_each_fixed_rule() {
         ("failover.slow_leader_stays", degraded("net.degraded", "leader", 200), "latency"),
         ("failover.slow_majority_ignored", degraded("disk.degraded", "group", 400), "flapping"),
     ] {
-        let fingerprint = outcome(&text, Some(mutant)).violation.map(|violation| violation.fingerprint);
+        let fingerprint =
+            outcome(&text, Some(mutant)).violation.map(|violation| violation.fingerprint.clone());
         assert_eq!(fingerprint, Some(format!("availability.progress: {kind}")), "{mutant}");
     }
 }

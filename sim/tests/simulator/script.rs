@@ -161,7 +161,7 @@ fn refuted(steps: &str, settings: &str) -> String {
     assert_eq!(outcome.verdict, Verdict::Fail, "{steps}: nothing was said");
     let violation = outcome.violation.expect("a failure has a reason");
     assert_eq!(violation.oracle, "sim.script");
-    violation.message
+    violation.message.clone()
 }
 
 #[test]
@@ -377,7 +377,7 @@ fn shown(file: &str, mutant: &str, oracle: &str) -> String {
     let found = (0..SEEDS_MAX).find_map(|seed| outcome(&source, seed, Some(mutant)).violation);
     let found = found.unwrap_or_else(|| panic!("{file} does not see {mutant} in {SEEDS_MAX} seeds"));
     assert_eq!(found.oracle, oracle, "{file} with {mutant}: {}", found.message);
-    found.message
+    found.message.clone()
 }
 
 /// The steps alone, without any other oracle, show planted bugs.

@@ -77,7 +77,7 @@ fn assert_readable(found: &CoreViolation, mutants: Mutants) {
     };
     assert_plain(&found.violation.message);
     let counterexample = Counterexample::of_shard_seed(found.seed, mutants, Scope::ALL);
-    let diagnosis = counterexample.replay(mutants).diagnosis;
+    let diagnosis = counterexample.replay(mutants).violation.expect("the replay fails").diagnosis;
     diagnosis.generated_inputs.iter().chain(&diagnosis.evidence).for_each(assert_plain);
     assert!(!diagnosis.nodes.is_empty() || !diagnosis.groups.is_empty(), "{found:?} names no party");
 }

@@ -27,7 +27,7 @@ fn shrink_to_lost_reply(trouble: &str) -> Plan {
         let outcome = run(world::run, &request, &RunOptions::default()).unwrap();
         let violation =
             outcome.violation.filter(|it| it.oracle == "kv.exactly_once" && outcome.operations > 10)?;
-        Some((request, violation.fingerprint))
+        Some((request, violation.fingerprint.clone()))
     });
     let (request, fingerprint) = failure.expect("a seed that applies a write twice");
     let effort = Effort { jobs: 1, runs_max: RUNS_MAX };
@@ -69,5 +69,8 @@ fn shrink_keeps_only_candidates_that_also_fail_without_a_cutoff() {
     let effort = Effort { jobs: 1, runs_max: 200 };
     let shrunk =
         shrink(world::run, &request, &violation.fingerprint, effort, &|_, _| ControlFlow::Continue(()));
-    assert_eq!(shrunk.unwrap().outcome.violation.map(|found| found.fingerprint), Some(violation.fingerprint));
+    assert_eq!(
+        shrunk.unwrap().outcome.violation.map(|found| found.fingerprint.clone()),
+        Some(violation.fingerprint.clone())
+    );
 }

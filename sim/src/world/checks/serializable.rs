@@ -20,7 +20,7 @@ impl Checks<'_> {
                 .judged(TXN_SERIALIZABLE, calls.iter().filter(|it| !it.operations.is_empty()).count() as u64);
             let report = check(calls);
             if report.verdict == Verdict::Violation {
-                self.world.watcher.report(wording::breach(TXN_SERIALIZABLE, describe(&report, name)));
+                self.world.watcher.report(wording::violation(TXN_SERIALIZABLE, describe(&report, name)));
             } else if is_unproved(&report) {
                 // If few transactions commit, none depends on another. Such a run passes, and the summary counts it.
                 self.world.judged(TXN_UNPROVED, 1);

@@ -9,7 +9,7 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId};
 use eraft_client::{Client, ClientOptions, ErrorCode, Found, Outcome, Which};
 use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::ctrler::{Change, Create, Group, GroupIds, Groups, Move};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
@@ -143,7 +143,7 @@ impl Operators {
                 operator = wording::client(operator.party),
                 time = wording::ms(waited)
             );
-            self.world.watcher.report(Breach::of_kind("sim.liveness", "not answered", message));
+            self.world.watcher.report(Violation::of_kind("sim.liveness", "not answered", message));
         }
         is_overdue
     }

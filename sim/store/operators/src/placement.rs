@@ -11,7 +11,7 @@ use eraft_base::types::{ConfigNum, GroupId};
 use eraft_env::buggify::Point;
 use eraft_env::random::Draw;
 use eraft_machine::ctrler::Config;
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
@@ -114,7 +114,11 @@ impl Operators {
                     expected = voters
                 );
                 if world.watcher.checks("sim.liveness") {
-                    world.watcher.report(Breach::of_kind("sim.liveness", "addresses not updated", message));
+                    world.watcher.report(Violation::of_kind(
+                        "sim.liveness",
+                        "addresses not updated",
+                        message,
+                    ));
                 }
                 return;
             }

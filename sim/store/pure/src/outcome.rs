@@ -1,11 +1,15 @@
 //! The outcome of a run.
 
+mod measurements;
+
 use std::collections::BTreeMap;
 
 use eraft_testbed_core::RunResult;
-pub use eraft_testbed_core::verdict::{Hit, Verdict, Violation};
+pub use eraft_testbed_core::verdict::{Hit, Verdict};
+pub use measurements::{Ending, MeasuredOperation, Measurements, Traffic};
 
 use crate::coverage::Coverage;
+pub use crate::diagnosis::Violation;
 use crate::digest::{Checkpoint, Trail};
 use crate::trace::Record;
 
@@ -52,6 +56,8 @@ pub struct Outcome {
     pub migrations: u64,
     /// The faults that fired, in order.
     pub hits: Vec<Hit>,
+    /// The measurements, if they were requested and the run has reached the end of its measured period.
+    pub measurements: Option<Measurements>,
 }
 
 impl RunResult for Outcome {
@@ -59,8 +65,8 @@ impl RunResult for Outcome {
         self.verdict
     }
 
-    fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
+    fn violation(&self) -> Option<&eraft_testbed_core::verdict::Violation> {
+        self.violation.as_deref()
     }
 
     fn digest(&self) -> u64 {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::seeds::Searched;
 use crate::core::{self, CoreViolation, Options, Verdict};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::scope::Scope;
 use crate::shards;
 use crate::transactions;
@@ -101,7 +101,7 @@ impl Scheduler {
     }
 
     /// Runs one seed as a search does.
-    pub(crate) fn run_seed(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Breach> {
+    pub(crate) fn run_seed(self, seed: u64, mutants: Mutants, scope: Scope) -> Option<Violation> {
         let options = Options { mutants, ..Options::default() };
         match self {
             Self::Raft => core::run_seed(seed, &options, scope).1,

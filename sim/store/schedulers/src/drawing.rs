@@ -56,11 +56,9 @@ pub fn timeline(finding: &Finding, replay: &Replay, file: &Path) -> (String, usi
         sentences(replay, |number| number.map(|number| format!("Step {number}: ")).unwrap_or_default());
     story.insert(1, "This run has no clock, so step N is drawn at N milliseconds.".to_owned());
     let shrink = finding.shrunk_from.is_none().then(|| shrink_command(file));
-    let diagnosis = replay.full_diagnosis().unwrap_or_default();
     let content = Content {
         title: finding.title(),
         violation: replay.violation.as_ref(),
-        diagnosis: &diagnosis,
         story,
         again: [replay_command(file)].into_iter().chain(shrink).collect(),
         nodes: replay.story.nodes.clone(),
@@ -87,8 +85,8 @@ fn scene(replay: &Replay) -> Scene {
     }
     scene.flights.sort_by_key(|flight| flight.ended);
     if let Some(violation) = &replay.violation {
-        let groups = replay.diagnosis.groups.iter().map(|group| format!("g{group}"));
-        let named: Vec<String> = replay.diagnosis.parties().map(str::to_owned).chain(groups).collect();
+        let groups = violation.diagnosis.groups.iter().map(|group| format!("g{group}"));
+        let named: Vec<String> = violation.diagnosis.parties().map(str::to_owned).chain(groups).collect();
         let has_lane = |name: &&String| story.nodes.contains(name) || story.parties.contains(name);
         let lane = named.iter().find(has_lane).or(named.first());
         scene.happened(story.now, lane.unwrap_or(&story.lane), "violation", &violation.message, 0, (0, 0));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
-use eraft_sim_pure::diagnosis::Diagnosis;
+use eraft_sim_pure::diagnosis::violation::keys;
 use eraft_sim_pure::digest::hex;
 use eraft_sim_pure::outcome::Violation;
 use eraft_testbed_core::files::{self, ArtifactError, file_word, malformed_at};
@@ -24,10 +24,8 @@ pub struct Finding {
     /// The ID of the enabled mutant.
     pub mutant: Option<String>,
     /// The violation that the steps cause.
+    #[serde(flatten, with = "keys")]
     pub violation: Violation,
-    /// The data of the violation.
-    #[serde(default)]
-    pub diagnosis: Diagnosis,
     /// The digest of the replay.
     #[serde(with = "hex")]
     pub digest: u64,
@@ -54,7 +52,6 @@ impl Finding {
             seed,
             mutant,
             violation: replay.violation.clone()?,
-            diagnosis: replay.full_diagnosis()?,
             digest: replay.digest(),
             shrunk_from: None,
             counterexample,

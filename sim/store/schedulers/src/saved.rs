@@ -43,9 +43,11 @@ impl Saved {
     ) -> Self {
         let written = Finding::save(counterexample, seed, mutant, mutants, directory);
         match written {
-            Ok((path, finding)) => {
-                Self { artifact: Some(path), artifact_error: None, diagnosis: Some(finding.diagnosis) }
-            }
+            Ok((path, finding)) => Self {
+                artifact: Some(path),
+                artifact_error: None,
+                diagnosis: Some(*finding.violation.diagnosis),
+            },
             Err(why) => Self { artifact_error: Some(why), ..Self::default() },
         }
     }

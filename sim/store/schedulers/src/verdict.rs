@@ -155,7 +155,7 @@ fn explain(
 
 fn facts(finding: &Finding, artifact: &Path, page: &Path) -> Vec<(&'static str, String)> {
     let mut facts = vec![("found by", finding.title()), ("oracle", finding.violation.oracle.clone())];
-    facts.extend(report::lines(&finding.diagnosis));
+    facts.extend(report::lines(&finding.violation.diagnosis));
     facts.push(("artifact", artifact.display().to_string()));
     facts.push(("timeline", page.display().to_string()));
     facts.push(("reproduce", replay_command(artifact)));

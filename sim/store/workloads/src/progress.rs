@@ -14,7 +14,7 @@ use eraft_client::{Client, ClientOptions, Store};
 use eraft_env::Env;
 use eraft_env::link::Party;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use madsim::runtime::NodeHandle;
 use madsim::time::sleep;
@@ -89,7 +89,11 @@ impl Clients {
             let views = self.world.watcher.views();
             let states = views.iter().map(|(node, view)| wording::node_state(*node, view));
             let message = statement!("{what}, while {slow}", what, slow = probe.degradation.to_string());
-            self.world.watcher.report(Breach::of_kind(AVAILABILITY_PROGRESS, kind, message.evidence(states)));
+            self.world.watcher.report(Violation::of_kind(
+                AVAILABILITY_PROGRESS,
+                kind,
+                message.evidence(states),
+            ));
         }
     }
 }

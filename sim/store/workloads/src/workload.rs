@@ -8,7 +8,7 @@ use std::time::Duration;
 use eraft_client::history::Operation as Asked;
 use eraft_client::{Client, Outcome};
 use eraft_env::link::Party;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use madsim::time::TimeHandle;
 use tokio::sync::Notify;
@@ -227,7 +227,7 @@ impl Work {
                     views.iter().take(SHOWN_NODES_MAX).map(|(node, view)| wording::node_state(*node, view));
                 let message = message.evidence(states);
                 if self.watcher.checks("sim.liveness") {
-                    self.watcher.report(Breach::of_kind("sim.liveness", "not acknowledged", message));
+                    self.watcher.report(Violation::of_kind("sim.liveness", "not acknowledged", message));
                 }
                 return;
             }

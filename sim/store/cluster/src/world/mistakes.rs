@@ -15,7 +15,7 @@ use eraft_node::observe::{Both, Event, Observer};
 use eraft_node::replica::Identity;
 use eraft_node::replica::link::{Channel, Frames, Hook, Link, Party, Route};
 use eraft_raft::Input;
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use eraft_storage::BoxFuture;
@@ -365,7 +365,7 @@ impl Observer for Apart {
                 node,
                 from
             );
-            self.0.report(Breach::new(ORACLE, message));
+            self.0.report(Violation::new(ORACLE, message));
         }
     }
 

@@ -31,7 +31,8 @@ use eraft_client::history;
 use eraft_env::BoxFuture;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draws;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::outcome::Traffic;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 use tokio::sync::mpsc;
@@ -39,7 +40,7 @@ use tokio::sync::mpsc;
 use crate::buggify::Points;
 use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, SimNet};
-use crate::observer::{NodeView, Traffic, Watcher};
+use crate::observer::{NodeView, Watcher};
 use crate::outcome::Hit;
 use crate::scenario::oracles::RESOURCE_RETRIES;
 use crate::scenario::places::{self, Place};
@@ -227,7 +228,7 @@ impl World {
     #[doc(hidden)]
     pub fn fail(&self, oracle: &'static str, statement: Statement) {
         if self.watcher.checks(oracle) {
-            self.watcher.report(Breach::new(oracle, statement));
+            self.watcher.report(Violation::new(oracle, statement));
         }
     }
 

@@ -140,7 +140,7 @@ impl Admin {
                 let group = self.world.group_with_leader(Place::Group(group));
                 if self.world.watcher.checks(ADMIN_DATA_LOST) {
                     let message = statement!("{group} {message}", group, message);
-                    self.world.watcher.report(crate::observer::wording::breach(ADMIN_DATA_LOST, message));
+                    self.world.watcher.report(crate::observer::wording::violation(ADMIN_DATA_LOST, message));
                 }
             }
         }

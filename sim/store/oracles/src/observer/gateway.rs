@@ -8,7 +8,7 @@ use eraft_machine::kv::{ETag, USER_PREFIX};
 use eraft_machine::view::Batch;
 use eraft_proto::kv;
 use eraft_raft::Entry;
-use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
@@ -40,7 +40,7 @@ pub(super) struct Writes {
 
 impl Writes {
     /// Records an entry that a replica at `place` has applied. Returns an error if it violates gateway.idempotency.
-    pub(super) fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Breach> {
+    pub(super) fn applied(&mut self, place: Place, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         let seen = self.seen.entry(place).or_default();
         if entry.index <= *seen {
             return Ok(());
@@ -86,7 +86,7 @@ impl Writes {
 
     /// Records an entry with the idempotency key `id`. A write whose condition failed counts as executed, because the caller may
     /// have been told about that failure.
-    fn attempt(&mut self, key: Bytes, id: Bytes, index: Index, is_executed: bool) -> Result<(), Breach> {
+    fn attempt(&mut self, key: Bytes, id: Bytes, index: Index, is_executed: bool) -> Result<(), Violation> {
         let pair = (key, id);
         let Some(first) = self.first.get(&pair) else {
             self.first.extend(is_executed.then_some((pair, index)));
@@ -104,7 +104,7 @@ impl Writes {
             first,
             index
         );
-        Err(Breach::new(GATEWAY_IDEMPOTENCY, message))
+        Err(Violation::new(GATEWAY_IDEMPOTENCY, message))
     }
 
     fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
@@ -217,7 +217,7 @@ mod tests {
         assert!(Exemption::LostRecords.is_used_by(|| writes.rewind(&loss)));
         writes.attempt("a".into(), "lost".into(), Index(2), true).unwrap();
         let repeated = writes.attempt("a".into(), "kept".into(), Index(3), true);
-        assert_eq!(repeated.unwrap_err().violation.oracle, GATEWAY_IDEMPOTENCY);
+        assert_eq!(repeated.unwrap_err().oracle, GATEWAY_IDEMPOTENCY);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use eraft_base::types::{Index, NodeId};
 use eraft_machine::view::Batch;
 use eraft_proto::kv::{Command, Mutation, command};
 use eraft_raft::{Entry, Payload, Position};
-use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::diagnosis::{Key, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
@@ -38,7 +38,7 @@ impl Replicas {
         action: &str,
         at: Position,
         hash: u64,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         if at.index == Index(0) {
             return Ok(());
         }
@@ -54,7 +54,7 @@ impl Replicas {
                         actual = format!("{hash:016x}"),
                         expected = format!("{other_hash:016x}")
                     );
-                    return Err(Breach::new("kv.replicas_equal", message));
+                    return Err(Violation::new("kv.replicas_equal", message));
                 }
             }
             None => {
@@ -92,7 +92,7 @@ impl ExactlyOnce {
     }
 
     /// Checks an entry that was applied and wrote `batch`.
-    pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Breach> {
+    pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         if entry.index <= self.seen {
             return Ok(());
         }
@@ -123,7 +123,7 @@ impl ExactlyOnce {
                 for key in batch.writes.iter().filter_map(|(key, _)| key.strip_prefix(EFFECT_PREFIXES[0])) {
                     message = message.about(Key(key));
                 }
-                Err(Breach::of_kind("kv.exactly_once", "a request was applied twice", message))
+                Err(Violation::of_kind("kv.exactly_once", "a request was applied twice", message))
             }
             Some(_) => Ok(()),
             None => {
@@ -166,8 +166,8 @@ mod tests {
         once.applied(&entry(2, 7), &writes("s/session")).unwrap();
         once.applied(&entry(3, 8), &writes("k/a")).unwrap();
         let violation = once.applied(&entry(4, 7), &writes("k/a")).unwrap_err();
-        assert_eq!(violation.violation.oracle, "kv.exactly_once");
-        assert!(violation.violation.message.contains("indexes 1 and 4"), "{violation:?}");
+        assert_eq!(violation.oracle, "kv.exactly_once");
+        assert!(violation.message.contains("indexes 1 and 4"), "{violation:?}");
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
         replicas.compare(NodeId(1), "applying", at(2), 20).unwrap();
         assert_eq!(replicas.judged, 1);
         assert_eq!(
-            replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().violation.oracle,
+            replicas.compare(NodeId(2), "applying", at(2), 21).unwrap_err().oracle,
             "kv.replicas_equal"
         );
     }
@@ -191,9 +191,6 @@ mod tests {
         once.applied(&entry(2, 8), &writes("k/a")).unwrap();
         assert!(Exemption::LostRecords.is_used_by(|| once.rewind(Index(1))));
         once.applied(&entry(2, 8), &writes("k/a")).unwrap();
-        assert_eq!(
-            once.applied(&entry(3, 7), &writes("k/a")).unwrap_err().violation.oracle,
-            "kv.exactly_once"
-        );
+        assert_eq!(once.applied(&entry(3, 7), &writes("k/a")).unwrap_err().oracle, "kv.exactly_once");
     }
 }

@@ -46,7 +46,7 @@ use eraft_base::types::{ConfigNum, GroupId, NodeId, Term};
 use eraft_machine::ctrler::Config;
 use eraft_node::observe::{Event, Observer};
 use eraft_raft::{Membership, Raft};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::shards::Mirror;
 #[doc(hidden)]
@@ -57,7 +57,6 @@ use tokio::sync::{Notify, oneshot};
 use crate::coverage::Placement;
 use crate::invariants::configs::{Asked, Configs, Open, Told};
 use crate::invariants::shards::{Known, Shards};
-use crate::outcome::Violation;
 use crate::scenario::oracles::{BOUNDARY_PREMISES, RESOURCE_SPACE, SHARD_PREMISES};
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Cluster, Trigger};
@@ -71,8 +70,6 @@ pub use ledger::Fate;
 use ledger::Ledger;
 #[doc(hidden)]
 pub use lost::Loss;
-#[doc(hidden)]
-pub use meter::{Ending, MeasuredOperation, Measurements, Traffic};
 #[doc(hidden)]
 pub use overtaking::Overtaker;
 pub use seen::Seen;
@@ -104,7 +101,7 @@ struct State {
     /// for them.
     compares_replicas: bool,
     counts_effects: bool,
-    breach: Option<Breach>,
+    violation: Option<Violation>,
     views: BTreeMap<NodeId, NodeView>,
     names: BTreeMap<NodeId, String>,
     waiting: BTreeMap<Trigger, Vec<oneshot::Sender<NodeId>>>,
@@ -172,7 +169,7 @@ impl Watcher {
             checks: checks.iter().cloned().collect(),
             compares_replicas: ids.contains(&"kv.replicas_equal"),
             counts_effects: ids.contains(&"kv.exactly_once"),
-            breach: None,
+            violation: None,
             views: BTreeMap::new(),
             names: BTreeMap::new(),
             waiting: BTreeMap::new(),
@@ -228,7 +225,7 @@ impl Watcher {
             self.violated.notify_one();
             return false;
         }
-        state.breach.is_none() && !state.is_closed
+        state.violation.is_none() && !state.is_closed
     }
 
     /// Records an event of the scenario or of a client. `text` is canonical: it goes into the digest.
@@ -245,16 +242,10 @@ impl Watcher {
     }
 
     /// Reports a violation that an oracle outside of the nodes has found.
-    pub fn violate(&self, violation: Violation) {
-        self.report(violation.into());
-    }
-
-    /// [`Self::violate`], with the diagnosis.
-    #[doc(hidden)]
-    pub fn report(&self, breach: Breach) {
+    pub fn report(&self, violation: Violation) {
         if !self.is_cut_off() {
             let at_ns = self.now_ns();
-            self.lock().violate(breach, at_ns);
+            self.lock().violate(violation, at_ns);
         }
         self.violated.notify_one();
     }
@@ -267,13 +258,13 @@ impl Watcher {
 
     /// The first violation.
     #[doc(hidden)]
-    pub fn breach(&self) -> Option<Breach> {
-        self.lock().breach.clone()
+    pub fn violation(&self) -> Option<Violation> {
+        self.lock().violation.clone()
     }
 
     /// Resolves when an invariant is violated, or the run is cut off.
     pub async fn violated(&self) {
-        if self.lock().breach.is_none() {
+        if self.lock().violation.is_none() {
             self.violated.notified().await;
         }
     }
@@ -417,11 +408,11 @@ impl Watcher {
         let held = {
             let state = &mut *self.lock();
             let checks = |oracle: &str| state.checks.contains(oracle);
-            let held = state.configs.check_told(open, told, &checks);
-            held.map_err(|breach| naming::answered_by_controllers(breach, &state.views))
+            let held = state.configs.told(open, told, &checks);
+            held.map_err(|violation| naming::answered_by_controllers(violation, &state.views))
         };
-        if let Err(breach) = held {
-            self.report(breach);
+        if let Err(violation) = held {
+            self.report(violation);
         }
     }
 
@@ -467,13 +458,18 @@ impl Observer for Watcher {
         if let Some(ledger) = &mut state.ledger {
             ledger.observe(event);
         }
-        if let Err(mut breach) = state.judge(at_ns, node, event) {
+        if let Err(mut violation) = state.judge(at_ns, node, event) {
             if let (Event::Applied { entry, batch, replica_hash }, Some(writes)) =
                 (event, &state.first_writes)
             {
-                breach.diagnosis.evidence.extend(writes.differences(node, entry.index, batch, *replica_hash));
+                violation.diagnosis.evidence.extend(writes.differences(
+                    node,
+                    entry.index,
+                    batch,
+                    *replica_hash,
+                ));
             }
-            state.violate(naming::detected_on(breach, node), at_ns);
+            state.violate(naming::detected_on(violation, node), at_ns);
             drop(state);
             self.violated.notify_one();
         }
@@ -499,10 +495,10 @@ impl Observer for Watcher {
         }
         let checked = state.health.as_mut().map(|health| health.state_discarded(node, applied.index));
         drop(state);
-        if let Some(Err(breach)) = checked
+        if let Some(Err(violation)) = checked
             && self.checks(RESOURCE_SPACE)
         {
-            self.report(breach);
+            self.report(violation);
         }
     }
 
@@ -528,33 +524,33 @@ impl State {
         }
     }
 
-    fn violate(&mut self, breach: Breach, at_ns: u64) {
-        if self.breach.is_some() {
+    fn violate(&mut self, violation: Violation, at_ns: u64) {
+        if self.violation.is_some() {
             return;
         }
-        let mut breach = naming::with_node_names(breach);
-        let text = format!("{}: {}", breach.violation.oracle, breach.violation.message);
+        let mut violation = naming::with_node_names(violation);
+        let text = format!("{}: {}", violation.oracle, violation.message);
         self.recorder.record(at_ns, "world", "violation", text.as_bytes(), || text.clone());
         logs::note("world", "violation", &text);
         if let Some(stage) = &self.stage {
             let scene = &mut *stage.lock();
-            let lane = naming::lane_of(&breach.diagnosis, scene);
+            let lane = naming::lane_of(&violation.diagnosis, scene);
             scene.happened(at_ns / 1_000, &lane, "violation", &text, 0, (0, 0));
         }
         // The caveat is added after the trace has the message, so it changes no digest.
         let is_liveness =
             ["sim.liveness", "sim.no_lost_wakeup", crate::scenario::oracles::GATEWAY_WATCH_LIVENESS]
-                .contains(&breach.violation.oracle.as_str());
+                .contains(&violation.oracle.as_str());
         if let Some(caveat) = self.liveness_caveat.as_ref().filter(|_| is_liveness) {
-            breach.violation.message += &format!(" ({caveat})");
+            violation.message += &format!(" ({caveat})");
         }
         if is_liveness {
             let sentence = |node: &NodeId| {
                 format!("{} was left down, partitioned or slow after the faults.", places::name(*node))
             };
-            breach.diagnosis.evidence.extend(self.unhealed.iter().map(sentence));
+            violation.diagnosis.evidence.extend(self.unhealed.iter().map(sentence));
         }
-        self.breach = Some(breach);
+        self.violation = Some(violation);
     }
 
     /// How far the group of `node` has followed the configs, and what its shards are doing; `None` if it serves no
@@ -618,9 +614,9 @@ impl State {
         }
     }
 
-    fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
+    fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         let Some(group) = self.groups.get_mut(&Place::of(node)) else { return Ok(()) };
-        group.suite.check_event(node, at_ns, event)?;
+        group.suite.observe(node, at_ns, event)?;
         if self.compares_replicas {
             match event {
                 Event::Applied { entry, replica_hash, .. } => {
@@ -651,7 +647,7 @@ impl State {
             && Place::of(node) == Place::Ctrlers
         {
             let checks = |oracle: &str| self.checks.contains(oracle);
-            self.configs.check_applied(node, entry, batch, &checks)?;
+            self.configs.applied(node, entry, batch, &checks)?;
             self.note_former_owners();
             self.note_ended_handovers(batch);
         }
@@ -664,16 +660,16 @@ impl State {
         }
         if let (Event::Applied { entry, batch, .. }, Place::Group(group)) = (event, Place::of(node)) {
             let checks = |oracle: &str| self.checks.contains(oracle);
-            self.shards.check_applied(group, entry, batch, self.configs.kept(), &checks)?;
+            self.shards.applied(group, entry, batch, self.configs.kept(), &checks)?;
             for turn in std::mem::take(&mut self.shards.turns) {
                 self.fire(triggers::of(turn), node);
             }
         }
         if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &mut self.writes)
-            && let Err(breach) = writes.applied(Place::of(node), entry, batch)
-            && self.checks.contains(&breach.violation.oracle)
+            && let Err(violation) = writes.applied(Place::of(node), entry, batch)
+            && self.checks.contains(&violation.oracle)
         {
-            return Err(breach);
+            return Err(violation);
         }
         if let (Event::Applied { entry, batch, .. }, Some(applied)) = (event, &mut self.transactions) {
             applied.record(Duration::from_nanos(at_ns), Place::of(node), entry, batch);
@@ -713,7 +709,7 @@ mod tests {
             watcher.observe(survivor, &Event::Opened { raft: &raft, applied, replica_hash: 0 });
             let input = Input::Timeout(Timer::Heartbeat);
             watcher.observe(survivor, &Event::Stepped { input: Some(&input), effects: &[], raft: &raft });
-            watcher.breach().map(|breach| breach.violation.oracle)
+            watcher.violation().map(|violation| violation.oracle.clone())
         };
         assert_eq!(restart_in_term(5), None);
         watcher.recovered(survivor);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eraft_base::types::{GroupId, NodeId};
-use eraft_sim_pure::diagnosis::{Breach, Diagnosis, Mention};
+use eraft_sim_pure::diagnosis::{Diagnosis, Mention, Violation};
 
 use super::NodeView;
 use crate::scenario::places::{self, Place};
@@ -11,19 +11,22 @@ use crate::scene::Scene;
 
 /// Names `node`, whose event has revealed the violation, if the oracle has named no node. The oracles of shards and keys know
 /// only groups.
-pub(super) fn detected_on(mut breach: Breach, node: NodeId) -> Breach {
-    if breach.diagnosis.nodes.is_empty() {
-        let name = node.mention(&mut breach.diagnosis);
-        breach.violation.message.insert_str(0, &format!("on {name}, "));
+pub(super) fn detected_on(mut violation: Violation, node: NodeId) -> Violation {
+    if violation.diagnosis.nodes.is_empty() {
+        let name = node.mention(&mut violation.diagnosis);
+        violation.message.insert_str(0, &format!("on {name}, "));
     }
-    breach
+    violation
 }
 
 /// Names a controller, so that the violation has a lane. Which of them has answered the operator is not known.
-pub(super) fn answered_by_controllers(mut breach: Breach, views: &BTreeMap<NodeId, NodeView>) -> Breach {
-    let name = leading_controller(views).mention(&mut breach.diagnosis);
-    breach.violation.message.insert_str(0, &format!("in the group of {name}, "));
-    breach
+pub(super) fn answered_by_controllers(
+    mut violation: Violation,
+    views: &BTreeMap<NodeId, NodeView>,
+) -> Violation {
+    let name = leading_controller(views).mention(&mut violation.diagnosis);
+    violation.message.insert_str(0, &format!("in the group of {name}, "));
+    violation
 }
 
 /// The controller that leads the latest term. It is the first one during an election.
@@ -33,13 +36,12 @@ fn leading_controller(views: &BTreeMap<NodeId, NodeView>) -> NodeId {
 }
 
 /// Writes nodes as `s1` and `g100n1`. The product's own texts and the pure oracles know only their IDs.
-pub(super) fn with_node_names(mut breach: Breach) -> Breach {
-    let Diagnosis { nodes, expected, actual, generated_inputs, evidence, .. } = &mut *breach.diagnosis;
+pub(super) fn with_node_names(mut violation: Violation) -> Violation {
+    let Diagnosis { nodes, expected, actual, generated_inputs, evidence, .. } = &mut *violation.diagnosis;
     let texts = nodes.iter_mut().chain(expected).chain(actual).chain(generated_inputs).chain(evidence);
-    for text in texts.chain([&mut breach.violation.message]) {
-        *text = places::renamed(text);
-    }
-    breach
+    texts.for_each(|text| *text = places::renamed(text));
+    violation.message = places::renamed(&violation.message);
+    violation
 }
 
 /// The lane on which a violation is drawn: its first node or client, or else a node of its first group. One that concerns no
@@ -58,29 +60,33 @@ mod tests {
 
     use super::*;
 
-    fn lane(breach: &Breach) -> String {
-        lane_of(&breach.diagnosis, &Scene::new(["s1", "g100n1", "g101n1", "g101n2"].map(str::to_owned)))
+    fn lane(violation: &Violation) -> String {
+        lane_of(&violation.diagnosis, &Scene::new(["s1", "g100n1", "g101n1", "g101n2"].map(str::to_owned)))
     }
 
     /// Regression: a write that was lost between two groups was drawn on a controller.
     #[test]
     fn violation_of_a_group_names_the_node_that_revealed_it_and_is_drawn_there() {
-        let breach = Breach::new("shard.no_loss", statement!("{group} lacks a key", group = GroupId(101)));
-        assert_eq!(lane(&breach), "g101n1");
-        let located = with_node_names(detected_on(breach, NodeId(1012)));
-        assert_eq!(located.violation.message, "on g101n2, g101 lacks a key");
+        let violation =
+            Violation::new("shard.no_loss", statement!("{group} lacks a key", group = GroupId(101)));
+        assert_eq!(lane(&violation), "g101n1");
+        let located = with_node_names(detected_on(violation, NodeId(1012)));
+        assert_eq!(located.message, "on g101n2, g101 lacks a key");
         assert_eq!(lane(&located), "g101n2");
     }
 
     #[test]
     fn violation_of_an_operator_without_events_gets_its_lane() {
         let operator = eraft_sim_pure::diagnosis::Client("o98");
-        assert_eq!(lane(&Breach::new("version.rises", statement!("{operator} restores", operator))), "o98");
+        assert_eq!(
+            lane(&Violation::new("version.rises", statement!("{operator} restores", operator))),
+            "o98"
+        );
     }
 
     #[test]
     fn violation_without_a_party_is_not_drawn_on_a_node() {
-        assert_eq!(lane(&Breach::new("sim.no_lost_wakeup", "every task is blocked")), "world");
+        assert_eq!(lane(&Violation::new("sim.no_lost_wakeup", "every task is blocked")), "world");
     }
 
     #[test]

@@ -17,7 +17,7 @@ use eraft_node::observe::Event;
 use eraft_proto::kv::{Command, command};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
-use eraft_sim_pure::diagnosis::{Breach, Key, Statement, Value};
+use eraft_sim_pure::diagnosis::{Key, Statement, Value, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
@@ -102,7 +102,7 @@ impl Reference {
     }
 
     /// Checks `event` if it is the first application of an entry, and returns what the entry did.
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<Option<Applied>, Breach> {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<Option<Applied>, Violation> {
         let (Event::Opened { replica_hash, .. }
         | Event::SnapshotInstalled { replica_hash, .. }
         | Event::Applied { replica_hash, .. }) = event
@@ -126,7 +126,7 @@ impl Reference {
                 node,
                 index = entry.index
             );
-            return Err(wording::breach(KV_MODEL, message));
+            return Err(wording::violation(KV_MODEL, message));
         }
         let served = copy.check(place, entry, batch).map_err(|difference| {
             let Payload::Command(bytes) = &entry.payload else { unreachable!("only commands are checked") };
@@ -139,7 +139,7 @@ impl Reference {
             );
             // The key leads an account to the client's attempts, also if only the session's record differs.
             let command = copy.client_command(place, entry).map(|(.., command)| command);
-            wording::breach(KV_MODEL, message.about(command.as_ref().and_then(written_key).map(Key)))
+            wording::violation(KV_MODEL, message.about(command.as_ref().and_then(written_key).map(Key)))
         })?;
         self.judged += u64::from(served.is_some());
         let other = served.is_none().then(|| copy.client_command(place, entry)).flatten();
@@ -164,7 +164,7 @@ impl Reference {
                     index = entry.index,
                     difference
                 );
-                Breach::of_kind("shard.no_loss", "a migrated record differs from its source", message)
+                Violation::of_kind("shard.no_loss", "a migrated record differs from its source", message)
             })?;
         }
         Ok(Some(Applied { sizes, served, other }))
@@ -419,6 +419,6 @@ mod tests {
                 .map(drop)
         };
         assert!(Exemption::CorruptModel.is_used_by(|| continues_from_unknown_state(corrupted).unwrap()));
-        assert_eq!(continues_from_unknown_state(intact).unwrap_err().violation.oracle, KV_MODEL);
+        assert_eq!(continues_from_unknown_state(intact).unwrap_err().oracle, KV_MODEL);
     }
 }

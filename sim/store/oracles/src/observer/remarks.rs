@@ -24,7 +24,7 @@ impl Watcher {
     fn draw(&self, add: impl FnOnce(&mut Scene, u64)) {
         let at_ns = self.now_ns();
         let state = self.lock();
-        let is_in_run = state.breach.is_none() && !state.is_closed && at_ns < state.cutoff_ns;
+        let is_in_run = state.violation.is_none() && !state.is_closed && at_ns < state.cutoff_ns;
         if let Some(stage) = state.stage.as_ref().filter(|_| is_in_run) {
             add(&mut stage.lock(), at_ns / 1_000);
         }

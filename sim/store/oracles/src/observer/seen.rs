@@ -77,7 +77,7 @@ impl Watcher {
             Record { text, ..record.clone() }
         };
         Seen {
-            violation: state.breach.clone().map(Violation::from),
+            violation: state.violation.clone(),
             digest: state.recorder.digest().clone(),
             tail: state.recorder.tail().map(with_words).collect(),
             judged,

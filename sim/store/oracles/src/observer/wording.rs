@@ -10,7 +10,7 @@ use eraft_client::history::{Operation as Call, OperationResult};
 use eraft_node::replica::members::Change;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{done, reply};
-use eraft_sim_pure::diagnosis::{Breach, Client, Key, Statement, Value};
+use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value, Violation};
 use eraft_sim_pure::statement;
 
 use super::NodeView;
@@ -19,11 +19,10 @@ pub use crate::reference::words::{outcome as result, rejection};
 use crate::scenario::places::{self, Place};
 
 /// A violation whose fingerprint is its oracle, for messages whose keys and values differ from seed to seed.
-pub fn breach(oracle: &str, statement: Statement) -> Breach {
-    let mut breach = Breach::new(oracle, statement).with_fingerprint(oracle);
-    breach.violation.message =
-        breach.violation.message.chars().take(super::calls::MESSAGE_CHARS_MAX).collect();
-    breach
+pub fn violation(oracle: &str, statement: Statement) -> Violation {
+    let mut violation = Violation::new(oracle, statement).with_fingerprint(oracle);
+    violation.message = violation.message.chars().take(super::calls::MESSAGE_CHARS_MAX).collect();
+    violation
 }
 
 /// The client or operator with this number.

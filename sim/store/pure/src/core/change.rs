@@ -8,7 +8,7 @@ use eraft_raft::{Input, MemberRecord, Membership};
 
 use super::dice::Dice;
 use super::world::World;
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 
 /// What an operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ fn wanted(members: &Membership, nodes: usize, dice: &mut Dice) -> Membership {
 impl World {
     /// Requests one or two membership changes. The second request arrives while the first change is in
     /// progress, or goes to a different leader.
-    pub(super) fn change_members(&mut self) -> Result<(), Breach> {
+    pub(super) fn change_members(&mut self) -> Result<(), Violation> {
         for _ in 0..1 + self.dice.below(2) {
             let Some(leader) = self.a_leader() else { return Ok(()) };
             self.change(leader)?;
@@ -91,14 +91,14 @@ impl World {
         Ok(())
     }
 
-    fn change(&mut self, leader: usize) -> Result<(), Breach> {
+    fn change(&mut self, leader: usize) -> Result<(), Violation> {
         let Some(raft) = &self.nodes[leader].raft else { return Ok(()) };
         let to = wanted(raft.membership(), self.nodes.len(), &mut self.dice);
         self.request_change(leader, to)
     }
 
     /// Asks `leader` to change the membership to the voters and learners of `to`.
-    pub(super) fn request_change(&mut self, leader: usize, mut to: Membership) -> Result<(), Breach> {
+    pub(super) fn request_change(&mut self, leader: usize, mut to: Membership) -> Result<(), Violation> {
         let members = to.members();
         to.records.retain(|node, _| members.contains(node));
         for node in members {

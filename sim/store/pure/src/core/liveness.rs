@@ -9,7 +9,7 @@ use eraft_raft::{Flow, Progress, Raft, Role, Timer};
 
 use super::words;
 use super::world::World;
-use crate::diagnosis::{Breach, Statement};
+use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 
 /// Within this many rounds a leader must have committed a new entry, and every member must have applied it.
@@ -21,7 +21,7 @@ const CHECK_QUORUM_EVERY: usize = 4;
 
 impl World {
     /// Heals everything and waits for the group to work again.
-    pub(super) fn prove_liveness(&mut self) -> Result<(), Breach> {
+    pub(super) fn prove_liveness(&mut self) -> Result<(), Violation> {
         self.heal();
         for node in 0..self.nodes.len() {
             self.start(node)?;
@@ -62,7 +62,7 @@ impl World {
     }
 
     /// The violation of a group that has not replicated the entry at `target`, or has not accepted one.
-    fn no_progress(&mut self, target: Option<Index>) -> Breach {
+    fn no_progress(&mut self, target: Option<Index>) -> Violation {
         let leader = self.a_leader();
         let (kind, problem) = match (leader.and_then(|leader| self.nodes[leader].raft.as_ref()), target) {
             (None, _) => {
@@ -111,7 +111,7 @@ impl World {
     }
 
     /// Proposes an entry at `leader`. Returns the entry's index, or `None` if the proposal was refused.
-    fn propose_one(&mut self, leader: usize) -> Result<Option<Index>, Breach> {
+    fn propose_one(&mut self, leader: usize) -> Result<Option<Index>, Violation> {
         let before = self.last_index(leader);
         let through = self.nodes[leader].disk.state.applied.index;
         self.compact(leader, through)?;
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// Delivers messages and completes writes until nothing is in flight.
-    fn settle(&mut self) -> Result<(), Breach> {
+    fn settle(&mut self) -> Result<(), Violation> {
         for _ in 0..ACTIONS_PER_ROUND_MAX {
             let mut quiet = true;
             for node in 0..self.nodes.len() {
@@ -147,7 +147,7 @@ impl World {
         Err(self.stuck("the group never comes to rest", problem))
     }
 
-    fn fire_timers(&mut self, round: usize) -> Result<(), Breach> {
+    fn fire_timers(&mut self, round: usize) -> Result<(), Violation> {
         let count = self.nodes.len();
         let mut elected = false;
         for node in (0..count).map(|offset| (round + offset) % count) {
@@ -166,10 +166,14 @@ impl World {
         Ok(())
     }
 
-    fn stuck(&self, kind: &str, problem: Statement) -> Breach {
+    fn stuck(&self, kind: &str, problem: Statement) -> Violation {
         let rule =
             "without faults, a group must elect a leader, commit a new entry and apply it on every member";
-        Breach::of_kind("raft.liveness", kind, problem.rule(rule).evidence(self.cores().flat_map(describe)))
+        Violation::of_kind(
+            "raft.liveness",
+            kind,
+            problem.rule(rule).evidence(self.cores().flat_map(describe)),
+        )
     }
 }
 

@@ -28,8 +28,8 @@ use std::time::Duration;
 use eraft_base::mutants::Mutants;
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::Breach;
-use crate::invariants::{Suite, Violation};
+use crate::diagnosis::Violation;
+use crate::invariants::Suite;
 pub use crate::outcome::Verdict;
 use crate::scope::Scope;
 use seeds::{Searched, Tally, note_step};
@@ -162,7 +162,7 @@ pub fn suite_of(ids: &[&str]) -> Suite {
 }
 
 /// One seed's run.
-pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {
+pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
     seeds::caught(|| {
         let suite = if options.oracles.is_empty() { Suite::default() } else { Suite::only(&options.oracles) };
         let mut world = World::new(seed, options.mutants, suite).within(scope);

@@ -11,7 +11,7 @@ use super::node::{Disk, Node};
 use super::steps::Event;
 use super::world::{Packet, World};
 use crate::assumptions::Quorums;
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 
 impl Packet {
     /// Whether the packet belongs to a snapshot stream whose receiver is `node`.
@@ -27,7 +27,7 @@ impl Packet {
 impl World {
     /// Replaces the disk of `node` by an empty one. Does nothing if a majority of voters would then have lost their
     /// disks, because a group cannot recover from that.
-    pub(super) fn replace_disk(&mut self, node: usize) -> Result<(), Breach> {
+    pub(super) fn replace_disk(&mut self, node: usize) -> Result<(), Violation> {
         if self.wipe_disk(node) { self.enter(node) } else { Ok(()) }
     }
 
@@ -52,7 +52,7 @@ impl World {
     }
 
     /// Asks another node for the place of `node`, which has an empty disk, and starts it once it has one.
-    pub(super) fn enter(&mut self, node: usize) -> Result<(), Breach> {
+    pub(super) fn enter(&mut self, node: usize) -> Result<(), Violation> {
         if let Some(leader) = self.a_leader() {
             self.record(leader, node)?;
         }
@@ -61,7 +61,7 @@ impl World {
     }
 
     /// Starts `node`, which has an empty disk, if the answer of node `asked` admits it.
-    pub(super) fn rejoin(&mut self, node: usize, asked: usize) -> Result<(), Breach> {
+    pub(super) fn rejoin(&mut self, node: usize, asked: usize) -> Result<(), Violation> {
         let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
         let list = self.swarm.membership.members().into_iter().map(|node| (node, String::new())).collect();
         let mut founding = Bootstrap::new(id, store, list, self.config.mutants);
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Asks `leader` to record the new disk of `node`, unless a snapshot is in flight to the old disk.
-    pub(super) fn record(&mut self, leader: usize, node: usize) -> Result<(), Breach> {
+    pub(super) fn record(&mut self, leader: usize, node: usize) -> Result<(), Violation> {
         let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
         let is_stream = |packet: &Packet| packet.is_of_snapshot_to(id);
         let members = self.nodes[leader].raft.as_ref().map(Raft::membership);

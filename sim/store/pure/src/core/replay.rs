@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::quiet;
 use super::seeds::panic_violation;
 use super::story::Story;
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 
 /// One step of a counterexample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ pub(crate) trait Driven {
     fn recorder(&mut self) -> &mut Recorder<Self::Action, Self::Packet>;
 
     /// Does everything that precedes the first step.
-    fn begin(&mut self) -> Result<(), Breach>;
+    fn begin(&mut self) -> Result<(), Violation>;
 
     /// Executes `action`, or records nothing if the action is not applicable in the current state.
     fn perform(
@@ -94,7 +94,7 @@ pub(crate) trait Driven {
         action: &Self::Action,
         packet: Option<Self::Packet>,
         network: &Network<Self::Packet>,
-    ) -> Result<(), Breach>;
+    ) -> Result<(), Violation>;
 
     /// Ends a step, even one that failed, and returns the messages that it sent.
     fn end_step(&mut self) -> Vec<Self::Packet>;
@@ -159,7 +159,7 @@ pub(crate) struct Replayed<A> {
     pub steps: Vec<Step<A>>,
     /// The IDs of the steps that were not applicable.
     pub skipped: Vec<u32>,
-    pub violation: Option<Breach>,
+    pub violation: Option<Violation>,
     pub story: Option<Story>,
 }
 
@@ -225,6 +225,6 @@ fn drive<'a, W: Driven<Action: 'a, Packet: 'a>>(
 }
 
 /// Runs `work` and returns its violation. A panic is a violation too.
-pub(crate) fn violation_of(work: impl FnOnce() -> Result<(), Breach>) -> Option<Breach> {
+pub(crate) fn violation_of(work: impl FnOnce() -> Result<(), Violation>) -> Option<Violation> {
     quiet::catch(work).map_or_else(|message| Some(panic_violation(message)), Result::err)
 }

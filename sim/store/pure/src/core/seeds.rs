@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::quiet;
 use super::{CoreViolation, Options, VACUITY_SEEDS_MIN, Verdict};
 use crate::cpu::thread_core_seconds;
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::scope::Scope;
 
 /// What one or more runs did.
@@ -79,7 +79,7 @@ pub(crate) fn note_step(step: u64) {
 }
 
 /// Runs one seed; a panic becomes a violation.
-pub(crate) fn caught<T: Tally>(run: impl FnOnce() -> (T, Result<(), Breach>)) -> (T, Option<Breach>) {
+pub(crate) fn caught<T: Tally>(run: impl FnOnce() -> (T, Result<(), Violation>)) -> (T, Option<Violation>) {
     note_step(0);
     let (total, result) =
         quiet::catch(run).unwrap_or_else(|message| (T::of_steps(STEP.get()), Err(panic_violation(message))));
@@ -90,8 +90,8 @@ pub(crate) fn caught<T: Tally>(run: impl FnOnce() -> (T, Result<(), Breach>)) ->
 pub(crate) const PANIC: &str = "sim.panic";
 
 /// The violation for a panic with this message.
-pub(crate) fn panic_violation(message: String) -> Breach {
-    Breach::of_kind(PANIC, &without_numbers(&message), message)
+pub(crate) fn panic_violation(message: String) -> Violation {
+    Violation::of_kind(PANIC, &without_numbers(&message), message)
 }
 
 /// `text` with every number replaced by `#`.
@@ -115,7 +115,7 @@ const UNSURE_MAX: usize = 4096;
 pub(crate) fn search<T: Tally>(
     options: &Options,
     scope: Scope,
-    run_seed: impl Fn(u64) -> (T, Option<Breach>) + Sync,
+    run_seed: impl Fn(u64) -> (T, Option<Violation>) + Sync,
 ) -> Searched<T> {
     let started = Instant::now();
     let next = AtomicU64::new(0);
@@ -131,14 +131,10 @@ pub(crate) fn search<T: Tally>(
             }
             let seed = options.seed.wrapping_add(offset);
             let (stats, found) = run_seed(seed);
-            let is_out_of_scope = found.as_ref().is_some_and(|it| !scope.includes(&it.violation.oracle));
-            if let Some(breach) = found.filter(|_| !is_out_of_scope) {
+            let is_out_of_scope = found.as_ref().is_some_and(|it| !scope.includes(&it.oracle));
+            if let Some(found) = found.filter(|_| !is_out_of_scope) {
                 failed.fetch_min(offset, Ordering::Relaxed);
-                violation.get_or_insert(CoreViolation {
-                    seed,
-                    step: STEP.get(),
-                    violation: breach.violation,
-                });
+                violation.get_or_insert(CoreViolation { seed, step: STEP.get(), violation: found });
             }
             // A result counts only if no smaller seed fails. The last few are kept apart, because another thread may
             // still be running a smaller seed that fails.

@@ -14,7 +14,7 @@ use super::story::Story;
 use super::swarm::{Swarm, first_store};
 use super::words;
 use super::world::{Packet, World};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::invariants::Suite;
 use crate::scope::Scope;
 
@@ -343,7 +343,12 @@ fn index_of(node: NodeId) -> usize {
 
 impl World {
     /// Executes `event` at `id` if the random scheduler could have chosen it in the current state.
-    fn perform_event(&mut self, id: NodeId, event: &Event, network: &Network<Packet>) -> Result<(), Breach> {
+    fn perform_event(
+        &mut self,
+        id: NodeId,
+        event: &Event,
+        network: &Network<Packet>,
+    ) -> Result<(), Violation> {
         let node = index_of(id);
         let is_member = self.swarm.membership.members().contains(&id);
         let (writes, raft) = (self.nodes[node].writes(), self.nodes[node].raft.as_ref());
@@ -433,7 +438,7 @@ impl Driven for World {
         &mut self.recording.get_or_insert_default().recorder
     }
 
-    fn begin(&mut self) -> Result<(), Breach> {
+    fn begin(&mut self) -> Result<(), Violation> {
         (0..self.nodes.len()).try_for_each(|node| self.start(node))
     }
 
@@ -442,7 +447,7 @@ impl Driven for World {
         action: &Action,
         packet: Option<Packet>,
         network: &Network<Packet>,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         match (action, packet) {
             (Action::Node { id, event }, _) => return self.perform_event(*id, event, network),
             (Action::Deliver, Some(packet)) => return self.deliver(packet),

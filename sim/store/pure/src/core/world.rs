@@ -17,7 +17,7 @@ use super::recording::Recording;
 use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
 use crate::assumptions::{CLOCK_DRIFT_MAX, Quorums};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::invariants::{Kind, Suite};
 use crate::scope::Scope;
 
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// The random phase.
-    pub(super) fn run(&mut self) -> Result<(), Breach> {
+    pub(super) fn run(&mut self) -> Result<(), Violation> {
         for node in 0..self.nodes.len() {
             self.start(node)?;
         }
@@ -127,7 +127,7 @@ impl World {
         Ok(())
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Breach> {
+    fn act(&mut self, action: Action) -> Result<(), Violation> {
         let node = self.dice.below(self.nodes.len());
         match action {
             Action::Deliver => self.deliver_any(),
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, node: usize, loses_state: bool) -> Result<(), Breach> {
+    fn crash(&mut self, node: usize, loses_state: bool) -> Result<(), Violation> {
         let kept = self.dice.below(self.nodes[node].writes() + 1);
         self.power_off(node, kept, loses_state);
         if self.dice.percent(self.swarm.restart_at_once_percent) { self.start(node) } else { Ok(()) }
@@ -228,7 +228,7 @@ impl World {
     }
 
     /// Starts `node` if it is down.
-    pub(super) fn start(&mut self, node: usize) -> Result<(), Breach> {
+    pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let id = NodeId(node as u64 + 1);
         let Node { raft: None, is_outside: false, .. } = &self.nodes[node] else { return Ok(()) };
         self.note_event(node, Event::Start);
@@ -240,11 +240,11 @@ impl World {
             recording.note_state(raft, None, &effects);
         }
         let kind = Kind::Opened { raft, applied: state.applied, replica_hash: state.hash };
-        self.suite.check_step(id, self.stats.steps, kind)?;
+        self.suite.step(id, self.stats.steps, kind)?;
         self.execute(node, effects, None)
     }
 
-    pub(super) fn timeout(&mut self, node: usize, timer: Timer) -> Result<(), Breach> {
+    pub(super) fn timeout(&mut self, node: usize, timer: Timer) -> Result<(), Violation> {
         if !std::mem::take(self.nodes[node].armed(timer)) {
             return Ok(());
         }
@@ -262,7 +262,7 @@ impl World {
         true
     }
 
-    pub(super) fn propose(&mut self, node: usize, count: usize) -> Result<(), Breach> {
+    pub(super) fn propose(&mut self, node: usize, count: usize) -> Result<(), Violation> {
         let Some(raft) = &self.nodes[node].raft else { return Ok(()) };
         if raft.log().last().index.0 - raft.log().base().index.0 > LOG_ENTRIES_MAX {
             return Ok(());
@@ -283,12 +283,12 @@ impl World {
         RequestId(self.requests)
     }
 
-    fn read(&mut self, node: usize) -> Result<(), Breach> {
+    fn read(&mut self, node: usize) -> Result<(), Violation> {
         let id = self.request();
         self.step(node, Input::Read(id), None)
     }
 
-    fn transfer(&mut self, node: usize, to: NodeId) -> Result<(), Breach> {
+    fn transfer(&mut self, node: usize, to: NodeId) -> Result<(), Violation> {
         let id = self.request();
         self.step(node, Input::Transfer { id, to }, None)
     }
@@ -302,7 +302,7 @@ impl World {
         )
     }
 
-    pub(super) fn flush(&mut self, node: usize) -> Result<(), Breach> {
+    pub(super) fn flush(&mut self, node: usize) -> Result<(), Violation> {
         let Node { raft: Some(_), disk, state, .. } = &mut self.nodes[node] else { return Ok(()) };
         if disk.state.applied == state.applied {
             return Ok(());
@@ -310,15 +310,15 @@ impl World {
         disk.state.clone_from(state);
         let kind = Kind::Flushed { applied: disk.state.applied };
         self.note_event(node, Event::Flush);
-        self.suite.check_step(NodeId(node as u64 + 1), self.stats.steps, kind)
+        self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)
     }
 
-    pub(super) fn compact(&mut self, node: usize, through: Index) -> Result<(), Breach> {
+    pub(super) fn compact(&mut self, node: usize, through: Index) -> Result<(), Violation> {
         self.step(node, Input::Compact { through }, None)
     }
 
     /// Completes the first `count` writes of `node`, sends the messages that waited for them, and tells the core.
-    pub(super) fn persist(&mut self, node: usize, count: usize) -> Result<(), Breach> {
+    pub(super) fn persist(&mut self, node: usize, count: usize) -> Result<(), Violation> {
         let Some(id) = self.nodes[node].complete(count) else { return Ok(()) };
         self.note_event(node, Event::Persist { writes: count });
         let (from, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
@@ -334,7 +334,7 @@ impl World {
     }
 
     /// Takes a packet at random and delivers, loses or repeats it.
-    fn deliver_any(&mut self) -> Result<(), Breach> {
+    fn deliver_any(&mut self) -> Result<(), Violation> {
         while self.packets.len() > PACKETS_MAX {
             let at = self.dice.below(self.packets.len());
             let packet = self.packets.swap_remove_back(at);
@@ -380,7 +380,7 @@ impl World {
     }
 
     /// Delivers a packet, if its receiver is up and reachable.
-    pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Breach> {
+    pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
         self.note_arriving(&packet);
         match packet {
             Packet::Message { from, store, to, message } => {
@@ -420,7 +420,7 @@ impl World {
         node: usize,
         input: Input,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         self.note_input(node, &input);
         let mut effects = std::mem::take(&mut self.effects);
         let Node { raft: Some(raft), .. } = &mut self.nodes[node] else { return Ok(()) };
@@ -436,7 +436,7 @@ impl World {
             recording.note_state(raft, Some(&input), &effects);
         }
         let kind = Kind::Stepped { input: &input, effects: &effects, raft };
-        self.suite.check_step(NodeId(node as u64 + 1), self.stats.steps, kind)?;
+        self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)?;
         self.execute(node, effects, snapshot)
     }
 
@@ -446,7 +446,7 @@ impl World {
         node: usize,
         mut effects: Vec<Effect>,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let id = NodeId(node as u64 + 1);
         for effect in effects.drain(..) {
             let (me, packets) = (&mut self.nodes[node], &mut self.packets);
@@ -458,7 +458,7 @@ impl World {
                     for entry in &entries {
                         me.state.apply(entry);
                         let kind = Kind::Applied { entry, replica_hash: me.state.hash };
-                        self.suite.check_step(id, self.stats.steps, kind)?;
+                        self.suite.step(id, self.stats.steps, kind)?;
                     }
                 }
                 Effect::ReadReady { .. } => self.stats.reads += 1,
@@ -496,7 +496,7 @@ impl World {
         node: usize,
         position: Position,
         snapshot: Option<(Stream, &State)>,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let Some((from, state)) = snapshot else { return Ok(()) };
         let id = NodeId(node as u64 + 1);
         self.nodes[node].state.clone_from(state);
@@ -504,6 +504,6 @@ impl World {
         self.stats.snapshots += 1;
         self.post(Packet::Ended { to: from, peer: id, installed: Some(position.index) });
         let kind = Kind::SnapshotInstalled { applied: state.applied, replica_hash: state.hash };
-        self.suite.check_step(id, self.stats.steps, kind)
+        self.suite.step(id, self.stats.steps, kind)
     }
 }

@@ -13,9 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::core::replay::{Matching, Replayed, Step};
 use crate::core::steps as raft;
 pub use crate::core::story::{Event, Label, Line, Story, Transmission};
-use crate::diagnosis::Diagnosis;
-use crate::diagnosis::report::with_rule;
-use crate::invariants::Violation;
+use crate::diagnosis::Violation;
 use crate::model::bounds::Bounds;
 use crate::model::{self, ModelReport, specs};
 use crate::scheduler::Scheduler;
@@ -78,8 +76,6 @@ pub struct Replay {
     pub skipped: Vec<u32>,
     /// The violation, if any.
     pub violation: Option<Violation>,
-    /// The data of the violation. It is empty if there is no violation.
-    pub diagnosis: Diagnosis,
     /// The description of the run.
     pub story: Story,
 }
@@ -98,24 +94,12 @@ pub struct Invalid {
 impl Replay {
     fn new<A>(replayed: Replayed<A>, plan: impl FnOnce(Vec<Step<A>>) -> Plan) -> Self {
         let Replayed { steps, skipped, violation, story } = replayed;
-        let (violation, diagnosis) = violation.map(|breach| (breach.violation, *breach.diagnosis)).unzip();
-        Self {
-            executed: Counterexample(plan(steps)),
-            skipped,
-            violation,
-            diagnosis: diagnosis.unwrap_or_default(),
-            story: story.unwrap_or_default(),
-        }
-    }
-
-    /// The diagnosis with its rule, if there is a violation.
-    pub fn full_diagnosis(&self) -> Option<Diagnosis> {
-        self.violation.as_ref().map(|violation| with_rule(self.diagnosis.clone(), violation))
+        Self { executed: Counterexample(plan(steps)), skipped, violation, story: story.unwrap_or_default() }
     }
 
     /// A hash of every step, the state changes that it caused and the messages that it sent.
     ///
-    /// It hashes their descriptions, so a released artifact no longer replays exactly if one is reworded.
+    /// It hashes their descriptions, so a stored artifact no longer replays exactly if one is reworded.
     pub fn digest(&self) -> u64 {
         let lines = self.story.lines.iter().flat_map(|line| [&line.text].into_iter().chain(&line.effects));
         let mut hasher = Xxh3Default::new();
@@ -163,7 +147,8 @@ impl Counterexample {
     /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
     fn verified(seed: u64, mutants: Mutants, recorded: Replay) -> Self {
         let whole = recorded.executed.with_seed(seed);
-        let differs = |whole: &Self| whole.replay(mutants).violation != recorded.violation;
+        let differs =
+            |whole: &Self| whole.replay(mutants).violation.as_deref() != recorded.violation.as_deref();
         whole.filter(differs).unwrap_or(recorded.executed)
     }
 

@@ -61,7 +61,7 @@ fn seed_replaces_steps_that_have_a_different_result() {
     let passing = Counterexample::of_raft_seed(found.seed, mutants, Scope::ALL).replay(Mutants::default());
     let whole = Counterexample::verified(found.seed, mutants, passing);
     assert_eq!((whole.steps(), whole.replay(mutants).violation.as_ref()), (0, Some(&found.violation)));
-    assert!(!whole.replay(mutants).diagnosis.nodes.is_empty());
+    assert!(!whole.replay(mutants).violation.unwrap().diagnosis.nodes.is_empty());
     let shrunk = whole.shrink(mutants, &found.violation.fingerprint, &|_, _| ControlFlow::Continue(()));
     assert_eq!(shrunk.unwrap().counterexample, whole);
 }
@@ -121,8 +121,8 @@ fn shrink_reduces_a_run_to_a_few_steps_with_the_same_fingerprint() {
         assert_eq!(shrunk.counterexample.check(), Ok(()));
         let replay = shrunk.counterexample.replay(mutants);
         assert_eq!(
-            (replay.violation.unwrap().fingerprint, replay.skipped),
-            (violation.fingerprint, Vec::new())
+            (replay.violation.unwrap().fingerprint.clone(), replay.skipped),
+            (violation.fingerprint.clone(), Vec::new())
         );
     }
 }
@@ -150,7 +150,7 @@ fn model_counterexample_replays_in_every_kind_of_model() {
         let (counterexample, reported) = found_by_model(name, mutant);
         let replay = counterexample.replay(Mutants::with(mutant));
         let violation = replay.violation.unwrap_or_else(|| panic!("{name}"));
-        assert_eq!((violation.oracle, violation.message), (reported.oracle, reported.message));
+        assert_eq!((&violation.oracle, &violation.message), (&reported.oracle, &reported.message));
         assert_eq!(replay.story.lines.len(), reported.steps.len(), "{name}");
         assert_eq!(counterexample.replay(Mutants::default()).violation, None, "{name}");
     }

@@ -2,24 +2,19 @@
 //!
 //! An oracle describes a violation with [`statement!`](crate::statement), which formats typed values. Each value becomes part of
 //! both the text and the [`Diagnosis`], so the two cannot disagree, and no reader has to parse a message.
-//!
-//! [`Violation`] is a released struct that cannot grow, so a [`Breach`] carries the diagnosis beside it.
 
 pub(crate) mod configs;
 mod mention;
 pub mod report;
 #[cfg(test)]
 mod tests;
+pub mod violation;
 pub(crate) mod words;
 
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Violation;
 pub use mention::{At, Client, Key, Mention, Value};
-
-/// The end of the message of a broken premise.
-const PREMISE_ADVICE: &str =
-    " (a premise; to check only safety and liveness, start a new run with --no-premises)";
+pub use violation::Violation;
 
 /// Formats a [`Statement`]. The arguments are `name` or `name = value`, and implement [`Mention`].
 ///
@@ -197,50 +192,5 @@ impl From<String> for Statement {
 impl From<&str> for Statement {
     fn from(text: &str) -> Self {
         text.to_owned().into()
-    }
-}
-
-/// A violation with its diagnosis.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Breach {
-    /// The oracle, the fingerprint and the message.
-    pub violation: Violation,
-    /// The data from which the message was made.
-    pub diagnosis: Box<Diagnosis>,
-}
-
-impl Breach {
-    /// A violation of `oracle`, with the fingerprint that [`Violation::new`] gives it.
-    pub fn new(oracle: &str, statement: impl Into<Statement>) -> Self {
-        let Statement { text, diagnosis } = statement.into();
-        let mut violation = Violation::new(oracle, text);
-        if diagnosis.is_premise {
-            violation.message.push_str(PREMISE_ADVICE);
-        }
-        Self { violation, diagnosis }
-    }
-
-    /// Like [`Self::new`], but all violations of `oracle` with the same `kind` have one fingerprint, whatever their wording.
-    pub fn of_kind(oracle: &str, kind: &str, statement: impl Into<Statement>) -> Self {
-        Self::new(oracle, statement).with_fingerprint(format!("{oracle}: {kind}"))
-    }
-
-    /// Replaces the fingerprint.
-    pub fn with_fingerprint(mut self, fingerprint: impl Into<String>) -> Self {
-        self.violation.fingerprint = fingerprint.into();
-        self
-    }
-}
-
-impl From<Violation> for Breach {
-    fn from(violation: Violation) -> Self {
-        Self { violation, diagnosis: Box::default() }
-    }
-}
-
-impl From<Breach> for Violation {
-    fn from(breach: Breach) -> Self {
-        breach.violation
     }
 }

@@ -1,17 +1,6 @@
-//! Completes a diagnosis and lists it for a reader.
+//! Lists a diagnosis for a reader.
 
 use super::Diagnosis;
-use crate::oracles::ORACLES;
-use crate::outcome::Violation;
-
-/// Gives `diagnosis` the description of its oracle as the rule, unless it has a more specific one.
-pub fn with_rule(mut diagnosis: Diagnosis, violation: &Violation) -> Diagnosis {
-    let oracle = ORACLES.iter().find(|oracle| oracle.id == violation.oracle);
-    if let Some(oracle) = oracle.filter(|_| diagnosis.rule.is_empty()) {
-        oracle.about.clone_into(&mut diagnosis.rule);
-    }
-    diagnosis
-}
 
 /// The parts of `diagnosis` that are shown below the message, each with its label.
 pub fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
@@ -27,6 +16,7 @@ pub fn lines(diagnosis: &Diagnosis) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
+    use crate::diagnosis::Violation;
     use crate::statement;
     use eraft_base::types::{NodeId, Term};
 
@@ -36,13 +26,12 @@ mod tests {
     fn lines_start_with_the_rule_of_the_oracle_and_number_the_generated_inputs() {
         let stated = statement!("{actual} leads term {term}", actual = NodeId(2), term = Term(3));
         let stated = stated.generated_inputs(["a timeout".to_owned(), "a vote".to_owned()]);
-        let violation = Violation::new("raft.election_safety", stated.text());
-        let found = lines(&with_rule(stated.diagnosis().clone(), &violation));
+        let found = lines(&Violation::new("raft.election_safety", stated.clone()).diagnosis);
         let labels: Vec<&str> = found.iter().map(|(label, _)| *label).collect();
         assert_eq!(labels, ["rule", "actual", "generated", "generated"]);
         assert!(found[0].1.contains("leader"), "{found:?}");
         assert_eq!(found[3].1, "2. a vote");
-        let specific = stated.rule("a candidate needs a majority").diagnosis().clone();
-        assert_eq!(with_rule(specific, &violation).rule, "a candidate needs a majority");
+        let specific = Violation::new("raft.election_safety", stated.rule("a candidate needs a majority"));
+        assert_eq!(specific.diagnosis.rule, "a candidate needs a majority");
     }
 }

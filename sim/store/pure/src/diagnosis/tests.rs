@@ -58,15 +58,15 @@ fn index_zero_is_not_an_entry() {
 #[test]
 fn shard_violations_of_different_rules_have_different_fingerprints() {
     let fingerprint = |text: &str, rule: &str| {
-        crate::shards::violation(("shard.no_loss", Statement::from(text).rule(rule))).violation.fingerprint
+        crate::shards::violation(("shard.no_loss", Statement::from(text).rule(rule))).fingerprint.clone()
     };
     assert_eq!(fingerprint("a key is missing", "first"), fingerprint("a session is missing", "first"));
     assert_ne!(fingerprint("a key is missing", "first"), fingerprint("a key is missing", "second"));
 }
 
 #[test]
-fn breach_of_a_premise_says_how_to_turn_premises_off() {
+fn violation_of_a_premise_says_how_to_turn_premises_off() {
     let stated = || statement!("{node} skips the pre-vote", node = NodeId(1));
-    assert_eq!(Breach::new("raft.pre_vote", stated()).violation.message, "n1 skips the pre-vote");
-    assert!(Breach::new("raft.pre_vote", stated().premise()).violation.message.contains("--no-premises"));
+    assert_eq!(Violation::new("raft.pre_vote", stated()).message, "n1 skips the pre-vote");
+    assert!(Violation::new("raft.pre_vote", stated().premise()).message.contains("--no-premises"));
 }

@@ -6,9 +6,9 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Body, Effect};
 
 use super::facts::members_before;
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.ack_durable";
@@ -25,7 +25,7 @@ fn holders(step: &Step<'_>, index: Index, prefix: u64) -> Vec<NodeId> {
 }
 
 impl AckDurable {
-    fn acknowledgements(&mut self, step: &Step<'_>, effects: &[Effect]) -> Result<(), Breach> {
+    fn acknowledgements(&mut self, step: &Step<'_>, effects: &[Effect]) -> Result<(), Violation> {
         for effect in effects {
             let Effect::Send { to, message, after } = effect else { continue };
             let Body::AppendAccepted { matched } = message.body else { continue };
@@ -46,12 +46,12 @@ impl AckDurable {
     }
 }
 
-impl Check for AckDurable {
+impl Invariant for AckDurable {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let me = step.me;
         match step.kind {
             Kind::Opened { .. } => {

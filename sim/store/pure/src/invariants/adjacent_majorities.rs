@@ -7,9 +7,9 @@ use eraft_base::types::NodeId;
 use eraft_raft::{Membership, Payload, Raft};
 
 use super::facts::appended;
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::{Breach, Statement};
+use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 
 const ID: &str = "raft.adjacent_majorities";
@@ -94,12 +94,12 @@ pub(super) fn voters(membership: &Membership) -> Statement {
     }
 }
 
-impl Check for AdjacentMajorities {
+impl Invariant for AdjacentMajorities {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         let names_members = || appended(effects).any(|entry| matches!(entry.payload, Payload::Membership(_)));
         if !step.me.now.leads || !names_members() {

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::{NodeId, Term};
 use eraft_raft::{Body, Input, Timer};
 
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.check_quorum";
@@ -30,12 +30,12 @@ pub struct CheckQuorum {
     judged: u64,
 }
 
-impl Check for CheckQuorum {
+impl Invariant for CheckQuorum {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let Kind::Stepped { input, raft, .. } = step.kind else { return Ok(()) };
         let (before, now) = (step.me.before, step.me.now);
         if !before.leads {

@@ -1,7 +1,7 @@
 //! A leader commits by counting replicas only for entries of its own term (Raft, section 5.4.2 and figure 8).
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.commit_current_term";
@@ -12,12 +12,12 @@ pub struct CommitCurrentTerm {
     judged: u64,
 }
 
-impl Check for CommitCurrentTerm {
+impl Invariant for CommitCurrentTerm {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let me = step.me;
         let moved = me.now.commit > me.before.commit;
         if !matches!(step.kind, Kind::Stepped { .. }) || !moved || !me.now.leads {

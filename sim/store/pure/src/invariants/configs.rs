@@ -12,14 +12,13 @@ use eraft_messages::kv::{Command, command, mutation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
-use super::Violation;
 use super::ctrler_balanced::Balanced;
 use super::ctrler_deterministic::Deterministic;
 use super::ctrler_linearizable::Linearizable;
 use super::ctrler_minimal::Minimal;
 use super::ctrler_refused::Refused;
 use crate::diagnosis::configs as words;
-use crate::diagnosis::{Breach, Statement};
+use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 
 /// The keys of configs begin with this.
@@ -96,18 +95,6 @@ impl Configs {
         batch: &Batch,
         checks: &dyn Fn(&str) -> bool,
     ) -> Result<(), Violation> {
-        Ok(self.check_applied(node, entry, batch, checks)?)
-    }
-
-    /// [`Self::applied`], with the diagnosis.
-    #[doc(hidden)] // shared with the simulator
-    pub fn check_applied(
-        &mut self,
-        node: NodeId,
-        entry: &Entry,
-        batch: &Batch,
-        checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Breach> {
         let mut written = Vec::new();
         for (key, value) in batch.writes.iter().filter(|(key, _)| key.starts_with(CONFIG_PREFIX)) {
             match value {
@@ -171,7 +158,7 @@ impl Configs {
         num: ConfigNum,
         change: &Change,
         checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let config = &self.kept[&num];
         let empty = Config::empty(config.shards.len());
         let before = num.0.checked_sub(1).and_then(|before| self.kept.get(&ConfigNum(before)));
@@ -189,17 +176,6 @@ impl Configs {
 
     /// Checks the answer to an operator's request.
     pub fn told(&mut self, open: &Open, told: &Told, checks: &dyn Fn(&str) -> bool) -> Result<(), Violation> {
-        Ok(self.check_told(open, told, checks)?)
-    }
-
-    /// [`Self::told`], with the diagnosis.
-    #[doc(hidden)] // shared with the simulator
-    pub fn check_told(
-        &mut self,
-        open: &Open,
-        told: &Told,
-        checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Breach> {
         judge("ctrler.deterministic", checks, self.deterministic.told(&open.asked, told, &self.kept))?;
         if let (Asked::Change(change), Told::Refused) = (&open.asked, told) {
             let within = self.kept.range(open.floor..).map(|(_, config)| config);
@@ -241,10 +217,10 @@ pub(super) fn judge(
     oracle: &str,
     checks: &dyn Fn(&str) -> bool,
     held: Result<(), impl Into<Statement>>,
-) -> Result<(), Breach> {
+) -> Result<(), Violation> {
     match held {
         // The messages list groups and shards, which the shrinker must be free to remove.
-        Err(statement) if checks(oracle) => Err(Breach::new(oracle, statement).with_fingerprint(oracle)),
+        Err(statement) if checks(oracle) => Err(Violation::new(oracle, statement).with_fingerprint(oracle)),
         _ => Ok(()),
     }
 }

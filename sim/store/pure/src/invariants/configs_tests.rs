@@ -69,7 +69,7 @@ impl World {
     }
 
     fn oracle(&mut self, change: Of, config: &Config) -> String {
-        self.apply(501, change, config).unwrap_err().oracle
+        self.apply(501, change, config).unwrap_err().oracle.clone()
     }
 }
 
@@ -147,7 +147,7 @@ fn operators_are_told_what_fits() {
     let mut world = World::new();
     let ask = |world: &World, asked: Asked| world.configs.asked(asked);
     let change = |of: Of| Asked::Change(pb::Change { change: Some(of) });
-    let oracle = |held: Result<(), Violation>| held.unwrap_err().oracle;
+    let oracle = |held: Result<(), Violation>| held.unwrap_err().oracle.clone();
     let early = ask(&world, Asked::Query(None));
     let open = ask(&world, change(join(&[100]).0));
     let one = world.right(join(&[100]));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.election_safety";
@@ -17,12 +17,12 @@ pub struct ElectionSafety {
     judged: u64,
 }
 
-impl Check for ElectionSafety {
+impl Invariant for ElectionSafety {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let me = step.me;
         if !matches!(step.kind, Kind::Stepped { .. }) || !me.now.leads || me.led_throughout() {
             return Ok(());

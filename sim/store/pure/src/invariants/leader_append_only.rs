@@ -2,8 +2,8 @@
 
 use eraft_raft::Effect;
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.leader_append_only";
@@ -14,12 +14,12 @@ pub struct LeaderAppendOnly {
     judged: u64,
 }
 
-impl Check for LeaderAppendOnly {
+impl Invariant for LeaderAppendOnly {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         if !step.me.led_throughout() {
             return Ok(());

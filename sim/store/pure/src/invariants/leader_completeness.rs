@@ -5,9 +5,9 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::{HardState, Position, Raft};
 
 use super::facts::NodeFacts;
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.leader_completeness";
@@ -26,7 +26,7 @@ impl LeaderCompleteness {
         leader: NodeId,
         log: &NodeFacts,
         index: Index,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let Some(committed) = step.facts.ledger.committed.get(index) else { return Ok(()) };
         if index < log.memory.base().index {
             return Ok(());
@@ -75,12 +75,12 @@ fn quorums(step: &Step<'_>, raft: &Raft, vote: HardState, index: Index, prefix: 
     .map(|sentence| sentence.to_string())
 }
 
-impl Check for LeaderCompleteness {
+impl Invariant for LeaderCompleteness {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let me = step.me;
         let Kind::Stepped { raft, .. } = step.kind else { return Ok(()) };
         if me.now.leads && !me.led_throughout() {

@@ -5,8 +5,8 @@ use eraft_base::types::Term;
 
 use super::chain::Table;
 use super::facts::appended;
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.log_matching";
@@ -46,12 +46,12 @@ impl Row {
     }
 }
 
-impl Check for LogMatching {
+impl Invariant for LogMatching {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
         for entry in appended(effects) {
             if self.seen.is_below(entry.index) {

@@ -38,8 +38,7 @@ use eraft_base::types::{NodeId, Term};
 use eraft_events::Event;
 use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
-use crate::diagnosis::{Breach, Statement};
-pub use crate::outcome::Violation;
+use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 use facts::{Facts, NodeFacts};
 
@@ -122,12 +121,12 @@ pub struct Step<'a> {
 
 impl Step<'_> {
     /// A violation of `oracle`. `kind` is its fingerprint, which stored artifacts keep, so it must not be reworded.
-    pub(crate) fn violation(&self, oracle: &'static str, kind: &str, statement: Statement) -> Breach {
-        Breach::of_kind(oracle, kind, statement.about(self.node))
+    pub(crate) fn violation(&self, oracle: &'static str, kind: &str, statement: Statement) -> Violation {
+        Violation::of_kind(oracle, kind, statement.about(self.node))
     }
 
     /// Checks that the log in `raft` is the one that its writes describe.
-    fn check_written(&self, oracle: &'static str, raft: &Raft) -> Result<(), Breach> {
+    fn check_written(&self, oracle: &'static str, raft: &Raft) -> Result<(), Violation> {
         let expected = self.me.memory.last();
         let actual = raft.log().last();
         if expected == actual {
@@ -163,41 +162,10 @@ pub trait Invariant {
     fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
 }
 
-/// An [`Invariant`] whose violations have a diagnosis. The methods are those of that released trait.
-pub(crate) trait Check {
-    fn id(&self) -> &'static str;
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach>;
-    fn judged(&self) -> u64;
-    fn forget(&mut self, _node: NodeId) {}
-    fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
-}
-
-impl<T: Check> Invariant for T {
-    fn id(&self) -> &'static str {
-        Check::id(self)
-    }
-
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
-        Ok(Check::step(self, step)?)
-    }
-
-    fn judged(&self) -> u64 {
-        Check::judged(self)
-    }
-
-    fn forget(&mut self, node: NodeId) {
-        Check::forget(self, node);
-    }
-
-    fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
-        Check::leader_suspected(self, node, leader, term);
-    }
-}
-
 /// All invariants, in order.
 pub struct Suite {
     facts: Facts,
-    invariants: Vec<Box<dyn Check + Send>>,
+    invariants: Vec<Box<dyn Invariant + Send>>,
     /// The IDs to which the suite is restricted, if it is.
     selected: Option<Vec<String>>,
 }
@@ -239,8 +207,8 @@ impl Suite {
     }
 
     /// Adds `invariant` after the others, unless [`Suite::only`] has left it out.
-    pub(crate) fn extended(mut self, invariant: impl Check + Send + 'static) -> Self {
-        if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == Check::id(&invariant))) {
+    pub(crate) fn extended(mut self, invariant: impl Invariant + Send + 'static) -> Self {
+        if self.selected.as_ref().is_none_or(|ids| ids.iter().any(|id| id == invariant.id())) {
             self.invariants.push(Box::new(invariant));
         }
         self
@@ -270,26 +238,15 @@ impl Suite {
 
     /// Checks an event of a whole node; `at` is in simulated nanoseconds.
     pub fn observe(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Violation> {
-        Ok(self.check_event(node, at, event)?)
-    }
-
-    /// [`Self::observe`], with the diagnosis.
-    #[doc(hidden)] // shared with the observer of simulated clusters
-    pub fn check_event(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Breach> {
         Kind::of(event).map_or(Ok(()), |kind| self.judge(node, at, kind, true))
     }
 
     /// Checks one step of a core; `at` is its number.
     pub fn step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Violation> {
-        Ok(self.check_step(node, at, kind)?)
-    }
-
-    /// [`Self::step`], with the diagnosis.
-    pub(crate) fn check_step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Breach> {
         self.judge(node, at, kind, false)
     }
 
-    fn judge(&mut self, node: NodeId, at: u64, kind: Kind<'_>, is_timed: bool) -> Result<(), Breach> {
+    fn judge(&mut self, node: NodeId, at: u64, kind: Kind<'_>, is_timed: bool) -> Result<(), Violation> {
         self.facts.update(node, &kind);
         let me = &self.facts.nodes[&node];
         let step = Step { node, incarnation: me.incarnation, at, is_timed, kind, me, facts: &self.facts };

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{Index, NodeId, Term};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.monotonic";
@@ -18,12 +18,12 @@ pub struct Monotonic {
     judged: u64,
 }
 
-impl Check for Monotonic {
+impl Invariant for Monotonic {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let (before, now) = (step.me.before, step.me.now);
         match step.kind {
             Kind::Stepped { .. } => {

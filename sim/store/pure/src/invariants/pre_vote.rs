@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::NodeId;
 use eraft_raft::{Body, Input, Timer};
 
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.pre_vote";
@@ -22,12 +22,12 @@ pub struct PreVote {
     judged: u64,
 }
 
-impl Check for PreVote {
+impl Invariant for PreVote {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let (input, raft) = match step.kind {
             Kind::Stepped { input, raft, .. } => (input, raft),
             Kind::Opened { .. } => {

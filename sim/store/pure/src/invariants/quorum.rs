@@ -9,9 +9,9 @@ use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Effect, Input, Message, Raft};
 
 use super::facts::members_before;
-use super::{Check, Kind, Step};
+use super::{Invariant, Kind, Step};
 use crate::assumptions::{Decision, Quorums};
-use crate::diagnosis::{Breach, Statement};
+use crate::diagnosis::{Statement, Violation};
 use crate::statement;
 
 const ID: &str = "raft.quorum";
@@ -53,7 +53,7 @@ impl Quorum {
         }
     }
 
-    fn judge(&mut self, step: &Step<'_>, effects: &[Effect], raft: &Raft) -> Result<(), Breach> {
+    fn judge(&mut self, step: &Step<'_>, effects: &[Effect], raft: &Raft) -> Result<(), Violation> {
         let (me, own_id) = (step.me, step.node);
         let is_elected = me.now.leads && !me.before.leads;
         if !is_elected && !me.has_counted() {
@@ -109,12 +109,12 @@ fn deciding_vote(step: &Step<'_>) -> Statement {
     }
 }
 
-impl Check for Quorum {
+impl Invariant for Quorum {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         match step.kind {
             Kind::Opened { .. } => {
                 self.answers.remove(&step.node);

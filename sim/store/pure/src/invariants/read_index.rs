@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use eraft_base::types::{Index, NodeId};
 use eraft_raft::{Effect, Input, RequestId};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.read_index";
@@ -19,12 +19,12 @@ pub struct ReadIndex {
     judged: u64,
 }
 
-impl Check for ReadIndex {
+impl Invariant for ReadIndex {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let node = step.node;
         let (input, effects) = match step.kind {
             Kind::Stepped { input, effects, .. } => (input, effects),

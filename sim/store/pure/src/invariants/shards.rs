@@ -12,13 +12,12 @@ use eraft_messages::shardkv::{self as pb, command::Operation};
 use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
-use super::Violation;
 use super::configs::{Kept, judge};
 use super::shard_config_order::ConfigOrder;
 use super::shard_no_loss::NoLoss;
 use super::shard_single_owner::SingleOwner;
 use crate::coverage::Placement;
-use crate::diagnosis::{Breach, Key, Statement};
+use crate::diagnosis::{Key, Statement, Violation};
 use crate::exemptions::Exemption;
 use crate::statement;
 
@@ -231,19 +230,6 @@ impl Shards {
         kept: &Kept,
         checks: &dyn Fn(&str) -> bool,
     ) -> Result<(), Violation> {
-        Ok(self.check_applied(group, entry, batch, kept, checks)?)
-    }
-
-    /// [`Self::applied`], with the diagnosis.
-    #[doc(hidden)] // shared with the simulator
-    pub fn check_applied(
-        &mut self,
-        group: GroupId,
-        entry: &Entry,
-        batch: &Batch,
-        kept: &Kept,
-        checks: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Breach> {
         self.turns.clear();
         let before = self.groups.get(&group).cloned().unwrap_or_default();
         if entry.index <= before.seen {

@@ -137,7 +137,7 @@ fn let_go() -> pb::Tenure {
 }
 
 fn oracle(held: Result<(), Violation>) -> String {
-    held.unwrap_err().oracle
+    held.unwrap_err().oracle.clone()
 }
 
 #[test]

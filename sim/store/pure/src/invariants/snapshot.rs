@@ -3,8 +3,8 @@
 
 use eraft_raft::{Effect, Position};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.snapshot";
@@ -16,7 +16,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    fn committed(&mut self, step: &Step<'_>, position: Position, what: &str) -> Result<(), Breach> {
+    fn committed(&mut self, step: &Step<'_>, position: Position, what: &str) -> Result<(), Violation> {
         let ledger = &step.facts.ledger;
         if position.index.0 == 0
             || (position.index <= ledger.before && ledger.committed.is_below(position.index))
@@ -45,12 +45,12 @@ impl Snapshot {
     }
 }
 
-impl Check for Snapshot {
+impl Invariant for Snapshot {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let (raft, state) = match step.kind {
             Kind::Stepped { effects, raft, .. } => {
                 for effect in effects {

@@ -7,8 +7,8 @@ use eraft_base::types::{Index, NodeId};
 use eraft_raft::Position;
 
 use super::chain::{Table, hash_entry};
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.state_machine_safety";
@@ -26,7 +26,7 @@ pub struct StateMachineSafety {
 }
 
 impl StateMachineSafety {
-    fn state(&mut self, step: &Step<'_>, index: Index, hash: u64) -> Result<(), Breach> {
+    fn state(&mut self, step: &Step<'_>, index: Index, hash: u64) -> Result<(), Violation> {
         if let Some(&(known, first)) = self.states.get(index) {
             self.judged += 1;
             if known != hash {
@@ -51,12 +51,12 @@ impl StateMachineSafety {
     }
 }
 
-impl Check for StateMachineSafety {
+impl Invariant for StateMachineSafety {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         match step.kind {
             Kind::Opened { applied, .. } => {
                 self.applied.insert(step.node, applied.index);

@@ -85,7 +85,7 @@ fn append(entries: Vec<Entry>, commit: u64) -> Body {
 }
 
 fn fingerprint<T: std::fmt::Debug>(result: Result<T, Violation>) -> String {
-    result.expect_err("a violation").fingerprint
+    result.expect_err("a violation").fingerprint.clone()
 }
 
 /// The two leaders do not even agree on the group's members.
@@ -148,10 +148,10 @@ fn a_leader_without_a_committed_entry() {
     let mut effects = Vec::new();
     three.step(input.clone(), &mut effects);
     let stepped = Kind::Stepped { input: &input, effects: &effects, raft: &three };
-    let breach = bench.suite.check_step(THREE, 1, stepped).expect_err("n3 lacks the entry");
-    assert_eq!(breach.violation.fingerprint, "raft.leader_completeness: a leader lacks a committed entry");
+    let violation = bench.suite.step(THREE, 1, stepped).expect_err("n3 lacks the entry");
+    assert_eq!(violation.fingerprint, "raft.leader_completeness: a leader lacks a committed entry");
     assert_eq!(
-        breach.diagnosis.evidence,
+        violation.diagnosis.evidence,
         [
             "The entry was persisted on n1; a commit is assumed to need 1 of 1 voters.",
             "The leader has the votes of n3; an election is assumed to need 1 of 1 voters."

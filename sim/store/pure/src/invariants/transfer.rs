@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use eraft_base::types::NodeId;
 use eraft_raft::{Body, Effect, Input, Role};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.transfer";
@@ -20,12 +20,12 @@ pub struct Transfer {
     judged: u64,
 }
 
-impl Check for Transfer {
+impl Invariant for Transfer {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let (input, effects, raft) = match step.kind {
             Kind::Stepped { input, effects, raft } => (input, effects, raft),
             Kind::Opened { .. } => {

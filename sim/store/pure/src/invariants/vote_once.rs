@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use eraft_base::types::{NodeId, Term};
 use eraft_raft::{Body, Effect, HardState, Input, WriteId};
 
-use super::{Check, Kind, Step};
-use crate::diagnosis::Breach;
+use super::{Invariant, Kind, Step};
+use crate::diagnosis::Violation;
 use crate::statement;
 
 const ID: &str = "raft.vote_once";
@@ -23,7 +23,7 @@ pub struct VoteOnce {
 
 impl VoteOnce {
     /// Counts the votes whose writes are durable.
-    fn persisted(&mut self, step: &Step<'_>, through: WriteId) -> Result<(), Breach> {
+    fn persisted(&mut self, step: &Step<'_>, through: WriteId) -> Result<(), Violation> {
         while let Some(waiting) = self.waiting.get_mut(&step.node)
             && let Some((write, term, candidate)) = waiting.front().copied()
             && write <= through
@@ -36,7 +36,7 @@ impl VoteOnce {
 
     /// Counts the vote that the node finds on its disk, since it may have been sent. A vote that is not on the disk was
     /// never sent.
-    fn opened(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn opened(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         self.waiting.remove(&step.node);
         if let Some(reopened) = step.me.reopened {
             self.judged += 1;
@@ -54,7 +54,7 @@ impl VoteOnce {
         hard.vote.map_or(Ok(()), |candidate| self.vote(step, hard.term, candidate))
     }
 
-    fn vote(&mut self, step: &Step<'_>, term: Term, candidate: NodeId) -> Result<(), Breach> {
+    fn vote(&mut self, step: &Step<'_>, term: Term, candidate: NodeId) -> Result<(), Violation> {
         self.judged += 1;
         let (latest, voted) = *self.votes.get(&step.node).unwrap_or(&(Term(0), candidate));
         if term == latest && voted != candidate {
@@ -74,12 +74,12 @@ impl VoteOnce {
     }
 }
 
-impl Check for VoteOnce {
+impl Invariant for VoteOnce {
     fn id(&self) -> &'static str {
         ID
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let (input, effects) = match step.kind {
             Kind::Opened { .. } => return self.opened(step),
             Kind::Stepped { input, effects, .. } => (input, effects),

@@ -14,7 +14,7 @@ use crate::core::quiet;
 use crate::core::replay::{Replayed, Step};
 use crate::core::seeds::{PANIC, panic_violation};
 use crate::core::story::Story;
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::scope::Scope;
 
 /// Describes a model's executions for people. The defaults put every action into a single lane.
@@ -109,7 +109,7 @@ fn execute<M: Narrate<Action: Clone>>(
     let (always, mut awaited) = (of_kind(Expectation::Always), of_kind(Expectation::Eventually));
     let violation = |oracle: &str, state: &M::State| match (spec.explain)(model, state) {
         statement if oracle == PANIC => panic_violation(statement.to_string()),
-        statement => Breach::new(oracle, statement).with_fingerprint(oracle),
+        statement => Violation::new(oracle, statement).with_fingerprint(oracle),
     };
     let mut steps = steps.iter();
     loop {
@@ -236,7 +236,7 @@ mod tests {
         let steps: Vec<_> =
             (1..).zip(found.steps).map(|(id, action)| Step { id, action, message: None }).collect();
         let replayed = execute(&spec(), &steps, true);
-        assert_eq!(replayed.violation.unwrap().violation.message, "the counter reached 7");
+        assert_eq!(replayed.violation.unwrap().message, "the counter reached 7");
         assert_eq!(replayed.story.unwrap().lines.len(), 3);
         assert_eq!(execute(&spec(), &steps[1..], false).violation, None);
     }

@@ -14,7 +14,6 @@ use eraft_messages::kv::{self as pb, MutationResult, command};
 use prost::Message as _;
 
 use super::group::SESSION_WINDOW;
-pub use super::released::Wrong;
 use super::{Broken, words};
 use crate::diagnosis::words::count;
 use crate::diagnosis::{Client, Key, Statement};

@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Applies an entry in the group at index `place`, then checks the cluster's invariants.
-    pub(crate) fn checked_enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Broken> {
+    pub(crate) fn enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Broken> {
         let Some(retention) = &self.premises else {
             return self.apply(place, operation).map_err(|broken| with_copies(broken, &self.seen));
         };
@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     /// Executes a client request in the group at index `place`.
-    pub(crate) fn checked_serve(&mut self, place: usize, request: &Request) -> Result<Served, Broken> {
+    pub(crate) fn serve(&mut self, place: usize, request: &Request) -> Result<Served, Broken> {
         let shard = request.shard;
         let group = self.seen[place].group.id;
         let by_group = |(oracle, predicate): Broken| {
@@ -192,7 +192,7 @@ impl Cluster {
             self.clients.check_value(shard, value.as_deref()).map_err(by_group)?;
             return Ok(Served::Again);
         };
-        let Entered { reply, wrote, .. } = self.checked_enter(place, Group::client(shard, command))?;
+        let Entered { reply, wrote, .. } = self.enter(place, Group::client(shard, command))?;
         let ShardReply::Kv(reply, position) = reply else { return Ok(Served::Redirected) };
         let position = wrote.then_some(position);
         self.ledger.check_served(&self.seen[place], &self.controllers.configs, shard, position)?;
@@ -216,7 +216,7 @@ impl Cluster {
     /// Handles a request from another group in the group at index `source`, and returns the reply and whether
     /// anything was written. A pull is answered from the stale state `behind`, if given. If the shard is
     /// still being served in that state, the leader freezes it or seals its journal, and then replies.
-    pub(crate) fn checked_answer(
+    pub(crate) fn answer(
         &mut self,
         source: usize,
         question: Question,
@@ -225,7 +225,7 @@ impl Cluster {
     ) -> Result<(Option<Answered>, bool), Broken> {
         match question {
             Question::Confirm(confirm) => {
-                let Entered { reply, wrote, .. } = self.checked_enter(source, Operation::Confirm(confirm))?;
+                let Entered { reply, wrote, .. } = self.enter(source, Operation::Confirm(confirm))?;
                 Ok(((reply == ShardReply::Done).then_some(Answered::Confirmed), wrote))
             }
             Question::Pull { shard, epoch, by, after } => {
@@ -238,7 +238,7 @@ impl Cluster {
                 let mut answer = group.read_at(behind.unwrap_or(&group.map), &pull);
                 let mut wrote = false;
                 if let Some(freeze) = answer.needs(&pull) {
-                    wrote = self.checked_enter(source, freeze)?.wrote;
+                    wrote = self.enter(source, freeze)?.wrote;
                     answer = self.seen[source].group.read(&pull);
                 }
                 match answer {
@@ -252,17 +252,11 @@ impl Cluster {
     /// Returns the command with which the group at index `place` adopts its next configuration, according to
     /// the controller leader or, if `behind`, the lagging replica. No group has lost data and all use the
     /// right controllers, so a refusal to advance is a violation.
-    pub(crate) fn checked_next_config(
-        &self,
-        place: usize,
-        behind: bool,
-    ) -> Result<Option<Operation>, Broken> {
+    pub(crate) fn next_config(&self, place: usize, behind: bool) -> Result<Option<Operation>, Broken> {
         let group = &self.seen[place].group;
         let follower = group.follower();
         let next = CtrlerQuery::Next { after: follower.adopted(), group: group.id };
-        let CtrlerAnswer::Next { config, latest, oldest, past } =
-            self.controllers.checked_ask(&next, behind)?
-        else {
+        let CtrlerAnswer::Next { config, latest, oldest, past } = self.controllers.ask(&next, behind)? else {
             unreachable!("the answer does not match the query")
         };
         let mut answer = CtrlerAnswer::Config { config, latest, oldest };
@@ -280,7 +274,7 @@ impl Cluster {
             };
             match follower.next(past, &answer).map_err(refused)? {
                 Follow::Wait => return Ok(None),
-                Follow::Ask(query) => answer = self.controllers.checked_ask(&query, behind)?,
+                Follow::Ask(query) => answer = self.controllers.ask(&query, behind)?,
                 Follow::Adopt(mut adopt) => {
                     adopt.until_pulled = group.until_pulled && follower.may_serve_until_pulled(past);
                     adopt.live = adopt.until_pulled && group.is_live;
@@ -303,7 +297,7 @@ impl Cluster {
     }
 
     /// Executes an operator command. Returns the number of the resulting configuration, if any.
-    pub(crate) fn checked_change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Broken> {
+    pub(crate) fn change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Broken> {
         self.execute(change).map_err(|(oracle, statement)| (oracle, statement.about(CONTROLLER)))
     }
 

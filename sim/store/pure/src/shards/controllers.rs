@@ -189,7 +189,7 @@ impl Controllers {
     }
 
     /// Asks the lagging replica if `behind`, or the leader. Returns an error if the answer is wrong.
-    pub(crate) fn checked_ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Broken> {
+    pub(crate) fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Broken> {
         let (replica, role) =
             if behind { (&self.behind, "lagging replica") } else { (&self.leader, "leader") };
         let broken = |predicate: Statement| {

@@ -18,7 +18,6 @@ use eraft_machine::shardkv::{Held, ShardState};
 
 use super::Broken;
 use super::group::{Group, is_served, is_whole};
-pub use super::released::{order, settled, stored};
 use super::words::{self, configs, with_copies};
 use crate::invariants::shards::is_journal;
 use crate::statement;

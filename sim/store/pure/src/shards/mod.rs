@@ -22,7 +22,6 @@ pub(crate) mod minimize;
 pub mod placement;
 mod premises;
 mod records;
-mod released;
 mod stats;
 pub(crate) mod steps;
 pub(crate) mod store;
@@ -41,7 +40,7 @@ pub use stats::Stats;
 
 use crate::core::seeds::{self, Searched};
 use crate::core::{CoreViolation, Options, Verdict};
-use crate::diagnosis::{Breach, Statement};
+use crate::diagnosis::{Statement, Violation};
 use crate::scope::Scope;
 use world::World;
 
@@ -80,7 +79,7 @@ pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
     report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }
 
-pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {
+pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
     seeds::caught(|| {
         let mut world = World::new(seed, options.mutants).within(scope);
         let result = world.run().and_then(|()| world.prove_liveness());
@@ -92,12 +91,12 @@ pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Op
 }
 
 /// The messages vary too much to be fingerprints. A named rule is part of the fingerprint, so that shrinking keeps it.
-pub(crate) fn violation((oracle, statement): Broken) -> Breach {
+pub(crate) fn violation((oracle, statement): Broken) -> Violation {
     let fingerprint = match &statement.diagnosis().rule[..] {
         "" => oracle.to_owned(),
         rule => format!("{oracle}: {rule}"),
     };
-    Breach::new(oracle, statement).with_fingerprint(fingerprint)
+    Violation::new(oracle, statement).with_fingerprint(fingerprint)
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {

@@ -8,7 +8,6 @@ use eraft_machine::ctrler::Config;
 use eraft_messages::ctrler::{self as pb, change::Change as Of};
 
 use super::Broken;
-pub use super::released::{Wrong, judge};
 use super::words::configs;
 use crate::diagnosis::words::count;
 use crate::statement;
@@ -158,11 +157,12 @@ mod tests {
             after
         };
         let join = Of::Join(pb::Groups::default());
-        let oracle = |owners: &[u64]| judge(&before, &after(owners), &join).err().map(|(oracle, _)| oracle);
+        let oracle =
+            |owners: &[u64]| check_config(&before, &after(owners), &join).err().map(|(oracle, _)| oracle);
         assert_eq!(oracle(&[1, 1, 2, 2]), None);
         assert_eq!(oracle(&[1, 2, 1, 2]), None, "the choice of shards is not checked here");
         assert_eq!(oracle(&[1, 1, 1, 2]), Some("ctrler.balanced"));
-        assert_eq!(judge(&before, &config(2, &[1, 1, 2, 2]), &join).unwrap_err().0, "ctrler.refused");
+        assert_eq!(check_config(&before, &config(2, &[1, 1, 2, 2]), &join).unwrap_err().0, "ctrler.refused");
         let before = after(&[1, 1, 2, 2]);
         let mut dealt = config(3, &[2, 2, 1, 1]);
         dealt.groups = before.groups.clone();

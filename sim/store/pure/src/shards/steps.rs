@@ -16,7 +16,7 @@ use super::{story, violation};
 use crate::core::dice::Dice;
 use crate::core::quiet;
 use crate::core::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::scope::Scope;
 
 /// The maximum number of groups, shards and clients in a counterexample.
@@ -341,11 +341,11 @@ impl Driven for World {
         &mut self.recording.get_or_insert_default().recorder
     }
 
-    fn begin(&mut self) -> Result<(), Breach> {
+    fn begin(&mut self) -> Result<(), Violation> {
         Ok(())
     }
 
-    fn perform(&mut self, action: &Action, mail: Option<Mail>, _: &Network<Mail>) -> Result<(), Breach> {
+    fn perform(&mut self, action: &Action, mail: Option<Mail>, _: &Network<Mail>) -> Result<(), Violation> {
         self.perform_action(action, mail).map_err(violation)
     }
 

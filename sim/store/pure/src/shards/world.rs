@@ -199,7 +199,7 @@ impl World {
         let is_stale = self.workers[source].behind.is_some() && self.has_fault(50);
         self.narrate(|story, cluster| story::answer(story, cluster, source, &question, is_stale));
         let behind = self.workers[source].behind.as_ref().filter(|_| is_stale);
-        let (answer, wrote) = self.cluster.checked_answer(source, question, self.swarm.pairs_max, behind)?;
+        let (answer, wrote) = self.cluster.answer(source, question, self.swarm.pairs_max, behind)?;
         self.stats.confirmed_again += u64::from(confirms && answer.is_some() && !wrote);
         self.stats.frozen += u64::from(!confirms && wrote);
         Ok(answer)
@@ -211,7 +211,7 @@ impl World {
         note_step(self.stats.steps);
         self.narrate(|story, cluster| story::enter(story, cluster, place, &operation));
         let deletes = matches!(operation, Operation::Delete(_));
-        let entered = self.cluster.checked_enter(place, operation)?;
+        let entered = self.cluster.enter(place, operation)?;
         self.stats.duplicate_chunks += u64::from(entered.reply == ShardReply::Inserted(false));
         self.stats.adopted += u64::from(entered.wrote && matches!(entered.reply, ShardReply::Adopted(_)));
         self.stats.left_out += u64::from(entered.left_out);
@@ -226,7 +226,7 @@ impl World {
         self.stats.steps += 1;
         note_step(self.stats.steps);
         self.narrate(|story, cluster| story::serve(story, cluster, place, request));
-        let served = self.cluster.checked_serve(place, request)?;
+        let served = self.cluster.serve(place, request)?;
         let is_done = matches!(served, Served::Done | Served::Again);
         match request.wants {
             Wants::Read => self.stats.reads += u64::from(is_done),
@@ -333,7 +333,7 @@ impl World {
     pub fn fetch_config(&mut self, place: usize, behind: bool, until_pulled: bool) -> Result<(), Broken> {
         self.note(|| steps::Action::Follow { group: place as u64 + 1, stale: behind, until_pulled }, None);
         self.cluster.seen[place].group.until_pulled = until_pulled;
-        if let Some(operation) = self.cluster.checked_next_config(place, behind)? {
+        if let Some(operation) = self.cluster.next_config(place, behind)? {
             self.send(Mail::Enter { to: place, operation, ends: None });
         }
         Ok(())
@@ -377,7 +377,7 @@ impl World {
     /// Executes an operator's command.
     pub fn execute(&mut self, change: &Of) -> Result<(), Broken> {
         self.note(|| steps::Action::Change(change.into()), None);
-        match self.cluster.checked_change(change)? {
+        match self.cluster.change(change)? {
             Some(_) => self.stats.configs += 1,
             None => self.stats.refused += 1,
         }
@@ -388,7 +388,7 @@ impl World {
     pub fn query(&mut self, query: &CtrlerQuery, behind: bool) -> Result<(), Broken> {
         let config = if let CtrlerQuery::Num(num) = query { Some(*num) } else { None };
         self.note(|| steps::Action::Query { config, stale: behind }, None);
-        self.cluster.controllers.checked_ask(query, behind).map(drop)
+        self.cluster.controllers.ask(query, behind).map(drop)
     }
 
     fn draw_change(&mut self) -> Of {
@@ -499,7 +499,7 @@ impl World {
                 if !self.workers[place].is_up {
                     continue;
                 }
-                while let Some(operation) = self.cluster.checked_next_config(place, false)? {
+                while let Some(operation) = self.cluster.next_config(place, false)? {
                     if !self.enter(place, operation)? {
                         break;
                     }

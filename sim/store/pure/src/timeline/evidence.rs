@@ -39,7 +39,8 @@ pub struct Subjects<'a> {
 
 impl<'a> Subjects<'a> {
     /// Finds the subjects of `violation` in `scene`.
-    pub fn of(scene: &Scene, violation: &Violation, diagnosis: &'a Diagnosis, operations: &[Asked]) -> Self {
+    pub fn of(scene: &Scene, violation: &'a Violation, operations: &[Asked]) -> Self {
+        let diagnosis = &*violation.diagnosis;
         let of_nodes = diagnosis.nodes.iter().filter_map(|name| places::node_of(name)).map(Place::of);
         let groups = diagnosis.groups.iter().map(|group| Place::Group(GroupId(*group)));
         let disputed = disputed(operations).filter(|_| violation.oracle == "kv.linearizable");
@@ -209,7 +210,7 @@ mod tests {
 
     /// The evidence of a violation of `oracle`, whose message says nothing.
     fn evidence(scene: &Scene, oracle: &str, stated: &Statement, operations: &[Asked]) -> Vec<usize> {
-        of(scene, &Subjects::of(scene, &Violation::new(oracle, "it"), stated.diagnosis(), operations))
+        of(scene, &Subjects::of(scene, &Violation::new(oracle, stated.clone()), operations))
     }
 
     fn about(subject: impl crate::diagnosis::Mention) -> Statement {

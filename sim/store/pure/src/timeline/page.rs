@@ -30,8 +30,6 @@ pub struct Content<'a> {
     pub title: String,
     /// The violation, if the run has one.
     pub violation: Option<&'a Violation>,
-    /// The data of the violation. [`report::lines`] lists it.
-    pub diagnosis: &'a Diagnosis,
     /// The sentences that describe the run.
     pub story: Vec<String>,
     /// The commands that reproduce the run.
@@ -45,11 +43,12 @@ pub struct Content<'a> {
 impl Content<'_> {
     /// Renders the self-contained HTML page.
     pub fn page(self, scene: &Scene, operations: &[Asked]) -> String {
-        let Self { title, violation, diagnosis, story, again, nodes, trials } = self;
+        let Self { title, violation, story, again, nodes, trials } = self;
         let mut page = Page::default();
-        let subjects = violation.map(|violation| Subjects::of(scene, violation, diagnosis, operations));
+        let subjects = violation.map(|violation| Subjects::of(scene, violation, operations));
         page.evidence = subjects.map(|subjects| evidence::of(scene, &subjects)).unwrap_or_default();
-        (page.title, page.violation, page.story, page.again) = (title, violation.cloned(), story, again);
+        (page.title, page.violation, page.story, page.again) =
+            (title, violation.map(|it| (**it).clone()), story, again);
         page.columns = STATE.map(Column::new).to_vec();
         for column in [VOTE, LEADER] {
             let names = names(&nodes).into_iter().chain([(0, "none")]);
@@ -58,7 +57,9 @@ impl Content<'_> {
         page.columns[ROLE].texts = (0..).zip(ROLES.map(|(name, _)| name.to_owned())).collect();
         page.role_colours = (0..).zip(ROLES.map(|(_, colour)| colour)).collect();
         (page.band, page.role, page.families, page.nodes) = (vec![TERM], ROLE, families(), nodes);
-        add_diagnosis(&mut page, diagnosis);
+        if let Some(violation) = violation {
+            add_diagnosis(&mut page, &violation.diagnosis);
+        }
         // The plot shares the time axis, and is about the whole run.
         page.opening = (!trials.is_empty()).then_some((0, scene.end));
         page.trials = trials;

@@ -18,7 +18,7 @@ use eraft_base::mutants::Mutants;
 use crate::core::dice::Dice;
 use crate::core::replay::{self, Replayed, violation_of};
 use crate::core::{Options, quiet, seeds};
-use crate::diagnosis::Breach;
+use crate::diagnosis::Violation;
 use crate::scope::Scope;
 use crate::shards::Broken;
 use crate::shards::violation;
@@ -56,7 +56,7 @@ pub(crate) fn run(options: &Options, scope: Scope) -> seeds::Searched<Counts> {
     seeds::search(options, scope, |seed| run_seed(seed, options.mutants))
 }
 
-pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Breach>) {
+pub(crate) fn run_seed(seed: u64, mutants: Mutants) -> (Counts, Option<Violation>) {
     seeds::caught(|| match check_seed(seed, mutants) {
         Ok(counts) => (counts, Ok(())),
         Err(broken) => (Counts::default(), Err(violation(broken))),
@@ -105,12 +105,12 @@ pub(crate) fn replay(
     let mut shard = None;
     let mut taken = Vec::new();
     let violation = violation_of(|| {
-        let breach = |broken| violation(of_shard(broken));
-        let shard = shard.insert(Shard::new(setup, mutants).map_err(breach)?);
+        let blame = |broken| violation(of_shard(broken));
+        let shard = shard.insert(Shard::new(setup, mutants).map_err(blame)?);
         shard.story = narrates.then(|| story::begin(&setup));
         steps.iter().try_for_each(|step| {
             taken.push(step.clone());
-            shard.take(&step.action).map_err(breach)
+            shard.take(&step.action).map_err(blame)
         })
     });
     Replayed { steps: taken, skipped: Vec::new(), violation, story: shard.and_then(|shard| shard.story) }
@@ -145,12 +145,12 @@ mod tests {
         let mutants = Mutants::with(MutantId::WatchProgressOvertakes);
         let (seed, found) = (0..1_000).find_map(|seed| Some((seed, run_seed(seed, mutants).1?))).unwrap();
         let recorded = Counterexample::of_transaction_seed(seed, mutants);
-        assert_eq!(recorded.replay(mutants).violation.as_ref(), Some(&found.violation));
+        assert_eq!(recorded.replay(mutants).violation.as_ref(), Some(&found));
         // Earlier releases stored only the seed.
         let old = format!(r#"{{"seed":{{"scheduler":"transactions","seed":{seed}}}}}"#);
         for whole in [recorded, serde_json::from_str(&old).unwrap()] {
             let go_on = |_, _| std::ops::ControlFlow::Continue(());
-            let small = whole.shrink(mutants, &found.violation.fingerprint, &go_on).unwrap().counterexample;
+            let small = whole.shrink(mutants, &found.fingerprint, &go_on).unwrap().counterexample;
             assert!((2..8).contains(&small.steps()), "{small:?}");
             let story = small.replay(mutants).story;
             let last = story.lines.last().unwrap();

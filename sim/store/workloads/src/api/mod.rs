@@ -187,7 +187,7 @@ impl ApiClient {
                 what = what(),
                 reason
             );
-            self.world.watcher.report(wording::breach(oracle, message));
+            self.world.watcher.report(wording::violation(oracle, message));
         }
         result.ok()
     }

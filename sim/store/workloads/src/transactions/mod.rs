@@ -292,7 +292,7 @@ impl Caller {
 
     fn report(&self, (oracle, message): Failure) {
         if self.world.watcher.checks(oracle) {
-            self.world.watcher.report(wording::breach(oracle, self.world.at_owner(message)));
+            self.world.watcher.report(wording::violation(oracle, self.world.at_owner(message)));
         }
     }
 }

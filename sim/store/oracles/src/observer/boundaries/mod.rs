@@ -24,7 +24,7 @@ use eraft_node::observe::Event;
 use eraft_proto::kv::{self, Lookup, Reply, Request, done, lookup, reply, request};
 use eraft_proto::txn::Form;
 use eraft_raft::Entry;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
@@ -54,13 +54,13 @@ fn broken(rule: &'static str, what: Statement) -> Ruling {
 }
 
 impl Broken {
-    fn by(self, party: Party) -> Breach {
+    fn by(self, party: Party) -> Violation {
         let Self { rule, what } = self;
         let message = match party {
             Party::Node(node) => statement!("{node} {what}", node, what),
             Party::Client(number) => statement!("{client} {what}", client = wording::client(number), what),
         };
-        Breach::of_kind(BOUNDARY_PREMISES, rule, message)
+        Violation::of_kind(BOUNDARY_PREMISES, rule, message)
     }
 }
 
@@ -93,7 +93,12 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>, groups: &Groups) -> Result<(), Breach> {
+    pub(super) fn observe(
+        &mut self,
+        node: NodeId,
+        event: &Event<'_>,
+        groups: &Groups,
+    ) -> Result<(), Violation> {
         if self.is_over {
             return Ok(());
         }
@@ -267,7 +272,7 @@ impl Watcher {
     /// Applies `rule` to an action of `party`, if the run checks boundaries.
     fn check_boundary(&self, party: Party, rule: impl FnOnce(&mut Boundaries, &State) -> Ruling) {
         let mut state = self.lock();
-        let is_open = state.breach.is_none() && !state.is_closed;
+        let is_open = state.violation.is_none() && !state.is_closed;
         let Some(mut boundaries) = state.boundaries.take_if(|it| is_open && !it.is_over) else { return };
         let ruling = rule(&mut boundaries, &state);
         state.boundaries = Some(boundaries);

@@ -13,14 +13,13 @@ use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft_raft::{Entry, Input, Timer};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
 use super::Watcher;
 use super::reference::{Applied, Served, Sizes};
 use crate::observer::wording;
-use crate::outcome::Violation;
 use crate::reference::{Changes, Reply};
 use crate::scenario::Cluster;
 use crate::scenario::oracles::{API_REFUSAL, API_WRITE};
@@ -113,7 +112,7 @@ impl Calls {
         node: NodeId,
         event: &Event<'_>,
         applied: Option<Applied>,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let (place, now) = (Place::of(node), self.now());
         match event {
             Event::Stepped { input, raft, .. } => {
@@ -145,7 +144,7 @@ impl Calls {
         }
     }
 
-    fn served(&mut self, node: NodeId, entry: &Entry, served: Served) -> Result<(), Breach> {
+    fn served(&mut self, node: NodeId, entry: &Entry, served: Served) -> Result<(), Violation> {
         let Served { shard, position, command, reply, written } = served;
         self.written((shard, position), written);
         if let Reply::Refused(reason) = reply {
@@ -183,7 +182,7 @@ impl Calls {
                 limits.session_idle_ms,
                 limits.session_idle_entries
             );
-            return Err(wording::breach(API_REFUSAL, message.evidence([carried])));
+            return Err(wording::violation(API_REFUSAL, message.evidence([carried])));
         }
         self.replies.entry(session).or_default().push((execute.map(|it| it.sequence), reply.clone()));
         let operation = execute.and_then(|execute| execute.mutation.as_ref()?.operation.as_ref());
@@ -191,7 +190,7 @@ impl Calls {
         let result = if let Reply::Executed(result) = &reply { Some(result) } else { None };
         let counted = self.writes.applied(execute, operation, result, self.now);
         counted.map_err(|why| {
-            wording::breach(
+            wording::violation(
                 API_WRITE,
                 statement!("{node} applies entry {index}: {why}", node, index = entry.index, why),
             )
@@ -213,7 +212,7 @@ impl Calls {
                     write = wording::mutation(operation),
                     index = entry.index
                 );
-                Err(wording::breach(API_REFUSAL, message))
+                Err(wording::violation(API_REFUSAL, message))
             }
             None => Ok(()),
         }
@@ -270,13 +269,6 @@ impl Calls {
     }
 }
 
-/// Returns a violation whose fingerprint is its oracle. The messages contain keys and values, which differ from seed to seed.
-#[doc(hidden)]
-pub fn violation(oracle: &str, message: String) -> Violation {
-    let message = message.chars().take(MESSAGE_CHARS_MAX).collect();
-    Violation { oracle: oracle.to_owned(), fingerprint: oracle.to_owned(), message }
-}
-
 /// Describes `operation` for traces.
 #[doc(hidden)]
 pub fn describe(operation: &Operation) -> String {
@@ -326,12 +318,12 @@ impl Watcher {
 
 impl super::State {
     /// Checks `event` against the reference model, and records it for API clients.
-    pub(super) fn check_reference(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
+    pub(super) fn check_reference(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         let Some(reference) = &mut self.reference else { return Ok(()) };
         // The calls cannot be checked without the model, so its violation ends the run even if the scenario skips it.
         let applied = reference.observe(node, event)?;
         match self.calls.as_mut().map(|calls| calls.observe(node, event, applied)) {
-            Some(Err(breach)) if self.checks.contains(&breach.violation.oracle) => Err(breach),
+            Some(Err(violation)) if self.checks.contains(&violation.oracle) => Err(violation),
             _ => Ok(()),
         }
     }

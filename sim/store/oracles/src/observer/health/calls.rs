@@ -8,7 +8,7 @@ use eraft_client::Outcome;
 use eraft_env::link::Party;
 use eraft_machine::kv::change_hash;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::diagnosis::{Key, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
@@ -153,7 +153,7 @@ impl Watcher {
             actual = wording::ms(now - started),
             expected = wording::ms(bound)
         );
-        self.report(Breach::new(AVAILABILITY_CLIENTS, message));
+        self.report(Violation::new(AVAILABILITY_CLIENTS, message));
     }
 
     /// Like [`Self::call_started`], for a write to one key.

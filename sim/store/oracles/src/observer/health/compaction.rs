@@ -9,7 +9,7 @@ use eraft_env::buggify::Point;
 use eraft_node::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Log};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 
 use super::usage::Usage;
@@ -62,7 +62,12 @@ impl Compaction {
         }
     }
 
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>, usage: &Usage) -> Result<(), Breach> {
+    pub(super) fn observe(
+        &mut self,
+        node: NodeId,
+        event: &Event<'_>,
+        usage: &Usage,
+    ) -> Result<(), Violation> {
         match event {
             Event::Opened { raft, .. } => {
                 let log = raft.log();
@@ -78,7 +83,7 @@ impl Compaction {
                 }
                 return self
                     .stepped(node, is_compaction, effects, raft.log(), usage)
-                    .map_err(|what| Breach::new(RESOURCE_LOG, statement!("{node} {what}", node, what)));
+                    .map_err(|what| Violation::new(RESOURCE_LOG, statement!("{node} {what}", node, what)));
             }
             _ => {}
         }

@@ -9,7 +9,7 @@ use eraft_base::types::{Index, NodeId};
 use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Effect, Membership};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 
 use crate::scenario::oracles::RESOURCE_SPACE;
@@ -69,7 +69,7 @@ impl Discards {
     }
 
     /// Checks that `node` may delete its state, which ends at entry `applied`.
-    pub(super) fn discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Breach> {
+    pub(super) fn discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Violation> {
         self.judged += 1;
         let is_justified = self.offers.get(&node).is_some_and(|offer| {
             let has_newer =
@@ -85,6 +85,6 @@ impl Discards {
             node,
             applied
         );
-        Err(Breach::of_kind(RESOURCE_SPACE, "a state is deleted without a majority", message))
+        Err(Violation::of_kind(RESOURCE_SPACE, "a state is deleted without a majority", message))
     }
 }

@@ -12,7 +12,7 @@ use eraft_env::buggify::Point;
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Input, Raft, Timer};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 
 use super::impact::has_clock_faults;
@@ -103,7 +103,12 @@ impl Drivers {
         self.processes.entry(node).or_default().is_failing_over = true;
     }
 
-    pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        node: NodeId,
+        event: &Event<'_>,
+    ) -> Result<(), Violation> {
         self.judged += 1;
         let process = self.processes.entry(node).or_default();
         let rules = self.tuned.get(&node).unwrap_or(&self.rules);
@@ -126,7 +131,7 @@ impl Drivers {
                 .and_then(|()| process.check_replacement(now, input, raft, rules)),
             _ => Ok(()),
         };
-        ruling.map_err(|what| Breach::new(DRIVER_PREMISES, statement!("{node} {what}", node, what)))
+        ruling.map_err(|what| Violation::new(DRIVER_PREMISES, statement!("{node} {what}", node, what)))
     }
 }
 

@@ -18,8 +18,8 @@ fn ms(ms: u64) -> Duration {
 
 #[track_caller]
 fn assert_breaks(ruling: Ruling, words: &str) {
-    let breach = ruling.expect_err("driver.premises is violated");
-    let text = breach.text();
+    let violation = ruling.expect_err("driver.premises is violated");
+    let text = violation.text();
     assert!(text.contains(words), "{text}");
 }
 

@@ -10,7 +10,7 @@ use eraft_base::types::{NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Raft, Role};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
@@ -87,7 +87,7 @@ impl Failovers {
         now: Duration,
         raft: &Raft,
         disturbances: &Disturbances,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let Some(Expected { exit, allowed, mark, took }) = self.expected else { return Ok(()) };
         let (is_quiet, is_due) = (disturbances.is_quiet_since(mark, now), now > exit.at + allowed);
         if !is_quiet || is_due {
@@ -105,7 +105,7 @@ impl Failovers {
                 term = exit.term,
                 expected = wording::ms(allowed)
             );
-            return Err(Breach::new(AVAILABILITY_FAILOVER, message));
+            return Err(Violation::new(AVAILABILITY_FAILOVER, message));
         }
         let has_committed = matches!(raft.role(), Role::Leader(leader) if raft.commit() >= leader.opened_at);
         if has_committed && raft.hard().term > exit.term && Place::of(raft.id()) == Place::of(exit.leader) {

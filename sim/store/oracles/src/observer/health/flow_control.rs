@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Config, Effect, Entry, Input, Leader, Message, Raft, Refusal, Role};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 
 use crate::scenario::oracles::RESOURCE_FLOW_CONTROL;
@@ -22,10 +22,15 @@ pub(super) struct FlowControl {
 }
 
 impl FlowControl {
-    pub(super) fn stepped(&mut self, input: &Input, effects: &[Effect], raft: &Raft) -> Result<(), Breach> {
+    pub(super) fn stepped(
+        &mut self,
+        input: &Input,
+        effects: &[Effect],
+        raft: &Raft,
+    ) -> Result<(), Violation> {
         let Role::Leader(leader) = raft.role() else { return Ok(()) };
         self.check(input, effects, raft, leader).map_err(|what| {
-            Breach::new(
+            Violation::new(
                 RESOURCE_FLOW_CONTROL,
                 statement!("the leader {leader} {what}", leader = raft.id(), what),
             )
@@ -211,8 +216,7 @@ mod tests {
     #[test]
     fn flow_control_rejects_needless_load_shedding_and_snapshots() {
         let leader = Node::leader().raft;
-        let check =
-            |input, effect| FlowControl::default().stepped(&input, &[effect], &leader).unwrap_err().violation;
+        let check = |input, effect| FlowControl::default().stepped(&input, &[effect], &leader).unwrap_err();
         let shed = Effect::Refused { id: RequestId(1), reason: Refusal::Overloaded };
         assert_eq!(check(Input::Propose(Vec::new()), shed.clone()).oracle, "resource.flow_control");
         assert!(check(Input::Read(RequestId(1)), shed).message.contains("rejected a read"));

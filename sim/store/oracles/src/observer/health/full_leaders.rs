@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eraft_base::types::{NodeId, Term};
 use eraft_node::observe::Event;
 use eraft_raft::{Body, Effect, Flow, Input, Message, Raft, Role, Timer};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 
 use crate::scenario::oracles::RESOURCE_SPACE;
@@ -50,7 +50,7 @@ pub(super) struct FullLeaders {
 }
 
 impl FullLeaders {
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         let Event::Stepped { input: Some(input), effects, raft } = event else { return Ok(()) };
         for effect in *effects {
             if let Effect::SendSnapshot { to, .. } = effect {
@@ -60,7 +60,7 @@ impl FullLeaders {
         self.stepped(node, input, raft)
     }
 
-    fn stepped(&mut self, node: NodeId, input: &Input, raft: &Raft) -> Result<(), Breach> {
+    fn stepped(&mut self, node: NodeId, input: &Input, raft: &Raft) -> Result<(), Violation> {
         let Role::Leader(role) = raft.role() else { return Ok(()) };
         let term = raft.hard().term;
         let leader = self.leaders.entry(node).or_default();
@@ -101,6 +101,6 @@ impl FullLeaders {
             successor = *successor,
             expected = allowed
         );
-        Err(Breach::of_kind(RESOURCE_SPACE, "a leader fills its disk", message))
+        Err(Violation::of_kind(RESOURCE_SPACE, "a leader fills its disk", message))
     }
 }

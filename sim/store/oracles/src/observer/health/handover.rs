@@ -10,7 +10,7 @@ use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, CopyPhase, command::Operation};
 use eraft_raft::{Entry, Payload};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
@@ -50,7 +50,7 @@ impl Handovers {
         place: Place,
         entry: &Entry,
         batch: &Batch,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let (Place::Group(group), Payload::Command(command)) = (place, &entry.payload) else { return Ok(()) };
         let applied = self.applied.entry(place).or_default();
         if now >= self.until || batch.is_empty() || entry.index <= *applied {
@@ -60,7 +60,7 @@ impl Handovers {
         let operation = Command::decode(command.clone()).ok().and_then(|command| command.operation);
         operation
             .map_or(Ok(()), |operation| self.check(now, group.0, operation))
-            .map_err(|message| Breach::new(AVAILABILITY_HANDOVER, message))
+            .map_err(|message| Violation::new(AVAILABILITY_HANDOVER, message))
     }
 
     fn check(&mut self, now: Duration, group: u64, operation: Operation) -> Result<(), Statement> {

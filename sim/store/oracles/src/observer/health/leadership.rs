@@ -14,7 +14,7 @@ use eraft_base::types::{Index, NodeId, Term};
 use eraft_env::link::Party;
 use eraft_raft::{Body, Effect, Flow, Input, Leader, Membership, Message, Raft, Role, Timer};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;
 
 use super::bounds::Bounds;
@@ -211,7 +211,11 @@ impl Leadership {
         self.tenure.as_ref().filter(is_secure)
     }
 
-    pub(super) fn stepped(&mut self, step: &Step<'_>, disturbances: &mut Disturbances) -> Result<(), Breach> {
+    pub(super) fn stepped(
+        &mut self,
+        step: &Step<'_>,
+        disturbances: &mut Disturbances,
+    ) -> Result<(), Violation> {
         let Step { now, input, raft, bounds, .. } = *step;
         let (node, term) = (raft.id(), raft.hard().term);
         let is_heartbeat = raft.is_leader() && matches!(input, Input::Timeout(Timer::Heartbeat));
@@ -348,7 +352,7 @@ fn check_followers(
     step: &Step<'_>,
     leader: &Leader,
     disturbances: &Disturbances,
-) -> Result<u64, Breach> {
+) -> Result<u64, Violation> {
     let Step { now, raft, bounds, usage, .. } = *step;
     let is_replicated =
         |node: &NodeId| leader.progress.get(node).is_some_and(|peer| peer.flow != Flow::Snapshot);
@@ -365,7 +369,7 @@ fn check_followers(
                 leader = raft.id(),
                 time = wording::ms(healthy_for)
             );
-            Err(Breach::new(AVAILABILITY_CATCH_UP, message))
+            Err(Violation::new(AVAILABILITY_CATCH_UP, message))
         };
         if !follower.is_connected {
             if healthy_for > bounds.reconnect {
@@ -402,7 +406,7 @@ fn check_followers(
     Ok(reached)
 }
 
-fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Breach {
+fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Violation {
     let cause = match step.input {
         _ if step.raft.id() != tenure.leader => {
             statement!("was replaced by {successor}", successor = step.raft.id())
@@ -422,7 +426,7 @@ fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Bre
         cause,
         healthy
     );
-    Breach::new(AVAILABILITY_LEADER, message)
+    Violation::new(AVAILABILITY_LEADER, message)
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ impl Fixture {
         fixture
     }
 
-    fn step(&mut self, input: Input) -> Result<(), Breach> {
+    fn step(&mut self, input: Input) -> Result<(), Violation> {
         let effects = self.leader.step(input.clone());
         let Self { now, leader, bounds, usage, leadership, disturbances } = self;
         let step = Step { now: *now, input: &input, effects: &effects, raft: &leader.raft, bounds, usage };
@@ -51,7 +51,7 @@ impl Fixture {
     }
 
     /// Sends heartbeats for `seconds`.
-    fn run(&mut self, seconds: u32, is_answered: bool) -> Result<(), Breach> {
+    fn run(&mut self, seconds: u32, is_answered: bool) -> Result<(), Violation> {
         for _ in 0..20 * seconds {
             self.now += HEARTBEAT;
             self.step(Input::Timeout(Timer::Heartbeat))?;
@@ -66,7 +66,7 @@ impl Fixture {
         self.disturbances.add(Subject::Party(Party::Node(NodeId(2))), self.now, HEARTBEAT);
     }
 
-    fn depose(&mut self) -> Result<(), Breach> {
+    fn depose(&mut self) -> Result<(), Violation> {
         self.step(message(3, 2, Body::HeartbeatReply { round: 0, lacks_state: false }))
     }
 }
@@ -84,13 +84,13 @@ fn leadership_must_outlast_a_reset_until_a_timer_can_expire() {
         fixture.now += delay;
         fixture.depose()
     };
-    assert_eq!(after_reset(HEARTBEAT / 2, false).unwrap_err().violation.oracle, "availability.leader");
+    assert_eq!(after_reset(HEARTBEAT / 2, false).unwrap_err().oracle, "availability.leader");
     assert!(after_reset(HEARTBEAT, false).is_ok() && after_reset(HEARTBEAT / 2, true).is_ok());
 }
 
 #[test]
 fn leadership_must_last_while_a_majority_is_healthy() {
-    let violation = Fixture::protected().depose().unwrap_err().violation;
+    let violation = Fixture::protected().depose().unwrap_err();
     assert_eq!(violation.oracle, "availability.leader");
     assert!(
         violation.message.contains("term 2 from n3, although its majority (n1 and n2)"),
@@ -116,12 +116,10 @@ fn leadership_may_end_after_a_fault_on_the_majority_or_a_transfer() {
 fn catch_up_requires_a_healthy_follower_to_reply_and_to_apply() {
     assert_eq!(Fixture::new().run(60, true), Ok(()));
     let silent = Fixture::new().run(60, false).unwrap_err();
-    assert_eq!(silent.violation.oracle, "availability.catch_up");
+    assert_eq!(silent.oracle, "availability.catch_up");
     let mut lagging = Fixture::new();
     lagging.usage.clear();
-    assert!(
-        lagging.run(60, true).unwrap_err().violation.message.contains("n2 has applied only entry 0 of 1")
-    );
+    assert!(lagging.run(60, true).unwrap_err().message.contains("n2 has applied only entry 0 of 1"));
 }
 
 #[test]

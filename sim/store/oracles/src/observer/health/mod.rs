@@ -30,7 +30,7 @@ use eraft_base::types::{ConfigNum, Index, NodeId, ShardId};
 use eraft_env::link::Party;
 use eraft_node::observe::Event;
 use eraft_raft::Effect;
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 
 use super::{State, Watcher};
 use crate::scenario::FaultKind;
@@ -125,9 +125,9 @@ impl Health {
         node: NodeId,
         event: &Event<'_>,
         checks: &BTreeSet<String>,
-    ) -> Result<(), Breach> {
-        let enabled = |result: Result<(), Breach>| match result {
-            Err(breach) if checks.contains(&breach.violation.oracle) => Err(breach),
+    ) -> Result<(), Violation> {
+        let enabled = |result: Result<(), Violation>| match result {
+            Err(violation) if checks.contains(&violation.oracle) => Err(violation),
             _ => Ok(()),
         };
         let usage = self.usage.entry(node).or_default();
@@ -191,7 +191,7 @@ impl Health {
     }
 
     /// Checks that `node` may delete its state up to entry `applied`, and with it that part of its log.
-    pub(super) fn state_discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Breach> {
+    pub(super) fn state_discarded(&mut self, node: NodeId, applied: Index) -> Result<(), Violation> {
         self.compaction.iter_mut().for_each(|compaction| compaction.state_discarded(node));
         self.discards.discarded(node, applied)
     }
@@ -314,8 +314,8 @@ impl Watcher {
     /// Checks a `frame` that `from` has sent on a client's connection `at` that time, against resource.retries.
     #[doc(hidden)]
     pub fn client_frame_sent(&self, at: Duration, from: Party, frame: &Bytes) {
-        if let Some(Err(breach)) = self.with_health(|health, _| health.retries.sent(at, from, frame)) {
-            self.report(breach);
+        if let Some(Err(violation)) = self.with_health(|health, _| health.retries.sent(at, from, frame)) {
+            self.report(violation);
         }
     }
 

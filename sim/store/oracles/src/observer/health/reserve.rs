@@ -11,7 +11,7 @@ use eraft_machine::view::Batch;
 use eraft_node::observe::Event;
 use eraft_raft::quorum::is_quorum;
 use eraft_raft::{Body, Input, Message, Raft, Timer};
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 
 use crate::invariants::shards::DataKey;
@@ -75,7 +75,7 @@ impl Reserves {
         }
     }
 
-    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Breach> {
+    pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         match event {
             _ if self.low.is_empty() => {}
             Event::Stepped { input: Some(input), raft, .. } if raft.is_leader() => {
@@ -123,7 +123,7 @@ impl Reserves {
         }
     }
 
-    fn applied(&mut self, node: NodeId, index: Index, batch: &Batch) -> Result<(), Breach> {
+    fn applied(&mut self, node: NodeId, index: Index, batch: &Batch) -> Result<(), Violation> {
         let is_late = |leader: &&mut Leadership| leader.full_at.is_some_and(|full_at| index > full_at);
         let Some(leader) = self.leaders.get_mut(&node).filter(is_late) else { return Ok(()) };
         let is_user = |key: &[u8]| DataKey::of(key).map_or(key, |data| data.key).starts_with(USER_PREFIX);
@@ -139,7 +139,7 @@ impl Reserves {
             actual = leader.grown,
             expected = self.in_flight_max
         );
-        Err(Breach::new(RESOURCE_RESERVE, message))
+        Err(Violation::new(RESOURCE_RESERVE, message))
     }
 }
 

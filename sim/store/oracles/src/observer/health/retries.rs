@@ -11,7 +11,7 @@ use eraft_env::frames::Joiner;
 use eraft_env::link::Party;
 use eraft_proto::kv::{self, request::Operation};
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::Breach;
+use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -61,7 +61,7 @@ impl Retries {
     }
 
     /// Counts a `frame` on a client's connection, which `from` has sent `at` that time.
-    pub(super) fn sent(&mut self, at: Duration, from: Party, frame: &Bytes) -> Result<(), Breach> {
+    pub(super) fn sent(&mut self, at: Duration, from: Party, frame: &Bytes) -> Result<(), Violation> {
         let message = Joiner::default().join(frame.clone()).ok().flatten().unwrap_or_else(|| frame.clone());
         // The field of a request's deadline has another type in a reply.
         let request = kv::Request::decode(message).ok().filter(|request| request.deadline_ms != 0);
@@ -103,7 +103,7 @@ impl Retries {
             Party::Client(number) => message.about(wording::client(number)),
             Party::Node(node) => message.about(node),
         };
-        Err(Breach::new(RESOURCE_RETRIES, message))
+        Err(Violation::new(RESOURCE_RETRIES, message))
     }
 }
 

@@ -16,7 +16,7 @@ use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, ClientId, command::Operation};
 use eraft_proto::shardkv;
 use eraft_raft::{Entry, Payload};
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 use prost::Message as _;
@@ -120,7 +120,7 @@ impl Sessions {
         place: Place,
         entry: &Entry,
         batch: &Batch,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         let seen = self.seen.entry(place).or_default();
         if entry.index <= *seen {
             return Ok(());
@@ -161,7 +161,7 @@ impl Sessions {
                 group = wording::group(place),
                 what
             );
-            Breach::new(RESOURCE_SESSIONS, shard.map(ShardId).into_iter().fold(message, Statement::about))
+            Violation::new(RESOURCE_SESSIONS, shard.map(ShardId).into_iter().fold(message, Statement::about))
         })
     }
 }
@@ -337,7 +337,7 @@ mod tests {
     }
 
     /// Applies entry `index`, which opens a new session in `shard`.
-    fn accept(sessions: &mut Sessions, index: u64, shard: u16) -> Result<(), Breach> {
+    fn accept(sessions: &mut Sessions, index: u64, shard: u16) -> Result<(), Violation> {
         let low = sessions.judged + 1;
         let operation = Operation::OpenSession(kv::OpenSession { client: Some(ClientId { high: 0, low }) });
         let command =
@@ -364,7 +364,7 @@ mod tests {
         let mut sessions = full_tables();
         sessions.rewind(&loss_after(1));
         accept(&mut sessions, 2, 1).expect("the lost session has left room");
-        assert_eq!(accept(&mut sessions, 3, 1).unwrap_err().violation.oracle, RESOURCE_SESSIONS);
+        assert_eq!(accept(&mut sessions, 3, 1).unwrap_err().oracle, RESOURCE_SESSIONS);
     }
 
     #[test]
@@ -372,6 +372,6 @@ mod tests {
         let mut sessions = full_tables();
         sessions.rewind(&loss_after(0));
         assert!(Exemption::LostSessions.is_used_by(|| accept(&mut sessions, 1, 1).unwrap()));
-        assert_eq!(accept(&mut sessions, 2, 0).unwrap_err().violation.oracle, RESOURCE_SESSIONS);
+        assert_eq!(accept(&mut sessions, 2, 0).unwrap_err().oracle, RESOURCE_SESSIONS);
     }
 }

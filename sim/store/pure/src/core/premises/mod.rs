@@ -38,8 +38,8 @@ use std::collections::BTreeMap;
 
 use eraft_base::types::{NodeId, Term};
 
-use crate::diagnosis::{Breach, Statement};
-use crate::invariants::{Check, Kind, Step};
+use crate::diagnosis::{Statement, Violation};
+use crate::invariants::{Invariant, Kind, Step};
 use crate::statement;
 use shadow::Shadow;
 
@@ -93,12 +93,12 @@ pub(crate) struct Premises {
     judged: u64,
 }
 
-impl Check for Premises {
+impl Invariant for Premises {
     fn id(&self) -> &'static str {
         "raft.premises"
     }
 
-    fn step(&mut self, step: &Step<'_>) -> Result<(), Breach> {
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
         let checked = match step.kind {
             Kind::Opened { raft, applied, .. } => {
                 let shadow = Shadow::open(raft, applied.index);

@@ -240,7 +240,7 @@ impl Shards {
     /// Applies an entry of the group at `place`. Returns whether it changed anything.
     fn enter(&self, cluster: &mut Cluster, place: usize, operation: Operation) -> Result<bool, Broken> {
         let index = cluster.seen[place].group.index;
-        let entered = cluster.checked_enter(place, operation)?;
+        let entered = cluster.enter(place, operation)?;
         cluster.seen[place].group.index = index;
         Ok(entered.wrote)
     }
@@ -268,7 +268,7 @@ impl Shards {
                 let index = cluster.seen[source].group.index;
                 // An append changes two pairs. With smaller chunks, it puts off the cutover and needs a round of its own.
                 let pairs_max = if self.name == "shards.live" { 1 } else { PAIRS_MAX };
-                let (answer, wrote) = cluster.checked_answer(source, question, pairs_max, None)?;
+                let (answer, wrote) = cluster.answer(source, question, pairs_max, None)?;
                 cluster.seen[source].group.index = index;
                 // Each cursor of a live copy has several possible chunks. The one that was inserted stays in the mail as
                 // a stale chunk, and more of them would only multiply the states.
@@ -283,7 +283,7 @@ impl Shards {
                 Some(operation) => self.enter(&mut cluster, place, operation)?,
                 None => false,
             },
-            Action::Follow(place) => match cluster.checked_next_config(place, false)? {
+            Action::Follow(place) => match cluster.next_config(place, false)? {
                 Some(operation) => self.enter(&mut cluster, place, operation)?,
                 None => false,
             },
@@ -298,7 +298,7 @@ impl Shards {
             }
             Action::Change => {
                 let change = (self.changes)().swap_remove(state.changed);
-                cluster.checked_change(&change)?;
+                cluster.change(&change)?;
                 state.changed += 1;
                 true
             }
@@ -306,7 +306,7 @@ impl Shards {
                 let wants = Wants::Append { sequence, acknowledged_below: 0 };
                 let request = Request { client: 1, shard: MOVING, wants };
                 let index = cluster.seen[place].group.index;
-                let served = cluster.checked_serve(place, &request)?;
+                let served = cluster.serve(place, &request)?;
                 if served != Served::Done {
                     cluster.seen[place].group.index = index;
                 }
@@ -321,7 +321,7 @@ impl Shards {
         // The group that serves the shard must have the value that clients expect.
         for place in 0..cluster.seen.len() {
             let request = Request { client: 1, shard: MOVING, wants: Wants::Read };
-            cluster.checked_serve(place, &request)?;
+            cluster.serve(place, &request)?;
         }
         self.note(&cluster, &mut mail);
         if mail != *state.mail {
@@ -341,17 +341,17 @@ impl Shards {
         let changes = (self.changes)();
         let given = if self.drops { self.begins_with } else { changes.len() };
         for change in &changes[..self.begins_with] {
-            cluster.checked_change(change)?;
+            cluster.change(change)?;
             for place in 0..cluster.seen.len() {
-                if let Some(operation) = cluster.checked_next_config(place, false)? {
+                if let Some(operation) = cluster.next_config(place, false)? {
                     self.enter(&mut cluster, place, operation)?;
                 }
             }
         }
         for change in &changes[self.begins_with..given] {
-            cluster.checked_change(change)?;
+            cluster.change(change)?;
         }
-        cluster.checked_serve(0, &Request { client: 1, shard: MOVING, wants: Wants::Open })?;
+        cluster.serve(0, &Request { client: 1, shard: MOVING, wants: Wants::Open })?;
         cluster.controllers.catch_up(usize::MAX);
         let mail = Shared::new(BTreeSet::new());
         Ok(State { cluster: Shared::new(cluster), mail, appended: 0, changed: given, broken: None })

@@ -170,7 +170,7 @@ impl Retention {
 
     fn check(&self, controllers: &Controllers) -> Result<(), Broken> {
         let latest = controllers.latest().num;
-        let answer = controllers.checked_ask(&CtrlerQuery::Num(self.oldest), false)?;
+        let answer = controllers.ask(&CtrlerQuery::Num(self.oldest), false)?;
         let CtrlerAnswer::Config { config, oldest, latest: reported } = answer else {
             unreachable!("the answer does not match the query")
         };
@@ -318,7 +318,7 @@ fn check_outdated_group(
         }
     }
     if controllers.configs[reached.0 as usize].groups.contains_key(&group) {
-        let answer = controllers.checked_ask(&CtrlerQuery::Next { after: earlier, group }, false);
+        let answer = controllers.ask(&CtrlerQuery::Next { after: earlier, group }, false);
         if !matches!(answer, Ok(CtrlerAnswer::Next { past: Past::Lost(num), .. }) if num == reached) {
             let unwarned = statement!(
                 "on a generated input, the controller would not tell an outdated copy of {group} at config \

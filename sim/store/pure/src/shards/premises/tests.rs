@@ -16,17 +16,16 @@ fn join(group: u64) -> Of {
 fn migration_must_not_finish_before_the_source_has_confirmed() {
     let mut cluster = Cluster::new(2, 1, 100, Mutants::default()).with_premises();
     for change in [join(1), join(2), Of::Move(pb::Move { shard: 0, group: 2 })] {
-        cluster.checked_change(&change).unwrap();
+        cluster.change(&change).unwrap();
         for place in 0..2 {
-            let adopt = cluster.checked_next_config(place, false).unwrap().unwrap();
-            cluster.checked_enter(place, adopt).unwrap();
+            let adopt = cluster.next_config(place, false).unwrap().unwrap();
+            cluster.enter(place, adopt).unwrap();
         }
     }
     let (shard, pull) = cluster.seen[1].group.tasks().todo.remove(0);
-    let (chunk, _) = cluster.checked_answer(0, pull.question(shard).unwrap().1, 100, None).unwrap();
-    cluster.checked_enter(1, pull.command(shard, chunk).unwrap()).unwrap();
-    let wrong =
-        cluster.checked_enter(1, Operation::Told(shardkv::Confirmed { shard: 0, born: 3 })).unwrap_err();
+    let (chunk, _) = cluster.answer(0, pull.question(shard).unwrap().1, 100, None).unwrap();
+    cluster.enter(1, pull.command(shard, chunk).unwrap()).unwrap();
+    let wrong = cluster.enter(1, Operation::Told(shardkv::Confirmed { shard: 0, born: 3 })).unwrap_err();
     assert_eq!(wrong.0, "shard.gc", "{wrong:?}");
     let diagnosis = wrong.1.diagnosis();
     assert!(diagnosis.is_premise && !diagnosis.rule.is_empty(), "{diagnosis:?}");
