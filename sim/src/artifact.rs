@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use eraft::untrusted::excerpt;
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::diagnosis::violation::optional_keys;
+use eraft_sim_pure::scope::Scope;
 #[doc(inline)]
 pub use eraft_sim_schedulers::versions::{ARTIFACT_FORMAT, Versions};
 pub(crate) use eraft_testbed_core::files::file_word;
@@ -22,7 +23,7 @@ use serde_json::Value;
 
 use crate::digest::{Checkpoint, Trail, hex};
 use crate::outcome::{Hit, Outcome, Verdict, Violation};
-use crate::scenario;
+use crate::scenario::{self, Model};
 use crate::schedule::Plan;
 use crate::stored;
 use crate::trace::Record;
@@ -43,6 +44,9 @@ pub struct Artifact {
     pub scenario: String,
     /// The scenario's text.
     pub scenario_text: String,
+    /// The oracles that `--no-premises` and `--skip` have left.
+    #[serde(default)]
+    pub scope: Scope,
     /// The seed.
     pub seed: u64,
     /// The seed that found the violation, if shrinking has replaced `seed` by another one.
@@ -115,6 +119,10 @@ pub struct RunRequest {
     pub scenario_text: String,
     /// Whether the scenario is scripted: such a run has no random faults, and fails if a fault is not delivered.
     pub is_scripted: bool,
+    /// The scenario's settings that are not part of the plan.
+    pub model: Model,
+    /// The oracles that `--no-premises` and `--skip` leave. The plan has no others.
+    pub scope: Scope,
     /// The seed.
     pub seed: u64,
     /// The active mutant, if any.
@@ -127,7 +135,7 @@ impl RunRequest {
     /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
-        let scope = self.scope().flags();
+        let scope = self.scope.flags();
         let overrides = scenario::Override::recorded_in(&self.scenario_text);
         let overrides: String = overrides.map(|it| format!(" --set {}", shell_word(it))).collect();
         format!(
@@ -161,6 +169,7 @@ impl Artifact {
             scenario_file: request.scenario_file.clone(),
             scenario: request.scenario.clone(),
             scenario_text: request.scenario_text.clone(),
+            scope: request.scope,
             seed: request.seed,
             original_seed: None,
             mutant: request.mutant.clone(),
@@ -184,13 +193,15 @@ impl Artifact {
 
     /// Returns the request that replays this artifact.
     pub fn request(&self) -> Result<RunRequest, ArtifactError> {
-        let is_scripted = scenario::is_scripted(&self.scenario_file, &self.scenario_text)
-            .map_err(|error| ArtifactError::Malformed(format!("embedded scenario: {error}")))?;
+        let (file, text) = (&self.scenario_file, &self.scenario_text);
+        let malformed = |error| ArtifactError::Malformed(format!("embedded scenario: {error}"));
         Ok(RunRequest {
             scenario_file: self.scenario_file.clone(),
             scenario: self.scenario.clone(),
             scenario_text: self.scenario_text.clone(),
-            is_scripted,
+            is_scripted: scenario::is_scripted(file, text).map_err(malformed)?,
+            model: Model::of(file, text).map_err(malformed)?,
+            scope: self.scope,
             seed: self.seed,
             mutant: self.mutant.clone(),
             plan: self.plan.clone(),
@@ -218,7 +229,7 @@ impl Artifact {
             Some(scenario_words(&self.scenario, &self.scenario_file)),
             Some(self.found_by().to_string()),
             self.mutant.clone(),
-            self.scope().file_word(),
+            self.scope.file_word(),
             Some(oracle.to_owned()),
         ];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join("-");
@@ -261,6 +272,10 @@ impl Artifact {
         artifact.plan.configuration.check().map_err(|why| format!(": {why}"))?;
         scenario::check_repeats(&artifact.plan.steps).map_err(|why| format!(": steps: {why}"))?;
         let written: Value = serde_json::from_str(&text).map_err(malformed_at)?;
+        if written.get("scope").is_none() {
+            let checks = &artifact.plan.configuration.checks;
+            artifact.scope = stored::scope_of(&artifact.scenario_file, &artifact.scenario_text, checks);
+        }
         let understood = serde_json::to_value(&artifact.plan).map_err(malformed_at)?;
         ignored(&written["plan"], &understood, "", &mut artifact.unknown);
         Ok(artifact)
@@ -370,6 +385,18 @@ mod tests {
         }
         let damaged = Artifact { scenario_text: "[weather".to_owned(), ..artifact() };
         assert!(damaged.request().unwrap_err().to_string().starts_with("embedded scenario: fake.toml:1:"));
+    }
+
+    #[test]
+    fn artifact_without_a_scope_gets_it_from_its_scenario_and_checks() {
+        let scope = Scope::NO_PREMISES.skipping("kv.durability").unwrap();
+        let mut old = artifact();
+        old.plan.configuration.checks.retain(|id| scope.includes(id));
+        old.scenario_text += "\n# --skip admin.runbook,kv.durability\n";
+        assert_eq!(Artifact::parse(&old.text().unwrap()).unwrap().scope, Scope::ALL, "the key counts");
+        let mut written = serde_json::to_value(&old).unwrap();
+        written.as_object_mut().unwrap().remove("scope");
+        assert_eq!(Artifact::parse(&written.to_string()).unwrap().scope, scope);
     }
 
     #[test]

@@ -1,8 +1,23 @@
-//! Reads the formats of earlier releases. All other modules know only the current ones.
+//! Reads the formats of earlier releases. All other modules know only the current ones, apart from the `#[serde(default)]`
+//! of fields that were added later.
 
 use std::borrow::Cow;
 
+use eraft_sim_pure::scope::Scope;
 use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::scenario::Scenario;
+
+/// The name of the first state file of `fuzz --forever`.
+pub(crate) const FOREVER_FILE: &str = "forever.json";
+/// The format of that file. It has a single line, which includes the kept seeds and the findings, and no end marker.
+pub(crate) const FOREVER_FORMAT: u32 = 1;
+
+/// Until 0.1.8, `--skip` appended this comment and its oracles to the text of a scenario.
+const SKIP_COMMENT: &str = "# --skip ";
+/// Until 0.1.8, `--no-premises` flipped these bits of a scenario's hash in the header of a campaign.
+const NO_PREMISES_BITS: u64 = 0x5AFE;
 
 /// The faults that ran drills until 0.1.8, each with the module of its drills.
 const RETIRED_FAULTS: [(&str, &str); 12] = [
@@ -61,4 +76,46 @@ pub(crate) fn without_retired_ids(text: &str) -> (Cow<'_, str>, Vec<String>) {
         )
     });
     (format!("{artifact:#}").into(), sentences.collect())
+}
+
+/// Recovers the scope of an artifact that has no key for it, from the `text` of its scenario and the `checks` of its plan.
+pub(crate) fn scope_of(file: &str, text: &str, checks: &[String]) -> Scope {
+    let recorded = text.lines().last().and_then(|line| line.strip_prefix(SKIP_COMMENT)).unwrap_or_default();
+    // A scenario may end with such a comment of its own.
+    let skipped = recorded.split(',').filter(|id| checks.iter().all(|checked| checked != id));
+    let skipping = skipped.filter_map(|id| Scope::ALL.skipping(id).ok()).fold(Scope::ALL, Scope::and);
+    let has_premises =
+        |checks: &[String]| checks.iter().any(|id| skipping.includes(id) && !Scope::NO_PREMISES.includes(id));
+    let had_premises = || Scenario::parse(file, text).is_ok_and(|written| has_premises(&written.checks));
+    if !has_premises(checks) && had_premises() { skipping.and(Scope::NO_PREMISES) } else { skipping }
+}
+
+/// The hash of a scenario's `text` in the header of a campaign that has no key for its `scope`.
+pub(crate) fn scenario_hash(text: &str, scope: Scope) -> u64 {
+    let mut skipped = scope.skipped().join(",");
+    // This is the only family that has lost an oracle and still exists.
+    if scope.skipping("admin.*") == Ok(scope) {
+        skipped = skipped.replace("admin.directories", "admin.directories,admin.runbook");
+    }
+    let comment = if skipped.is_empty() { String::new() } else { format!("\n{SKIP_COMMENT}{skipped}\n") };
+    xxh3_64([text, &comment].concat().as_bytes()) ^ if scope.has_premises() { 0 } else { NO_PREMISES_BITS }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scenario_hash_lists_the_retired_oracle_of_a_skipped_family() {
+        let hash = |skip| scenario_hash("#\n", Scope::ALL.skipping(skip).unwrap());
+        assert_eq!(hash("admin.directories"), xxh3_64(b"#\n\n# --skip admin.directories\n"));
+        assert_eq!(hash("admin.*"), 2_913_824_014_925_470_120);
+    }
+
+    #[test]
+    fn scope_ignores_a_comment_about_an_oracle_that_is_checked() {
+        let text = "# --skip kv.linearizable\n";
+        let checks = Scenario::parse("a.toml", text).unwrap().checks;
+        assert_eq!(scope_of("a.toml", text, &checks), Scope::ALL);
+    }
 }

@@ -97,7 +97,7 @@ pub(super) fn execute(
         let why = "an earlier campaign is stored here; continue it with --resume, or choose another --out";
         return Err(Failure::usage(format!("{}: {why}", path.display())));
     }
-    let known = if is_resumed { State::read(&campaign.out, &head)? } else { None };
+    let known = if is_resumed { State::read(&campaign.out, &head, &campaign.sources)? } else { None };
     let mut state = known.unwrap_or_else(|| State::new(head));
     // Write immediately, so that an unwritable directory is reported before hours of runs.
     state.write(&campaign.out)?;

@@ -8,15 +8,14 @@ use eraft_testbed_core::results::{LogError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::Versions;
-use crate::fuzz::{Build, Head, Line, Run, Summary, Tally};
+use crate::fuzz::{Build, Head, Line, Run, Source, Summary, Tally};
 use crate::outcome::Verdict;
+use crate::stored;
 
-/// The version of the file's form. A file of version 1 has only the header, with the kept seeds and the findings in it.
+/// The version of the file's format.
 const FORMAT: u32 = 2;
 /// The file's name in the output directory.
 const FILE: &str = "forever.jsonl";
-/// The name of a file of version 1.
-const OLD_FILE: &str = "forever.json";
 /// The maximum number of findings to keep, each with an artifact and a timeline of up to a few megabytes.
 /// Further findings are only counted.
 pub(super) const FINDINGS_MAX: usize = 200;
@@ -140,22 +139,22 @@ impl State {
 
     /// The state file in `out`, which may be that of an earlier release.
     pub(crate) fn existing_path(out: &Path) -> Option<PathBuf> {
-        [FILE, OLD_FILE].into_iter().map(|name| out.join(name)).find(|path| path.exists())
+        [FILE, stored::FOREVER_FILE].into_iter().map(|name| out.join(name)).find(|path| path.exists())
     }
 
-    /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file. The totals of
+    /// Reads the state of the campaign with `head` and `sources` from `out`. Returns `None` if there is no state file. The totals of
     /// another build are discarded; its findings and kept seeds remain.
-    pub fn read(out: &Path, head: &Head) -> Result<Option<Self>, StateError> {
+    pub fn read(out: &Path, head: &Head, sources: &[Source]) -> Result<Option<Self>, StateError> {
         let Some(path) = Self::existing_path(out) else { return Ok(None) };
         let wrong = |why: String| StateError(format!("{}: {why}", path.display()));
         let (mut state, mut reader) = Reader::open::<Self>(&path)?;
-        if !(1..=FORMAT).contains(&state.forever_format) {
+        if !(stored::FOREVER_FORMAT..=FORMAT).contains(&state.forever_format) {
             let found = state.forever_format;
             return Err(wrong(format!(
                 "the file has format {found}, but this eraft-sim reads up to {FORMAT}"
             )));
         }
-        let mut is_complete = std::mem::replace(&mut state.forever_format, FORMAT) == 1;
+        let mut is_complete = std::mem::replace(&mut state.forever_format, FORMAT) == stored::FOREVER_FORMAT;
         while let Some(entry) = reader.read()? {
             match entry {
                 Entry::Kept(kept) => state.kept.push(kept),
@@ -165,6 +164,11 @@ impl State {
         }
         if !is_complete {
             return Err(wrong("the file is truncated; restore it, or choose another --out".to_owned()));
+        }
+        let old_hashes =
+            sources.iter().map(|it| (it.file.clone(), stored::scenario_hash(&it.text, head.scope)));
+        if state.head.scope.is_all() && old_hashes.eq(state.head.scenarios.iter().cloned()) {
+            state.head = Head { scenarios: head.scenarios.clone(), scope: head.scope, ..state.head };
         }
         if let Some(why) = head.difference(&state.head) {
             return Err(wrong(format!("state of another campaign: {why}; choose another --out")));

@@ -1,6 +1,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use eraft_sim_pure::scope::Scope;
+
 use super::state::FINDINGS_MAX;
 use super::*;
 use crate::fuzz::Head;
@@ -61,11 +63,11 @@ fn a_kind_of_failure_is_new_once_and_a_campaign_goes_on_where_it_was_stopped() {
     assert!(out.path().join(finding.picture.as_ref().unwrap()).exists());
 
     state.write(out.path()).unwrap();
-    let mut resumed = State::read(out.path(), &head).unwrap().expect("it is there");
+    let mut resumed = State::read(out.path(), &head, &[]).unwrap().expect("it is there");
     assert!(after(tests::fake, &campaign, &mut resumed, 20).is_empty(), "it is no news any more");
     assert_eq!((resumed.findings[0].times, resumed.summary().runs), (3, 70));
     let other = Head::of(&Campaign { first_seed: 7, ..campaign });
-    assert!(State::read(out.path(), &other).unwrap_err().0.contains("of another campaign"));
+    assert!(State::read(out.path(), &other, &[]).unwrap_err().0.contains("of another campaign"));
 }
 
 #[test]
@@ -76,17 +78,33 @@ fn state_of_an_earlier_release_is_read_and_continued_as_a_results_log() {
     let head: Head =
         serde_json::from_value(serde_json::from_str::<serde_json::Value>(old).unwrap()["head"].take())
             .unwrap();
-    let mut state = State::read(out.path(), &head).unwrap().unwrap();
+    let mut state = State::read(out.path(), &head, &[]).unwrap().unwrap();
     assert_eq!((state.next, state.kept.len(), state.findings[0].times), (97, 8, 97));
 
     state.next += 1;
     state.write(out.path()).unwrap();
-    let again = State::read(out.path(), &head).unwrap().unwrap();
+    let again = State::read(out.path(), &head, &[]).unwrap().unwrap();
     assert_eq!((again.next, &again.kept, &again.findings), (98, &state.kept, &state.findings));
 
     let log = std::fs::read_to_string(State::path(out.path())).unwrap();
     std::fs::write(State::path(out.path()), &log[..log.len() - 20]).unwrap();
-    assert!(State::read(out.path(), &head).unwrap_err().0.contains("truncated"));
+    assert!(State::read(out.path(), &head, &[]).unwrap_err().0.contains("truncated"));
+}
+
+#[test]
+fn state_whose_hashes_record_the_scope_is_resumed_only_with_that_scope() {
+    let out = tempfile::tempdir().unwrap();
+    let mut campaign = endless(out.path(), 1);
+    let source = campaign.sources[0].clone();
+    let hash =
+        xxhash_rust::xxh3::xxh3_64(format!("{}\n# --skip kv.model\n", source.text).as_bytes()) ^ 0x5AFE;
+    State::new(Head { scenarios: vec![(source.file.clone(), hash)], ..Head::of(&campaign) })
+        .write(out.path())
+        .unwrap();
+    for (scope, is_same) in [(Scope::ALL, false), (Scope::NO_PREMISES, true)] {
+        campaign.sources = vec![source.clone().within(scope.skipping("kv.model").unwrap())];
+        assert_eq!(State::read(out.path(), &Head::of(&campaign), &campaign.sources).is_ok(), is_same);
+    }
 }
 
 #[test]

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::results::{DEFAULT_CAMPAIGN, hash_of};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::results::DEFAULT_CAMPAIGN;
 use super::schedulers::Batches;
 use super::{Campaign, Head, Run, Source, Summary};
 use crate::runner::{RunError, Simulate};
@@ -144,7 +146,7 @@ pub(crate) fn sources() -> impl Iterator<Item = Source> {
 /// Returns the header of the campaign's results. It names one scenario, because each seed runs once.
 pub(crate) fn head(campaign: &Campaign) -> Head {
     let texts: Vec<String> = campaign.sources.iter().map(|source| source.text.clone()).collect();
-    let hash = hash_of(&format!("{texts:?} {:?}", cycle()), campaign.scope());
+    let hash = xxh3_64(format!("{texts:?} {:?}", cycle()).as_bytes());
     Head { scenarios: vec![(DEFAULT_CAMPAIGN.to_owned(), hash)], ..Head::of(campaign) }
 }
 

@@ -11,7 +11,6 @@ mod lock;
 pub mod results;
 #[cfg(madsim)]
 pub(crate) mod schedulers;
-mod scope;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eraft::env::random::Draws;
+use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -64,6 +64,13 @@ impl Source {
         Ok(Self { file, text, scenario })
     }
 
+    /// Removes the oracles that are outside of `scope`.
+    pub fn within(mut self, scope: Scope) -> Self {
+        self.scenario.checks.retain(|id| scope.includes(id));
+        self.scenario.scope = self.scenario.scope.and(scope);
+        self
+    }
+
     /// Builds the request to run this scenario with `seed`.
     pub fn request(&self, seed: u64, mutant: Option<&str>) -> RunRequest {
         RunRequest {
@@ -71,6 +78,8 @@ impl Source {
             scenario: self.scenario.name.clone(),
             scenario_text: self.text.clone(),
             is_scripted: self.scenario.is_scripted(),
+            model: self.scenario.model.clone(),
+            scope: self.scenario.scope,
             seed,
             mutant: mutant.map(str::to_owned),
             plan: Plan::new(&self.scenario, seed),
@@ -250,6 +259,11 @@ pub(crate) fn run(
 }
 
 impl Campaign {
+    /// The oracles that `--no-premises` and `--skip` leave.
+    pub(crate) fn scope(&self) -> Scope {
+        self.sources.iter().map(|source| source.scenario.scope).fold(Scope::ALL, Scope::and)
+    }
+
     /// The scenario and the seed at `position` of this shard's sequence.
     pub(crate) fn at(&self, position: u64) -> Option<(usize, u64)> {
         let sources = self.sources.len() as u64;

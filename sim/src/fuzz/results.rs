@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::results::{self, LogError, Reader};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Build, Campaign, Line};
 use crate::artifact::RunRequest;
@@ -19,21 +20,16 @@ const FORMAT: u32 = 1;
 /// Stands for the scenarios in the header of the default campaign.
 pub(super) const DEFAULT_CAMPAIGN: &str = "the default campaign";
 
-/// Flips these bits of a scenario's hash under `--no-premises`. [`Head`] is released, so it cannot get a field for the flag.
-const NO_PREMISES_BITS: u64 = 0x5AFE;
-
-/// The hash of a scenario's `text` in a header.
-pub(super) fn hash_of(text: &str, scope: Scope) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(text.as_bytes()) ^ if scope.has_premises() { 0 } else { NO_PREMISES_BITS }
-}
-
 /// The header, which identifies the campaign so that results of different campaigns are never mixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The version of the file format.
     pub results_format: u32,
-    /// The scenarios' files, and a hash of each one's text and of `--no-premises`.
+    /// The scenarios' files, and a hash of each one's text.
     pub scenarios: Vec<(String, u64)>,
+    /// The oracles that `--no-premises` and `--skip` leave.
+    #[serde(default)]
+    pub scope: Scope,
     /// The first seed.
     pub first_seed: u64,
     /// The end of the seeds, if there is one.
@@ -47,14 +43,14 @@ pub struct Head {
 impl Head {
     /// Builds the header for `campaign`.
     pub fn of(campaign: &Campaign) -> Self {
-        let scope = campaign.scope();
         Self {
             results_format: FORMAT,
             scenarios: campaign
                 .sources
                 .iter()
-                .map(|source| (source.file.clone(), hash_of(&source.text, scope)))
+                .map(|source| (source.file.clone(), xxh3_64(source.text.as_bytes())))
                 .collect(),
+            scope: campaign.scope(),
             first_seed: campaign.first_seed,
             end_seed: campaign.end_seed,
             mutant: campaign.mutant.clone(),
@@ -79,12 +75,15 @@ impl Head {
         if let Some((_, other)) = said.into_iter().find(|(own, other)| own != other) {
             return Some(format!("it was run with {other}"));
         }
+        if self.scope.has_premises() != other.scope.has_premises() {
+            return Some("only one of the two has --no-premises".to_owned());
+        }
+        if self.scope != other.scope {
+            return Some("it was run with another --skip".to_owned());
+        }
         let mut both = self.scenarios.iter().zip(&other.scenarios);
-        if let Some(((file, own), (_, other))) = both.find(|(own, other)| own != other) {
-            return Some(match own ^ other {
-                NO_PREMISES_BITS => "only one of the two has --no-premises".to_owned(),
-                _ => format!("{file} has changed since, or was run with another --set or --skip"),
-            });
+        if let Some(((file, _), _)) = both.find(|(own, other)| own != other) {
+            return Some(format!("{file} has changed since, or was run with another --set"));
         }
         (self != other).then(|| "it was run with a different --shard or eraft-sim version".to_owned())
     }

@@ -342,5 +342,8 @@ fn what_another_campaign_was_asked_for_is_said() {
     assert_eq!(said(&Campaign { mutant, ..campaign(3, 1, out) }), "it was run with --mutant kv.no_dedup");
     let mut changed = campaign(3, 1, out);
     changed.sources[0].text += "\n";
-    assert_eq!(said(&changed), "fake.toml has changed since, or was run with another --set or --skip");
+    assert_eq!(said(&changed), "fake.toml has changed since, or was run with another --set");
+    let mut skipping = campaign(3, 1, out);
+    skipping.sources[0].scenario.scope = eraft_sim_pure::scope::Scope::ALL.skipping("kv.model").unwrap();
+    assert_eq!(said(&skipping), "it was run with another --skip");
 }

@@ -60,6 +60,8 @@ pub(crate) fn request() -> RunRequest {
         scenario: "fake".to_owned(),
         scenario_text: TEXT.to_owned(),
         is_scripted: false,
+        model: scenario.model.clone(),
+        scope: scenario.scope,
         seed: 7,
         mutant: None,
         plan: Plan::new(&scenario, 7),

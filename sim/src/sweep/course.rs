@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::statistics::percentile;
 use crate::outcome::Hit;
 use crate::outcome::{Ending, MeasuredOperation, Measurements};
-use crate::scenario::{FaultKind, Model, Scenario};
+use crate::scenario::{FaultKind, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 
 /// The measured period has at most this many intervals, unless a script makes it longer.
@@ -93,8 +93,9 @@ pub(crate) struct Course {
 }
 
 /// The length of the intervals, which is the same in all runs of a scenario: 1, 2 or 5 ms times a power of ten.
-pub(crate) fn interval_ms(scenario: &Scenario, model: &Model) -> u64 {
-    let period_ms = scenario.phases.safety_ms.high().saturating_sub(model.measure_from.as_millis() as u64);
+pub(crate) fn interval_ms(scenario: &Scenario) -> u64 {
+    let period_ms =
+        scenario.phases.safety_ms.high().saturating_sub(scenario.model.measure_from.as_millis() as u64);
     let mut lengths = (0..8).flat_map(|exponent| [1, 2, 5].map(|factor| factor * 10u64.pow(exponent)));
     lengths.find(|length| period_ms <= length * INTERVALS).unwrap_or(period_ms)
 }

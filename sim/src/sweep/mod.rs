@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use crate::fuzz::Source;
-use crate::scenario::{Model, Override, Scenario};
+use crate::scenario::{Override, Scenario};
 use published::Published;
 
 /// More variants than this are almost certainly a mistake, and no table or plot could show them.
@@ -152,9 +152,9 @@ impl Experiment {
                 true => why,
                 false => format!("the variant `{name}`: {why}"),
             })?;
-            let model = Model::of(&source.file, &source.text).map_err(|error| error.to_string())?;
+            let model = &source.scenario.model;
             variants.push(Variant {
-                interval_ms: course::interval_ms(&source.scenario, &model),
+                interval_ms: course::interval_ms(&source.scenario),
                 is_open_loop: model.arrivals_per_second.is_some(),
                 published,
                 measure_from: model.measure_from,

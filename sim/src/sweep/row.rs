@@ -16,7 +16,7 @@ use crate::digest::hex;
 use crate::fuzz::Line;
 use crate::outcome::{Ending, Measurements, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
-use crate::scenario::{Model, Override, suggestion};
+use crate::scenario::{Override, suggestion};
 
 /// What a run's metrics are computed from.
 struct Run<'a> {
@@ -147,7 +147,7 @@ pub(crate) struct Row {
 /// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
 fn settings_of(request: &RunRequest) -> Value {
     let configuration = &request.plan.configuration;
-    let model = Model::of(&request.scenario_file, &request.scenario_text).unwrap_or_default();
+    let model = &request.model;
     let mut settings = serde_json::to_value(configuration).unwrap_or_default();
     settings["cluster"]["election_timeout_max_ms"] =
         model.election_timeout_ms(&configuration.cluster).1.into();

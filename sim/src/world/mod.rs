@@ -39,7 +39,7 @@ use crate::net::madsim_config;
 use crate::observer::Watcher;
 use crate::outcome::{Hit, Measurements, Outcome};
 use crate::runner::{self, RunError, RunOptions};
-use crate::scenario::{FaultKind, Model};
+use crate::scenario::FaultKind;
 use crate::trace::{Recorder, Sink};
 
 use checks::Checks;
@@ -95,7 +95,6 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
             Mutants::with(id.parse::<MutantId>().map_err(|error| RunError::Internal(error.to_string()))?)
         }
     };
-    let model = Model::of(&request.scenario_file, &request.scenario_text).unwrap_or_default();
     let buggify = &request.plan.configuration.buggify;
     let _limits = Lowered::new(|limit| buggify.get(limit.id()).map(|value| *value as u16));
     // The run is put where this function can reach it before the run begins, because a panic unwinds everything else.
@@ -111,8 +110,15 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
             let (exits, exited) = mpsc::unbounded_channel();
             let stage = options.stage.clone();
             let leak = options.leak.clone();
-            let setup = Setup { seed: request.seed, plan: &request.plan, mutants, stage, leak };
-            let world = World::with_model(setup, model, Recorder::new(sink), exits);
+            let setup = Setup {
+                seed: request.seed,
+                plan: &request.plan,
+                model: request.model.clone(),
+                mutants,
+                stage,
+                leak,
+            };
+            let world = World::new(setup, Recorder::new(sink), exits);
             if options.is_measured {
                 world.measure();
             }

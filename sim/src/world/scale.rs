@@ -88,8 +88,14 @@ impl Trial {
         let runtime = Runtime::with_seed_and_config(self.seed, madsim_config());
         DiskSim::install(&runtime);
         runtime.block_on(async {
-            let setup =
-                Setup { seed: self.seed, plan: &plan, mutants: Mutants::default(), stage: None, leak: None };
+            let setup = Setup {
+                seed: self.seed,
+                plan: &plan,
+                model: Default::default(),
+                mutants: Mutants::default(),
+                stage: None,
+                leak: None,
+            };
             let world = World::new(setup, Recorder::new(None), tokio::sync::mpsc::unbounded_channel().0);
             let disk = DiskConfig { bytes_per_second: self.disk_bytes_per_second, ..DiskConfig::default() };
             world.disk.configure(self.seed, disk);

@@ -313,7 +313,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         has_deletions: arguments.deletions,
     };
     let mut arena = job.arena()?;
-    if Model::of(&job.source.file, &job.source.text).is_ok_and(|model| model != Model::default()) {
+    if job.source.scenario.model != Model::default() {
         let settings = "[protocol], regions, election_timeout_max_ms and fractions of a millisecond (available only in the simulator)";
         arena.shortfall.missing.push(settings.to_owned());
     }

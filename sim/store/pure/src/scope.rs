@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn scope_survives_an_artifact_and_keeps_its_released_spelling() {
+    fn scope_survives_an_artifact_and_keeps_its_stored_spelling() {
         assert_eq!(serde_json::from_str::<Scope>(r#""no_premises""#).unwrap(), Scope::NO_PREMISES);
         let scope = Scope::NO_PREMISES.skipping("raft.read_index").unwrap();
         assert_eq!(serde_json::from_str::<Scope>(&serde_json::to_string(&scope).unwrap()).unwrap(), scope);

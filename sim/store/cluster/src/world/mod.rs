@@ -61,6 +61,7 @@ pub use wakeups::{Outstanding, Pulse};
 pub struct Setup<'a> {
     pub seed: u64,
     pub plan: &'a Plan,
+    pub model: Model,
     pub mutants: Mutants,
     /// Receives the events for a timeline.
     pub stage: Option<Stage>,
@@ -117,18 +118,7 @@ pub struct World {
 impl World {
     /// Creates the world inside its runtime. It reports nodes that exit unexpectedly to `exits`.
     pub fn new(setup: Setup<'_>, recorder: Recorder, exits: mpsc::UnboundedSender<Exit>) -> Arc<Self> {
-        Self::with_model(setup, Model::default(), recorder, exits)
-    }
-
-    /// Like [`Self::new`], with the settings that are not part of a plan.
-    #[doc(hidden)]
-    pub fn with_model(
-        setup: Setup<'_>,
-        mut model: Model,
-        recorder: Recorder,
-        exits: mpsc::UnboundedSender<Exit>,
-    ) -> Arc<Self> {
-        let Setup { seed, plan, mutants, stage, leak } = setup;
+        let Setup { seed, plan, mut model, mutants, stage, leak } = setup;
         let mutants = model.disabled.iter().copied().fold(mutants, Mutants::without).with_knob(model.knob);
         let configuration = &plan.configuration;
         let disk = DiskSim::current();

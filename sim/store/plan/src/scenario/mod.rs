@@ -78,6 +78,7 @@ pub use text::{elsewhere, with_ending};
 pub use variation::Variable;
 pub use who::Who;
 
+use eraft_sim_pure::scope::Scope;
 use hint::nearest_or_all;
 use reader::{Section, Source};
 use setting::section;
@@ -281,6 +282,10 @@ pub struct Scenario {
     pub steps: Vec<Step>,
     /// The oracles that check a run.
     pub checks: Vec<String>,
+    /// The settings that are the same in all runs, and are not part of a plan.
+    pub model: Model,
+    /// The oracles that `--no-premises` and `--skip` leave. `checks` has no others.
+    pub scope: Scope,
 }
 
 const ROOT_KEYS: &[&str] = &[
@@ -456,6 +461,8 @@ impl Scenario {
             steps,
             cluster,
             phases,
+            model,
+            scope: Scope::ALL,
         })
     }
 

@@ -1,8 +1,5 @@
 //! The settings of a scenario that are the same in all of its runs: protocol switches, the upper election timeout, regions, the
 //! settings of single nodes, an arrival rate, and fractions of a millisecond.
-//!
-//! [`Scenario`](super::Scenario) and [`Plan`](crate::schedule::Plan) are released structs that cannot grow. Every request and artifact
-//! has the scenario's text, so a run reads these settings from that.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -79,7 +76,7 @@ impl Fractions {
 }
 
 impl Model {
-    /// Reads the model of the scenario in `text`, which may be older than the present rules for its other keys.
+    /// Reads only the model of the scenario in `text`. Its other keys need not be valid, as in the artifact of another build.
     pub fn of(file: &str, text: &str) -> Result<Self, ScenarioError> {
         let source = Source { file, text };
         let table = source.parse()?;
