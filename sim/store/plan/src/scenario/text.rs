@@ -1,12 +1,12 @@
 //! Reads and decodes a scenario file.
 //!
-//! TOML is UTF-8, but Windows tools also write UTF-16 and byte-order marks, so those are accepted. A file in a legacy
-//! code page is rejected with a line number, because guessing the code page could change its meaning.
+//! A file is UTF-8, unless its byte order mark says UTF-16. Any other encoding is rejected with a line number.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use eraft_base::untrusted::{self, excerpt};
 
 use super::hint::plain;
@@ -30,13 +30,11 @@ pub fn read(path: &Path) -> Result<String, String> {
         Some(place) => format!("{file}: {error}; did you mean {}?", place.display()),
         None => format!("{file}: {error}; `{} list` shows the scenarios that there are", program()),
     })?;
+    let text =
+        decode(&bytes).map_err(|(line, why)| format!("{file}:{line}: {why}; save the file as UTF-8"))?;
     // An empty file is a valid scenario with all defaults, but it is more likely an unsaved file.
-    if bytes.trim_ascii().is_empty() {
+    if text.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `{} new NAME` writes one to begin with", program()));
-    }
-    let text = decode(&bytes).map_err(|(line, why)| format!("{file}:{line}: {why}"))?;
-    if text.trim_start().starts_with('{') {
-        return Err(format!("{file}: JSON, and no scenario; `{} replay` runs an artifact again", program()));
     }
     Ok(text)
 }
@@ -62,25 +60,27 @@ pub fn elsewhere(path: &Path) -> Option<PathBuf> {
     (1..folders).filter(|_| path.is_relative()).map(above).find(|place| place.exists())
 }
 
-/// Decodes the file. An error is a line number and a message.
+/// Decodes the file. An error is a line number and a cause.
 fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
-    let utf16 = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
-        let units = bytes.chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or_default()]));
-        let text = char::decode_utf16(units).collect::<Result<String, _>>();
-        text.map_err(|_| (1, "damaged UTF-16: save it as UTF-8".to_owned()))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => return utf16(u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => return utf16(u16::from_be_bytes, rest),
-        _ => {}
-    }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let byte = bytes.get(error.valid_up_to()).copied().unwrap_or_default();
-        (line, format!("the byte 0x{byte:02x} is no UTF-8, as in a file with a code page of Windows: save it as UTF-8"))
+    let mut decoded = Vec::new();
+    let mut decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(bytes);
+    decoder.read_to_end(&mut decoded).map_err(|error| (1, error.to_string()))?;
+    let line_of = |place: usize| decoded[..place].iter().filter(|byte| **byte == b'\n').count() + 1;
+    let text = str::from_utf8(&decoded).map_err(|error| {
+        let place = error.valid_up_to();
+        (line_of(place), format!("the byte 0x{:02x} is not valid UTF-8", decoded[place]))
     })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())
+    if let Some(place) = text.find('\0') {
+        return Err((
+            line_of(place),
+            "the text has a NUL byte, as UTF-16 without a byte order mark does".to_owned(),
+        ));
+    }
+    // The decoder replaces malformed UTF-16 instead of reporting it.
+    match text.find(char::REPLACEMENT_CHARACTER).filter(|_| str::from_utf8(bytes).is_err()) {
+        Some(place) => Err((line_of(place), "the text is not valid UTF-16".to_owned())),
+        None => Ok(text.to_owned()),
+    }
 }
 
 /// Explains a syntax error at `place` that an editor or a copy from a web page may have caused, such as typographic
@@ -137,9 +137,23 @@ mod tests {
         for bytes in [TEXT.as_bytes().to_vec(), marked, little, big] {
             assert_eq!(decode(&bytes).unwrap(), TEXT);
         }
-        let latin: Vec<u8> = format!("# A\n{TEXT}").chars().map(|character| character as u8).collect();
-        let (line, why) = decode(&latin).unwrap_err();
-        assert!(line == 2 && why.contains("0xe9") && why.contains("save it as UTF-8"), "{line}: {why}");
+    }
+
+    #[test]
+    fn read_rejects_other_encodings_with_the_line_and_the_cause() {
+        let latin = format!("# A\n{TEXT}").chars().map(|character| character as u8).collect();
+        let utf16 = |units: &[u16]| units.iter().copied().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        for (bytes, expected) in [
+            (latin, ":2: the byte 0xe9 is not valid UTF-8; save the file as UTF-8"),
+            (utf16(&[0x23, 0x0a]), ":1: the text has a NUL byte"),
+            (utf16(&[0xfeff, 0x23, 0x0a, 0x23, 0xd800, 0x0a]), ":2: the text is not valid UTF-16"),
+            (utf16(&[0xfeff, 0x0a]), ": the file is empty"),
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            let error = read(file.path()).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[test]
@@ -152,9 +166,6 @@ mod tests {
         assert!(said("../../tests/data/short").ends_with("; did you mean ../../tests/data/short.toml?"));
         assert!(said("nowhere.toml").ends_with("`cargo sim list` shows the scenarios that there are"));
         assert!(said("../../tests/data").contains("name the files in it: ../../tests/data/*.toml"));
-        let artifact = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&artifact, "{\n").unwrap();
-        assert!(read(artifact.path()).unwrap_err().contains("cargo sim replay"));
     }
 
     #[test]
