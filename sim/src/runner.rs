@@ -5,6 +5,8 @@
 use std::path::PathBuf;
 
 use eraft_testbed_core::panics;
+use procfs_core::FromRead;
+use procfs_core::process::Status;
 
 use crate::artifact::RunRequest;
 use crate::outcome::Outcome;
@@ -60,10 +62,7 @@ pub type Simulate = fn(&RunRequest, &RunOptions) -> Result<Outcome, RunError>;
 
 /// The largest resident memory of this process so far; `None` where the system does not tell.
 pub fn peak_memory_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes << 10)
+    Some(Status::from_file("/proc/self/status").ok()?.vmhwm? << 10)
 }
 
 /// Runs `request` in a new thread.
@@ -110,6 +109,12 @@ impl Panicked {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn peak_memory_is_known_in_bytes() {
+        assert!(peak_memory_bytes().is_some_and(|bytes| bytes > 1 << 20));
+    }
 
     #[test]
     fn a_panic_comes_back_with_its_words_and_place_and_the_next_one_too() {

@@ -206,8 +206,8 @@ impl<W: Write> Desk<'_, W> {
 
 /// Returns the periodic status line.
 fn status(state: &State) -> String {
-    let memory =
-        runner::peak_memory_bytes().map_or_else(String::new, |bytes| format!(", {} MiB", bytes >> 20));
+    let memory = runner::peak_memory_bytes()
+        .map_or_else(String::new, |bytes| format!(", {}", bytesize::ByteSize(bytes)));
     format!(
         "{} findings, {}, nothing new for {}{memory}",
         state.findings.len(),

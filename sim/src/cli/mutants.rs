@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use eraft::mutants::{CATALOGUE, Mutant};
@@ -180,7 +180,7 @@ pub(super) fn execute(
 
 /// Writes the table and its page. This happens after each row, because a full run takes long and may be interrupted.
 fn commit_to(table: &mut Table) -> Result<(), Failure> {
-    (table.date, table.commit) = (today(), commit());
+    (table.date, table.commit) = (jiff::Timestamp::now().strftime("%F").to_string(), commit());
     table.write(TABLE.as_ref())?;
     std::fs::write(PAGE, table.summary_page()).map_err(|error| Failure::usage(format!("{PAGE}: {error}")))
 }
@@ -350,49 +350,9 @@ fn commit() -> String {
     text.map_or_else(|| "unknown".to_owned(), |text| String::from_utf8_lossy(&text).trim().to_owned())
 }
 
-/// Today, as `2026-11-21` (UTC).
-fn today() -> String {
-    let days = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() / 86_400);
-    date_of(days)
-}
-
-/// The date so many days after 1970-01-01, in the Gregorian calendar.
-fn date_of(days: u64) -> String {
-    let is_leap =
-        |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    let (mut year, mut left) = (1970, days);
-    loop {
-        let length = if is_leap(year) { 366 } else { 365 };
-        if left < length {
-            break;
-        }
-        left -= length;
-        year += 1;
-    }
-    let february = if is_leap(year) { 29 } else { 28 };
-    let months = [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let mut month = 1;
-    for length in months {
-        if left < length {
-            break;
-        }
-        left -= length;
-        month += 1;
-    }
-    format!("{year:04}-{month:02}-{:02}", left + 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dates_are_those_of_the_calendar() {
-        assert_eq!(date_of(0), "1970-01-01");
-        assert_eq!(date_of(19_782), "2024-02-29");
-        assert_eq!(date_of(20_088), "2024-12-31");
-        assert_eq!(date_of(20_089), "2025-01-01");
-    }
 
     #[test]
     fn an_unknown_mutant_is_refused_and_a_group_is_chosen_whole() {

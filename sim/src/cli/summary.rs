@@ -265,7 +265,7 @@ pub(super) fn facts(
         ("simulated", format!("{sim_seconds:.0} s in {wall_seconds:.1} s")),
         ("operations", summary.operations.to_string()),
     ]);
-    facts.extend(memory_bytes_max.map(|bytes| ("memory", format!("{} MiB peak", bytes >> 20))));
+    facts.extend(memory_bytes_max.map(|bytes| ("memory", format!("{} peak", bytesize::ByteSize(bytes)))));
     facts.push(("faults", top_counts(&summary.faults, details)));
     facts.push(("exemptions", statistics.exemptions(details)));
     facts.extend(statistics.overtaking().map(|line| ("overtaking", line)));

@@ -18,18 +18,14 @@ pub(super) struct Until {
 }
 
 impl Until {
-    /// Reads a time such as `12.5s`, `1500ms` or `12.5`, as reports have it in seconds, which `humantime` refuses.
+    /// Reads a time such as `12.5s` or `1500ms`. A number without a unit is in seconds, as in reports.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (number, factor) = match text.strip_suffix("ms") {
-            Some(number) => (number, 1e3),
-            None => (text.strip_suffix('s').unwrap_or(text), 1e6),
-        };
-        match number.parse::<f64>() {
-            Ok(number) if number.is_finite() && number >= 0.0 => {
-                Ok(Self { micros: (number * factor).round() as u64 })
-            }
-            _ => Err(format!("`{text}` is not a valid time; expected a value such as 12.5s or 1500ms")),
-        }
+        let unit = if text.parse::<f64>().is_ok() { "s" } else { "" };
+        let time = humantime::parse_duration(&format!("{text}{unit}")).ok();
+        let micros = time.and_then(|time| time.as_micros().try_into().ok());
+        micros
+            .map(|micros| Self { micros })
+            .ok_or_else(|| format!("`{text}` is not a valid time; expected a value such as 12.5s or 1500ms"))
     }
 
     /// The time in milliseconds, rounded up.

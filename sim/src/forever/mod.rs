@@ -175,14 +175,9 @@ impl News {
     }
 }
 
-/// Formats a duration, for example as `3 h 12 min`, `4 min 2 s` or `7 s`.
+/// Formats whole seconds, for example as `3h 12m 5s`.
 pub fn duration(seconds: f64) -> String {
-    let seconds = Duration::from_secs_f64(seconds.max(0.0)).as_secs();
-    match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, seconds) => format!("{seconds} s"),
-        (0, minutes, seconds) => format!("{minutes} min {seconds} s"),
-        (hours, minutes, _) => format!("{hours} h {minutes} min"),
-    }
+    humantime::format_duration(Duration::from_secs(seconds as u64)).to_string()
 }
 
 #[cfg(test)]

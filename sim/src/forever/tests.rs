@@ -183,5 +183,5 @@ fn the_page_links_seeds_to_their_pictures_and_takes_no_text_for_markup() {
 
 #[test]
 fn time_is_said_in_words() {
-    assert_eq!([7.9, 242.0, 11_520.0].map(duration), ["7 s", "4 min 2 s", "3 h 12 min"]);
+    assert_eq!([7.9, 242.0, 11_520.0].map(duration), ["7s", "4m 2s", "3h 12m"]);
 }

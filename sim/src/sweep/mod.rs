@@ -8,6 +8,7 @@ pub(crate) mod plots;
 pub(crate) mod published;
 pub(crate) mod row;
 pub(crate) mod statistics;
+mod table;
 mod warnings;
 
 use std::collections::BTreeSet;

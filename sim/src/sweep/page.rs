@@ -1,6 +1,7 @@
 //! The offline page of a sweep, with its plots and tables.
 
 use eraft_checker::html::{self, escape};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::plots::{Plot, Plots};
 use super::row::{METRICS, Row};
@@ -12,13 +13,10 @@ const STYLE: &str = include_str!("assets/style.css");
 
 /// A link that saves `svg`, and works without a script.
 fn download(name: &str, svg: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b".-".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-');
     format!(
         r#"<a download="{name}.svg" href="data:image/svg+xml,{}">Export SVG</a>"#,
-        svg.bytes().map(encode).collect::<String>()
+        utf8_percent_encode(svg, ESCAPED)
     )
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::Variant;
 use super::course::{Course, Fired, Recovery};
 use super::statistics::percentile;
+use super::table;
 use super::warnings::{Missed, Warnings};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
@@ -305,40 +306,6 @@ impl Columns {
     /// The rows under a header.
     pub fn csv(&self, rows: &[Row], variants: &[Variant]) -> String {
         let header = self.names().into_iter().map(Value::from).collect();
-        [header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants))).map(csv_line).collect()
-    }
-}
-
-/// A line of RFC 4180. A missing value is an empty field.
-pub(super) fn csv_line(values: impl IntoIterator<Item = Value>) -> String {
-    let field = |value: Value| match value {
-        Value::Null => String::new(),
-        Value::String(text) => csv_text(&text),
-        other => other.to_string(),
-    };
-    values.into_iter().map(field).collect::<Vec<_>>().join(",") + "\n"
-}
-
-/// A spreadsheet evaluates a field that starts like a formula, even in quotes, unless an apostrophe comes first. Some also split
-/// fields at semicolons and tabs.
-fn csv_text(text: &str) -> String {
-    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']);
-    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
-    if text.contains([',', ';', '\t', '"', '\n', '\r']) {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn csv_has_no_formula_and_keeps_numbers() {
-        let texts = ["-prevote", "=1+1", " @x", "+a,b", "a;=1", "a-b"].map(Value::from);
-        assert_eq!(csv_line(texts), "'-prevote,'=1+1,' @x,\"'+a,b\",\"a;=1\",a-b\n");
-        assert_eq!(csv_line([Value::from(-1), Value::Null]), "-1,\n");
+        table::csv([header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants))))
     }
 }

@@ -1,4 +1,8 @@
 //! The axes, marks and legend that all plots share.
+//!
+//! The SVG is written here rather than with `plotters`, whose files would be worse to use. They have no title or role for screen
+//! readers, and no classes by which a paper could restyle faults and intervals. Their size is fixed before anything is drawn, so long
+//! names of variants are cut off, and a control character in a name makes the XML invalid.
 
 use std::fmt::Write as _;
 

@@ -6,7 +6,8 @@ use super::chart::{Axis, Chart, Point, Span, color};
 use super::{Plot, label};
 use crate::sweep::Variant;
 use crate::sweep::course::{Interval, Mark};
-use crate::sweep::row::{Row, csv_line};
+use crate::sweep::row::Row;
+use crate::sweep::table;
 
 /// More faults than this would push the plot out of view.
 const SPANS_MAX: usize = 10;
@@ -168,7 +169,7 @@ pub(crate) fn csv(variants: &[Variant], rows: &[Row]) -> String {
         "failed",
         "latency_p99_ms",
     ];
-    let mut text = csv_line(header.map(Into::into));
+    let mut lines = vec![header.map(Into::into).to_vec()];
     for (number, variant) in variants.iter().enumerate() {
         let courses = Courses::of(variant, number, rows);
         for (at, goodput) in &courses.acknowledged {
@@ -184,8 +185,8 @@ pub(crate) fn csv(variants: &[Variant], rows: &[Row]) -> String {
             let place =
                 [variant.name.as_str().into(), (at * variant.interval_ms).into(), goodput.runs.into()];
             let values = values.map(|value| value.map(|it| (it * 1e3).round() / 1e3).into());
-            text += &csv_line(place.into_iter().chain(values));
+            lines.push(place.into_iter().chain(values).collect());
         }
     }
-    text
+    table::csv(lines)
 }

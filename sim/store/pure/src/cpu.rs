@@ -1,10 +1,11 @@
 //! Measures CPU time for the throughput figures of campaigns. No run depends on it.
 
+use procfs_core::FromRead;
+use procfs_core::process::Schedstat;
+
 /// CPU time of the current thread in seconds, or `None` if the system does not report it.
 ///
 /// Read from /proc: the simulator forbids the clock of a thread.
 pub fn thread_core_seconds() -> Option<f64> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    let nanos: u64 = text.split_whitespace().next()?.parse().ok()?;
-    Some(nanos as f64 / 1e9)
+    Some(Schedstat::from_file("/proc/thread-self/schedstat").ok()?.sum_exec_runtime as f64 / 1e9)
 }

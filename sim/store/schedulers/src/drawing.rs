@@ -110,8 +110,9 @@ fn replicas(story: &Story) -> Replicas {
         match event {
             Event::Raft { raft, .. } => {
                 // These commands are arbitrary bytes.
-                let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-                recorder.raft(raft, Index(0), |bytes| format!("command {}", hex(bytes)));
+                recorder.raft(raft, Index(0), |bytes| {
+                    format!("command {}", data_encoding::HEXLOWER.encode(bytes))
+                });
                 recorder.applied(raft.applying());
             }
             Event::Stored(batch) => recorder.write(batch),

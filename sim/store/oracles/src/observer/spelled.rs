@@ -1,6 +1,7 @@
 //! Readable descriptions of commands and write batches, for traces.
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use eraft_machine::view::Batch;
 
 use crate::scenario::places::Place;
@@ -62,13 +63,12 @@ pub(super) fn writes(batch: &Batch) -> String {
 
 /// The name of a key. Keys begin with a letter and a slash that say what they are; any bytes may follow.
 fn key_name(key: &[u8]) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     match (legible(key), key) {
         (Some(text), _) => text.to_owned(),
         (None, [kind, b'/', rest @ ..]) if kind.is_ascii_graphic() => {
-            format!("{}/{}", *kind as char, hex(rest))
+            format!("{}/{}", *kind as char, HEXLOWER.encode(rest))
         }
-        (None, key) => hex(key),
+        (None, key) => HEXLOWER.encode(key),
     }
 }
 

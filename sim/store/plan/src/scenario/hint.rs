@@ -11,23 +11,6 @@ pub(super) fn nearest_or_all(word: &str, known: &[&str]) -> String {
     }
 }
 
-/// Units of time, in milliseconds.
-const TIMES: &[(&str, f64)] =
-    &[("ms", 1.0), ("s", 1e3), ("sec", 1e3), ("m", 6e4), ("min", 6e4), ("h", 3.6e6)];
-/// Units of data, in bytes.
-const SIZES: &[(&str, f64)] = &[
-    ("b", 1.0),
-    ("bytes", 1.0),
-    ("kb", 1e3),
-    ("mb", 1e6),
-    ("gb", 1e9),
-    ("kib", 1024.0),
-    ("mib", 1_048_576.0),
-    ("gib", 1_073_741_824.0),
-];
-/// Units of numbers that are neither times nor sizes.
-const SHARES: &[(&str, f64)] = &[("%", 0.01)];
-
 /// Converts `text` to the syntax that the dotted `key` expects, such as `300` for `0.3 s` or `[3, 5]` for `3..5`. The
 /// unit is derived from the key's name.
 pub(super) fn plain(key: &str, text: &str, is_whole: bool) -> Option<String> {
@@ -40,22 +23,17 @@ pub(super) fn plain(key: &str, text: &str, is_whole: bool) -> Option<String> {
 }
 
 fn number(key: &str, text: &str, is_whole: bool) -> Option<f64> {
-    let text = text.trim().to_lowercase();
-    let is_of_unit = |character: char| !(character.is_ascii_digit() || matches!(character, '.' | '_'));
-    let (number, unit) = text.split_at(text.find(is_of_unit).unwrap_or(text.len()));
-    let units = if key.contains("_ms") || key == "ms" || key.ends_with(".ms") {
-        TIMES
-    } else if key.contains("bytes") {
-        SIZES
-    } else {
-        SHARES
+    let text = text.trim().to_lowercase().replace('_', "");
+    let is_time = key.contains("_ms") || key == "ms" || key.ends_with(".ms");
+    let number = match text.parse::<f64>() {
+        Ok(number) => number,
+        Err(_) if is_time => humantime::parse_duration(&text).ok()?.as_secs_f64() * 1e3,
+        Err(_) if key.contains("bytes") => text.parse::<bytesize::ByteSize>().ok()?.as_u64() as f64,
+        Err(_) => text.strip_suffix('%')?.trim_end().parse::<f64>().ok()? / 100.0,
     };
-    let unit = unit.trim();
-    let factor = if unit.is_empty() { 1.0 } else { units.iter().find(|(name, _)| *name == unit)?.1 };
-    let number: f64 = number.replace('_', "").parse().ok()?;
     // Round away floating-point error, so that 29% is 0.29.
-    let number = (number * factor * 1e6).round() / 1e6;
-    (!is_whole || number.fract() == 0.0).then_some(number)
+    let number = (number * 1e6).round() / 1e6;
+    (number.is_finite() && number >= 0.0 && (!is_whole || number.fract() == 0.0)).then_some(number)
 }
 
 #[cfg(test)]
@@ -97,6 +75,7 @@ mod tests {
             ("cluster.nodes", "2.5", true, None),
             ("cluster.nodes", "3 s", true, None),
             ("cluster.nodes", "three", true, None),
+            ("faults[0].rate", "inf", false, None),
             ("faults[0].at_ms", "1..2..3", true, None),
         ] {
             assert_eq!(plain(key, text, is_whole).as_deref(), expected, "{key} = {text}");

@@ -122,7 +122,7 @@ fn conditional_write(request: &pb::Write) -> Statement {
 
 /// The first four bytes of `hash`, in hexadecimal.
 pub fn short_hash(hash: &[u8]) -> String {
-    hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&hash[..hash.len().min(4)])
 }
 
 /// `success (executed at position 5)`.

@@ -124,7 +124,7 @@ fn condition_of(write: &Write) -> Result<Option<api::Condition>, ()> {
         (Some(Tags { any: true, .. }), None) => condition::Kind::Exists(true),
         (None, Some(Tags { any: true, .. })) => condition::Kind::Exists(false),
         (Some(Tags { hashes, .. }), None) if hashes.len() == 1 => {
-            condition::Kind::Etag(hashes[0].iter().map(|byte| format!("{byte:02x}")).collect())
+            condition::Kind::Etag(data_encoding::HEXLOWER.encode(&hashes[0]))
         }
         _ => return Err(()),
     };

@@ -136,7 +136,7 @@ pub(super) fn lease_number(lease: LeaseId) -> u64 {
 }
 
 pub(super) fn etag(hash: &[u8]) -> ETag {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>().parse().expect("it is a hash")
+    data_encoding::HEXLOWER.encode(hash).parse().expect("it is a hash")
 }
 
 /// Builds `transaction` with the public API.
