@@ -1,20 +1,39 @@
-//! A minimal HTTP client, which can also send requests that a library would refuse to build.
+//! An HTTP client for one request per connection. Requests are written by hand, because the tests also send malformed ones that a
+//! library would refuse to build.
 
 use eraft_testbed::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+const HEADERS_MAX: usize = 64;
+
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
-    head: String,
+    headers: Vec<(String, String)>,
     pub body: String,
 }
 
 impl Response {
-    /// `name` is in lower case.
+    fn parse(text: &str) -> Result<Self, Error> {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Response::new(&mut headers);
+        let (httparse::Status::Complete(length), Some(status)) = (head.parse(text.as_bytes())?, head.code)
+        else {
+            return Err("the response has no head".into());
+        };
+        let headers = head
+            .headers
+            .iter()
+            .map(|it| (it.name.to_owned(), String::from_utf8_lossy(it.value).into_owned()));
+        Ok(Self { status, headers: headers.collect(), body: text[length..].to_owned() })
+    }
+
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+        self.headers
+            .iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -28,11 +47,10 @@ pub async fn send(address: &str, line: &str, headers: &[&str], body: &str) -> Re
     let (mut stream, mut text) = (TcpStream::connect(address).await?, String::new());
     stream.write_all(format!("{line} HTTP/1.1\r\nConnection: close\r\n{head}\r\n{body}").as_bytes()).await?;
     stream.read_to_string(&mut text).await?;
-    let (head, body) = text.split_once("\r\n\r\n").ok_or("the response has no head")?;
-    let status = head.split(' ').nth(1).ok_or("the response has no status")?.parse()?;
-    let response = Response { status, head: head.to_owned(), body: body.to_owned() };
-    let length = response.header("content-length").filter(|_| status != 304 && !line.starts_with("HEAD"));
-    match length.is_none_or(|length| length.parse() == Ok(body.len())) {
+    let response = Response::parse(&text)?;
+    let length =
+        response.header("content-length").filter(|_| response.status != 304 && !line.starts_with("HEAD"));
+    match length.is_none_or(|length| length.parse() == Ok(response.body.len())) {
         true => Ok(response),
         false => Err("the response is incomplete".into()),
     }
