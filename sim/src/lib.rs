@@ -18,6 +18,7 @@ pub mod fuzz;
 #[cfg(madsim)]
 mod log_lines;
 pub mod mutants;
+mod quantiles;
 mod recorded;
 #[cfg(madsim)]
 mod recurrence;

@@ -129,7 +129,7 @@ const PURE_SIM_LAYERS: Layers = &[
 /// the simulated cluster, the tools that work with many runs, and the commands.
 const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
-    &["plural", "parallel", "failure"],
+    &["plural", "quantiles", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded", "failed_write", "stored"],
     &["scene", "artifact", "runner"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world", "log_lines"],

@@ -26,6 +26,7 @@ use crate::fuzz::Source;
 use crate::model;
 use crate::outcome::{Outcome, Verdict};
 use crate::parallel;
+use crate::quantiles::percentile;
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::FaultKind;
 use crate::shards;
@@ -384,12 +385,6 @@ fn summary(mutant: &Mutant, stage: Stage, searches: &[Search]) -> Row {
         core_seconds_p90: percentile(&core_seconds, 90).and_then(milli),
         ..Row::new(mutant, stage)
     }
-}
-
-/// The smallest value that is not below `percent` of the sorted `values`.
-fn percentile<T: Copy>(values: &[T], percent: usize) -> Option<T> {
-    let place = (values.len() * percent).div_ceil(100);
-    values.get(place.saturating_sub(1)).copied()
 }
 
 #[cfg(test)]

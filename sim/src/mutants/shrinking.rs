@@ -7,9 +7,10 @@ use std::time::Instant;
 use eraft::mutants::{CATALOGUE, Mutant};
 use serde::{Deserialize, Serialize};
 
-use super::{Exam, ExamError, SIMULATION_SEEDS_MAX, percentile};
+use super::{Exam, ExamError, SIMULATION_SEEDS_MAX};
 use crate::artifact::Artifact;
 use crate::explain;
+use crate::quantiles::percentile;
 use crate::runner::{self, Simulate};
 use crate::schedule::Plan;
 use crate::shrink::{self, Effort, ShrinkError, Size};

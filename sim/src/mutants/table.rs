@@ -258,7 +258,7 @@ impl Table {
              The catalogue has {} more for the simulation of the production build.",
             CATALOGUE.len(),
             seeds.len(),
-            super::percentile(&seeds, 50).unwrap_or(0),
+            crate::quantiles::percentile(&seeds, 50).unwrap_or(0),
             PRODUCTION_CATALOGUE.len(),
         )
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::statistics::percentile;
 use crate::outcome::Hit;
 use crate::outcome::{Ending, MeasuredOperation, Measurements};
+use crate::quantiles::percentile;
 use crate::scenario::{FaultKind, Scenario};
 use crate::schedule::{FaultEvent, Plan};
 

@@ -9,13 +9,13 @@ use serde_json::Value;
 
 use super::Variant;
 use super::course::{Course, Fired, Recovery};
-use super::statistics::percentile;
 use super::table;
 use super::warnings::{Missed, Warnings};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
 use crate::outcome::{Ending, Measurements, Verdict};
+use crate::quantiles::percentile;
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{Override, suggestion};
 

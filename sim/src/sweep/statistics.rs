@@ -3,20 +3,12 @@
 use serde::Deserialize;
 
 use super::row::Row;
+use crate::quantiles::{percentile, quantile};
 
 /// The standard normal quantile of a two-sided 95% interval.
 const Z: f64 = 1.96;
 /// No two order statistics of fewer values enclose their median with 95% confidence.
 const RUNS_MIN: usize = 6;
-
-/// The nearest-rank percentile of `sorted` values.
-pub(crate) fn percentile<T: Copy>(sorted: &[T], percent: usize) -> Option<T> {
-    quantile(sorted, 10 * percent)
-}
-
-fn quantile<T: Copy>(sorted: &[T], permille: usize) -> Option<T> {
-    sorted.get((sorted.len() * permille).div_ceil(1_000).max(1) - 1).copied()
-}
 
 /// A summary of the runs of a variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

@@ -7,7 +7,7 @@ use crate::statement;
 
 /// A number with its noun: `1 write`, `2 writes`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+    eraft_testbed_core::plural::count(number as u64, noun)
 }
 
 /// `a, b and c`, or `empty` if there are no `items`.
