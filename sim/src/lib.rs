@@ -5,6 +5,8 @@
 //!
 //! This crate injects the faults, drives the phases of a run, and has the commands. It re-exports the public modules of the crates
 //! below it, which docs/internals/ARCHITECTURE.md lists.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 
 pub mod artifact;
 #[cfg(madsim)]
@@ -23,7 +25,6 @@ mod recorded;
 #[cfg(madsim)]
 mod recurrence;
 pub mod runner;
-#[doc(hidden)]
 pub mod script;
 pub mod shrink;
 mod stored;

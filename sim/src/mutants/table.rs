@@ -175,7 +175,6 @@ impl Table {
     }
 
     /// The summary, the method and the surviving mutants as a page in Markdown.
-    #[doc(hidden)]
     pub fn summary_page(&self) -> String {
         let mut text = format!("# Mutants\n\nWritten by `cargo sim mutants --update` on {}.\n\n", self.date);
         text += &self.summary();

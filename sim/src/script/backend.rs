@@ -66,7 +66,6 @@ pub trait Backend: Sized {
     async fn step(script: &mut Interpreter<Self>, step: &Step) -> StepResult;
 
     /// [`Self::step`], with the data of the failure.
-    #[doc(hidden)]
     async fn check_step(script: &mut Interpreter<Self>, step: &Step) -> Result<(), Statement> {
         Ok(Self::step(script, step).await?)
     }

@@ -131,7 +131,6 @@ impl Switchboard for Points {
 }
 
 /// Parks the tasks of a client of another cluster, whose claims the run's oracles cannot check.
-#[doc(hidden)] // shared with the operators
 pub struct ParkingOnly(pub Arc<Points>);
 
 impl Switchboard for ParkingOnly {

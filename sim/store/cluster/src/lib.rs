@@ -1,14 +1,15 @@
 //! A simulated cluster: its nodes, network, disks and buggify points. It knows nothing about workloads, operators or the schedule
 //! of faults. The `eraft-sim` crate re-exports the public parts.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 #![cfg(madsim)]
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod buggify;
 pub mod disk;
 pub mod net;
-#[doc(hidden)]
 pub mod reseed;
 pub mod timing;
-#[allow(missing_docs, reason = "only eraft-sim uses this module")]
 pub mod world;
 
 use eraft_sim_oracles::observer;

@@ -1,5 +1,7 @@
 //! The operators of a simulated cluster. `Operators` change the placement of shards and the members of groups, and `Admin`
 //! runs the administrative operations of `eraft-ops`.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 #![cfg(madsim)]
 #![allow(missing_docs, reason = "only eraft-sim uses this crate")]
 

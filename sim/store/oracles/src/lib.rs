@@ -1,5 +1,8 @@
 //! The oracles that observe the events of a simulated cluster. The `eraft-sim` crate re-exports this module.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 #![cfg(madsim)]
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod observer;
 

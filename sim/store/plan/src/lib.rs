@@ -1,5 +1,8 @@
 //! The description of a simulated run: scenarios, the plans that seeds generate from them and timeline labels. The
 //! `eraft-sim` crate re-exports these modules.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod partition;
 pub mod scenario;
@@ -8,6 +11,5 @@ pub mod schedule;
 
 #[cfg(test)]
 use eraft_sim_pure::invariants;
-#[doc(hidden)] // shared with eraft-sim
 pub use eraft_sim_pure::invocation;
 use eraft_testbed_core::plural;

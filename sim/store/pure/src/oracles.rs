@@ -15,144 +15,88 @@ pub struct Oracle {
 pub const SCRIPT: &str = "sim.script";
 
 /// The oracle for membership changes. It applies only if the membership can change.
-#[doc(hidden)]
 pub const ADJACENT_MAJORITIES: &str = "raft.adjacent_majorities";
 
 /// The rules of each Raft step. It checks only scenarios that name it, because it ends a failing run before other oracles would.
-#[doc(hidden)]
 pub const RAFT_PREMISES: &str = "raft.premises";
 /// The same for each entry of the controllers and the shard groups.
-#[doc(hidden)]
 pub const SHARD_PREMISES: &str = "shard.premises";
 /// The same for the driver around the Raft core.
-#[doc(hidden)]
 pub const DRIVER_PREMISES: &str = "driver.premises";
 /// The same for the results that the components of nodes and clients hand to each other.
-#[doc(hidden)]
 pub const BOUNDARY_PREMISES: &str = "boundary.premises";
 
 /// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
-#[doc(hidden)]
 pub const FENCING_FOREIGN: &str = "fencing.foreign";
-#[doc(hidden)]
 pub const FENCING_SUPERSEDED: &str = "fencing.superseded";
-#[doc(hidden)]
 pub const FENCING_HANDOVER: &str = "fencing.handover";
 
 /// The oracles of administrative operations, such as `ops.backup`. Each checks only scenarios that have its fault.
-#[doc(hidden)]
 pub const ADMIN_BACKUP: &str = "admin.backup";
-#[doc(hidden)]
 pub const ADMIN_SHUTDOWN: &str = "admin.shutdown";
-#[doc(hidden)]
 pub const ADMIN_DRAIN: &str = "admin.drain";
-#[doc(hidden)]
 pub const ADMIN_SETTINGS: &str = "admin.settings";
-#[doc(hidden)]
 pub const ADMIN_STATUS: &str = "admin.status";
-#[doc(hidden)]
 pub const ADMIN_COMPARE: &str = "admin.compare";
-#[doc(hidden)]
 pub const ADMIN_CATCH_UP: &str = "admin.catch_up";
-#[doc(hidden)]
 pub const ADMIN_BAD_START: &str = "admin.bad_start";
-#[doc(hidden)]
 pub const ADMIN_DIRECTORIES: &str = "admin.directories";
-#[doc(hidden)]
 pub const ADMIN_DATA_LOST: &str = "admin.data_lost";
-#[doc(hidden)]
 pub const ADMIN_AUTOSCALE: &str = "admin.autoscale";
-#[doc(hidden)]
 pub const ADMIN_LOAD: &str = "admin.load";
 
 /// The oracles of `client.gateway`. They check only scenarios that have gateway clients.
-#[doc(hidden)]
 pub const GATEWAY_ERROR_CODE: &str = "gateway.error_code";
-#[doc(hidden)]
 pub const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
-#[doc(hidden)]
 pub const GATEWAY_WATCH_ORDER: &str = "gateway.watch_order";
-#[doc(hidden)]
 pub const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
 
 /// The oracles of availability during faults.
-#[doc(hidden)]
 pub const AVAILABILITY_LEADER: &str = "availability.leader";
-#[doc(hidden)]
 pub const AVAILABILITY_CLIENTS: &str = "availability.clients";
-#[doc(hidden)]
 pub const AVAILABILITY_CATCH_UP: &str = "availability.catch_up";
 /// Checks only scenarios that name it.
-#[doc(hidden)]
 pub const AVAILABILITY_FAILOVER: &str = "availability.failover";
-#[doc(hidden)]
 pub const AVAILABILITY_HANDOVER: &str = "availability.handover";
 /// Checks only scenarios with `disk.degraded` or `net.degraded`.
-#[doc(hidden)]
 pub const AVAILABILITY_PROGRESS: &str = "availability.progress";
 
 /// The oracles of resource usage. `resource.idle` extends a run, so it checks only scenarios that name it.
-#[doc(hidden)]
 pub const RESOURCE_FLOW_CONTROL: &str = "resource.flow_control";
-#[doc(hidden)]
 pub const RESOURCE_LOG: &str = "resource.log";
-#[doc(hidden)]
 pub const RESOURCE_SESSIONS: &str = "resource.sessions";
-#[doc(hidden)]
 pub const RESOURCE_DISK: &str = "resource.disk";
-#[doc(hidden)]
 pub const RESOURCE_IDLE: &str = "resource.idle";
-#[doc(hidden)]
 pub const RESOURCE_RESERVE: &str = "resource.reserve";
-#[doc(hidden)]
 pub const RESOURCE_SPACE: &str = "resource.space";
 /// It depends on the backoff of the simulated clients, and decodes every request, so it checks only scenarios that name it.
-#[doc(hidden)]
 pub const RESOURCE_RETRIES: &str = "resource.retries";
 
 /// The oracles of `client.api` and `client.application`. By default they check only scenarios that have API clients.
-#[doc(hidden)]
 pub const API_ORACLES: [&str; 5] = [KV_MODEL, API_WRITE, API_READ, API_REFUSAL, API_STATUS];
-#[doc(hidden)]
 pub const KV_MODEL: &str = "kv.model";
-#[doc(hidden)]
 pub const API_WRITE: &str = "api.write";
-#[doc(hidden)]
 pub const API_READ: &str = "api.read";
-#[doc(hidden)]
 pub const API_REFUSAL: &str = "api.refusal";
-#[doc(hidden)]
 pub const API_STATUS: &str = "api.status";
 
 /// The oracles of `client.transactions`. They check only scenarios that have this fault.
-#[doc(hidden)]
 pub const TRANSACTION_ORACLES: [&str; 6] =
     [TXN_SERIALIZABLE, TXN_LOCKS_END, LEASE_NOT_EARLY, LEASE_EXPIRES, WATCH_EVENTS, VERSION_RISES];
-#[doc(hidden)]
 pub const TXN_SERIALIZABLE: &str = "txn.serializable";
 /// The key in a run's check counts that is 1 if its transactions showed no anomaly, but were not proved serializable.
-#[doc(hidden)]
 pub const TXN_UNPROVED: &str = "txn.serializable.unproved";
-#[doc(hidden)]
 pub const TXN_LOCKS_END: &str = "txn.locks_end";
-#[doc(hidden)]
 pub const LEASE_NOT_EARLY: &str = "lease.not_early";
-#[doc(hidden)]
 pub const LEASE_EXPIRES: &str = "lease.expires";
-#[doc(hidden)]
 pub const WATCH_EVENTS: &str = "watch.events";
-#[doc(hidden)]
 pub const VERSION_RISES: &str = "version.rises";
 
 /// Each of these oracles adds its own workload to a run, so it checks only scenarios that name it. The first two need
 /// `client.transactions`, and the last one needs `ops.backup`.
-#[doc(hidden)]
 pub const TXN_FAIRNESS: &str = "txn.fairness";
-#[doc(hidden)]
 pub const WATCH_LAST_WRITE: &str = "watch.last_write";
-#[doc(hidden)]
 pub const FENCING_GUARDS: &str = "fencing.guards";
-#[doc(hidden)]
 pub const ADMIN_COPIES: &str = "admin.copies";
 
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
@@ -583,17 +527,14 @@ pub const ORACLES: &[Oracle] = &[
 ];
 
 /// The key under which a run's check counts include the number of occasions on which `oracle` might have applied.
-#[doc(hidden)]
 pub fn occasions_key(oracle: &str) -> String {
     format!("{oracle}.occasions")
 }
 
 /// The prefix of the keys of [`overtaking_key`].
-#[doc(hidden)]
 pub const OVERTAKING: &str = "overtaking.";
 
 /// The key under which a run's check counts include how often an `event` has overtaken a task that was parked at `point`.
-#[doc(hidden)]
 pub fn overtaking_key(point: &str, event: &str) -> String {
     format!("{OVERTAKING}{point}/{event}")
 }

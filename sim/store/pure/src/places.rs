@@ -106,7 +106,6 @@ pub fn node_of(name: &str) -> Option<NodeId> {
 /// Operators' client numbers start after this value. A script's clients start after 200.
 pub const OPERATORS: u64 = 100;
 /// The name of the hit whose parties are the members that a forced recovery has made into groups of their own.
-#[doc(hidden)]
 pub const SURVIVORS: &str = "the forced recovery";
 
 /// Returns the name of a client (`c1`…) or an operator (`o1`…).
@@ -146,7 +145,6 @@ pub fn at(address: SocketAddr) -> Option<NodeId> {
 
 /// Like [`at`], for all nodes. `listed` is the ID that the caller's member list gives for the address, which may be wrong or
 /// just a position in that list. It is 0 if the caller has no ID, and then only shard group nodes are identified.
-#[doc(hidden)]
 pub fn at_listed(address: SocketAddr, listed: NodeId) -> NodeId {
     let IpAddr::V4(ip) = address.ip() else { return listed };
     match ip.octets() {

@@ -2,6 +2,8 @@
 //!
 //! This crate depends on neither the node nor a runtime. `eraft-sim` uses it for `core`, and `cargo schedulers` builds it alone, so
 //! that an edit of Raft or a state machine can be tested without compiling the rest of the simulator.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 
 pub mod checks;
 pub mod core;

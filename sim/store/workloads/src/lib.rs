@@ -1,6 +1,8 @@
 //! The clients of a simulated cluster: sessions (`workload`), applications behind a load balancer (`gateway`), users of
 //! the whole API (`api`), and users of transactions, leases and prefix watches (`transactions`). `guards` plays the callers that
 //! a node must refuse, and `progress` those that must be served while disks or links stay slow.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 #![cfg(madsim)]
 #![allow(missing_docs, reason = "only eraft-sim uses this crate")]
 

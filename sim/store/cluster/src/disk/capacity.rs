@@ -60,7 +60,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl DiskSim {
     /// Limits the disk of `node` to `bytes`, or removes its limit. [`Self::heal`] leaves the limit in place.
     pub fn set_capacity(&self, node: NodeId, bytes: Option<u64>) {

@@ -10,7 +10,6 @@ use super::device::{Directory, Stored};
 
 impl DiskSim {
     /// Returns the durable contents of the data directory of `node`, which may be running.
-    #[doc(hidden)]
     pub fn copy(&self, node: NodeId) -> DirectoryCopy {
         self.with(node, |_, state| {
             let closed = |(name, stored): (&String, &Stored)| (name.clone(), stored.closed_copy());
@@ -20,19 +19,16 @@ impl DiskSim {
     }
 
     /// Replaces the data directory of `node` with `copy`. The node must not be running.
-    #[doc(hidden)]
     pub fn restore(&self, node: NodeId, DirectoryCopy(copy): DirectoryCopy) {
         self.with(node, |_, state| (state.stores, state.files) = (copy.stores, copy.files));
     }
 }
 
 /// A data directory at one point in time.
-#[doc(hidden)]
 pub struct DirectoryCopy(Directory);
 
 impl DirectoryCopy {
     /// Replaces a small file, or deletes it if `content` is `None`.
-    #[doc(hidden)]
     pub fn set_file(&mut self, name: &str, content: Option<&[u8]>) {
         match content {
             Some(content) => self.0.files.insert(name.to_owned(), content.to_vec()),
@@ -40,13 +36,12 @@ impl DirectoryCopy {
         };
     }
 
-    #[doc(hidden)]
+    /// Deletes the store `name`.
     pub fn remove_store(&mut self, name: &str) {
         self.0.stores.remove(name);
     }
 
     /// Replaces a value in a store, or deletes it if `value` is `None`.
-    #[doc(hidden)]
     pub fn set_key(&mut self, store: &str, key: &[u8], value: Option<&[u8]>) {
         let mut batch = Batch::new();
         batch.writes.push((key.to_vec(), value.map(<[u8]>::to_vec)));

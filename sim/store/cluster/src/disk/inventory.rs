@@ -9,7 +9,6 @@ use super::device::Work;
 
 /// The contents of one disk.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Inventory {
     /// The names of the stores, except those whose removal is queued.
     pub stores: BTreeSet<String>,
@@ -19,7 +18,6 @@ pub struct Inventory {
 
 impl DiskSim {
     /// Lists the disk of `node` without involving the node.
-    #[doc(hidden)]
     pub fn inventory(&self, node: NodeId) -> Inventory {
         self.with(node, |_, state| {
             let mut stores: BTreeSet<String> = state.stores.keys().cloned().collect();

@@ -35,10 +35,8 @@ use madsim::rand::GlobalRng;
 use madsim::runtime::Runtime;
 use madsim::time::TimeHandle;
 
-#[doc(hidden)]
 pub use copy::DirectoryCopy;
 pub use fault::{DiskCounters, Failure};
-#[doc(hidden)]
 pub use inventory::Inventory;
 pub use volume::SimVolume;
 
@@ -177,7 +175,6 @@ impl DiskSim {
     }
 
     /// Adds `latency` to every operation that begins after this, also once the device is healed.
-    #[doc(hidden)]
     pub fn degrade(&self, node: NodeId, latency: Duration) {
         self.with(node, |_, state| state.added = latency);
     }
@@ -280,7 +277,6 @@ impl DiskSim {
     }
 
     /// The time for which `node`'s disk has worked, without the delays of faults.
-    #[doc(hidden)]
     pub fn busy(&self, node: NodeId) -> Duration {
         self.with(node, |_, state| state.busy)
     }

@@ -6,7 +6,6 @@ use super::SimNet;
 
 /// One direction of a connection that at least one party holds.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct HeldStream {
     pub route: Route,
     /// Whether messages can still arrive. A party may hold a dead stream until the network reports the failure.
@@ -17,7 +16,7 @@ pub struct HeldStream {
 }
 
 impl SimNet {
-    #[doc(hidden)]
+    /// The streams that the network still holds.
     pub fn held_streams(&self) -> Vec<HeldStream> {
         let state = self.shared.lock();
         let held = state.wires.values().map(|wire| HeldStream {
@@ -30,7 +29,6 @@ impl SimNet {
     }
 
     /// The number of connection attempts of all parties so far.
-    #[doc(hidden)]
     pub fn connection_attempts(&self) -> u64 {
         self.shared.lock().links.iter().map(|link| link.connects).sum()
     }

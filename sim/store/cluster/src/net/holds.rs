@@ -165,7 +165,6 @@ impl SimNet {
     }
 
     /// Ends `fault`, and delivers the messages that it holds.
-    #[doc(hidden)]
     pub fn stop_holding(&self, fault: &str) {
         for (number, ..) in self.held_by(fault).unwrap_or_default() {
             self.release(number);

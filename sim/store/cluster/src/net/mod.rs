@@ -58,7 +58,6 @@ use madsim::time::{TimeHandle, sleep};
 use tokio::sync::oneshot;
 
 pub use crate::partition::{Parties, Partition};
-#[doc(hidden)]
 pub use census::HeldStream;
 pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
 pub(crate) use event::Originals;
@@ -139,14 +138,13 @@ impl SimNet {
 
     /// Simulates a firewall that rejects the traffic between two parties, until [`Self::stop_refusing`] is called
     /// with `name`. Open streams are reset, and new connections are refused.
-    #[doc(hidden)]
     pub fn refuse(&self, name: &str, one: Party, other: Party) {
         let mut state = self.shared.lock();
         state.set_refusal(name, Some([one, other]));
         state.reset(one, other);
     }
 
-    #[doc(hidden)]
+    /// Removes the firewall `name`.
     pub fn stop_refusing(&self, name: &str) {
         self.shared.lock().set_refusal(name, None);
     }
@@ -214,7 +212,6 @@ impl SimNet {
 
     /// Applies `decision` to a future message of `parties`. The receiver resolves when that message is sent, and
     /// dropping the receiver cancels the decision.
-    #[doc(hidden)]
     pub fn decide(
         &self,
         decision: Decision,

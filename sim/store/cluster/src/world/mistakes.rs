@@ -90,7 +90,6 @@ impl World {
     }
 
     /// Notes that the group at `place` is recovered or loses its disks.
-    #[doc(hidden)]
     pub fn note_lost_history(&self, place: Place) {
         self.note_other_history();
         let nodes = self.nodes_of(place).into_iter().map(|id| (id, self.time.elapsed()));
@@ -98,13 +97,11 @@ impl World {
     }
 
     /// Whether a group has been recovered or has lost its disks since `begun`.
-    #[doc(hidden)]
     pub fn has_lost_history(&self, begun: Duration) -> bool {
         lock(&self.other_history).lost_at >= Some(begun)
     }
 
     /// Whether `id` may have answered from a foreign or a lost history since `begun`.
-    #[doc(hidden)]
     pub fn ran_other_history(&self, id: NodeId, begun: Duration) -> bool {
         self.is_astray(id) || lock(&self.other_history).nodes.get(&id) >= Some(&begun)
     }
@@ -117,7 +114,6 @@ impl World {
 
     /// Gives the stopped node `id` the `copy` of a disk from before its group lost all disks, until [`Self::correct`]. The copy has
     /// the ID of the lost group, so the node is as foreign to the new group as a member of another cluster.
-    #[doc(hidden)]
     pub fn mount_disk_of_lost_group(&self, id: NodeId, copy: DirectoryCopy) {
         self.disk.unmount(id);
         self.disk.restore(id, copy);

@@ -75,7 +75,6 @@ const END_ROUNDS: usize = 3;
 pub struct World {
     pub seed: u64,
     pub plan: Plan,
-    #[doc(hidden)]
     pub model: Model,
     pub mutants: Mutants,
     pub net: SimNet,
@@ -201,7 +200,6 @@ impl World {
     }
 
     /// [`Self::check`], with the data of the violation.
-    #[doc(hidden)]
     pub fn verify(&self, oracle: &'static str, violation: Option<Statement>) {
         self.judged(oracle, 1);
         if let Some(statement) = violation {
@@ -215,7 +213,6 @@ impl World {
     }
 
     /// [`Self::report`], with the data of the violation.
-    #[doc(hidden)]
     pub fn fail(&self, oracle: &'static str, statement: Statement) {
         if self.watcher.checks(oracle) {
             self.watcher.report(Violation::new(oracle, statement));
@@ -350,7 +347,6 @@ impl World {
     }
 
     /// How the link from `from` to `to` behaves without faults.
-    #[doc(hidden)]
     pub fn quiet_link_between(&self, from: Party, to: Party) -> LinkConfig {
         self.link_with(self.model.links.get(&(from, to)).copied())
     }
@@ -362,13 +358,11 @@ impl World {
     }
 
     /// Whether `network.loss` is too high for the bounds of liveness.
-    #[doc(hidden)]
     pub fn has_heavy_loss(&self) -> bool {
         self.plan.configuration.network.loss > crate::schedule::LASTING_LOSS_MAX
     }
 
     /// Lowers `network.loss` to a rate at which the bounds of liveness hold, or restores it. Returns whether the links have changed.
-    #[doc(hidden)]
     pub fn limit_loss(&self, is_limited: bool) -> bool {
         if !self.has_heavy_loss() || self.is_loss_limited.swap(is_limited, Ordering::Relaxed) == is_limited {
             return false;
@@ -381,7 +375,6 @@ impl World {
     }
 
     /// The shortest and the longest election timeout of all nodes.
-    #[doc(hidden)]
     pub fn election_timeout_ms(&self) -> (u64, u64) {
         let of_node = |node| self.model.election_timeout_ms_of(node, &self.plan.configuration.cluster);
         let ranges = self.node_ids().into_iter().map(of_node);
@@ -389,7 +382,6 @@ impl World {
     }
 
     /// Makes the watcher measure the run.
-    #[doc(hidden)]
     pub fn measure(&self) {
         let (net, disk) = (self.net.clone(), self.disk.clone());
         let safety = Duration::from_millis(self.plan.configuration.phases.safety_ms);

@@ -8,7 +8,6 @@ use super::World;
 use crate::observer::wording;
 use crate::scenario::places::Place;
 
-#[doc(hidden)]
 impl World {
     /// `g100 (now led by g100n2)`, or the group with its voters if it has no leader.
     pub fn group_with_leader(&self, place: Place) -> Statement {

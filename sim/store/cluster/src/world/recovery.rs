@@ -259,7 +259,6 @@ impl World {
 
     /// Performs the manual's step for a survivor that has missed its group's join: if its status reports that it cannot follow the
     /// controllers, and it holds no shards, restarts it with `--data-lost`. Called once the faults have ended.
-    #[doc(hidden)]
     pub async fn finish_recovery(self: &Arc<Self>) {
         let Some(Recovery { survivor, .. }) = self.recovery() else { return };
         let Place::Group(group) = Place::of(survivor) else { return };
@@ -329,7 +328,6 @@ impl World {
     }
 
     /// Whether a group has been recovered, and the rest of the cluster has not learned of it yet.
-    #[doc(hidden)]
     pub fn has_unannounced_recovery(&self) -> bool {
         self.recovery().is_some_and(|recovery| !self.knows_of_recovery(recovery.survivor))
     }

@@ -23,7 +23,6 @@ const AFTER_CHANGE_MS_MAX: u64 = 200;
 
 impl World {
     /// Holds the share `rate` of the control messages of `targets`, until the network is told to stop holding for `fault`.
-    #[doc(hidden)]
     pub fn hold_until_stale(self: &Arc<Self>, fault: &str, targets: &[Party], rate: f64) {
         self.net.start_holding(fault, targets, rate);
         let (world, fault) = (self.clone(), fault.to_owned());

@@ -28,7 +28,6 @@ impl World {
     }
 
     /// Tells a running replica the reserve of its disk, as its process would.
-    #[doc(hidden)]
     pub fn set_disk_reserve(&self, id: NodeId, bytes: u64) {
         match self.reached(id) {
             Some(Reached::Kv(handle)) => handle.set_disk_reserve(bytes),

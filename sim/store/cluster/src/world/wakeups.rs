@@ -75,7 +75,6 @@ impl Outstanding {
     }
 
     /// Like [`Self::begin`], for an operation that may have a key.
-    #[doc(hidden)]
     pub fn begin_on(&self, client: u64, what: String, key: Option<Bytes>, due: Duration) -> Entry<'_> {
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table.next += 1;
@@ -90,7 +89,6 @@ impl Outstanding {
     }
 
     /// Whether `client` has an operation in flight.
-    #[doc(hidden)]
     pub fn has(&self, client: u64) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).open.values().any(|open| open.client == client)
     }

@@ -133,13 +133,11 @@ fn find(versions: &[Option<ETag>], state: Option<ETag>, oldest: usize) -> Result
 
 impl Watcher {
     /// Starts to record the versions of all keys. Call this before the first write.
-    #[doc(hidden)]
     pub fn track_writes(&self) {
         self.lock().writes = Some(Writes::default());
     }
 
     /// Returns the number and the state of the latest version of `key`.
-    #[doc(hidden)]
     pub fn latest_version(&self, key: &[u8]) -> (usize, Option<ETag>) {
         let state = self.lock();
         let versions = state.writes.as_ref().expect("writes are tracked").versions(key);
@@ -147,7 +145,6 @@ impl Watcher {
     }
 
     /// Notes that one replica now stores the corrupt `value` for `key`, which only a consistency check can detect.
-    #[doc(hidden)]
     pub fn value_is_corrupt(&self, key: &[u8], value: &[u8]) {
         if let Some(writes) = &mut self.lock().writes {
             writes.corrupted.push((Bytes::copy_from_slice(key), Some(ETag::of(value))));
@@ -155,19 +152,16 @@ impl Watcher {
     }
 
     /// Whether [`Self::value_is_corrupt`] has named this `state` of `key`.
-    #[doc(hidden)]
     pub fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
         self.lock().writes.as_ref().is_some_and(|writes| writes.is_corrupt(key, state))
     }
 
     /// Returns the first version of `key` from `oldest` on that has `state`.
-    #[doc(hidden)]
     pub fn find_version(&self, key: &[u8], state: Option<ETag>, oldest: usize) -> Result<usize, String> {
         self.check_version(key, state, oldest).map_err(|why| why.to_string())
     }
 
     /// [`Self::find_version`], with the data of the violation.
-    #[doc(hidden)]
     pub fn check_version(&self, key: &[u8], state: Option<ETag>, oldest: usize) -> Result<usize, Statement> {
         find(self.lock().writes.as_ref().expect("writes are tracked").versions(key), state, oldest)
     }

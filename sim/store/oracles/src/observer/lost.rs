@@ -21,7 +21,6 @@ use crate::scenario::places::Place;
 
 /// The effects of lost log entries.
 #[derive(Clone)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct Loss {
     pub place: Place,
@@ -166,13 +165,11 @@ impl State {
 
 impl Watcher {
     /// Whether the controllers have recorded that the tenure of `shard` which began with the config `epoch` was handed over.
-    #[doc(hidden)]
     pub fn has_handover_ended(&self, shard: u64, epoch: u64) -> bool {
         self.lock().ended_handovers.get(&shard).is_some_and(|ended| epoch < *ended)
     }
 
     /// The latest step of a migration that the group at `place` has applied. Needs [`Self::track_logs`].
-    #[doc(hidden)]
     pub fn last_migration_step(&self, place: Place) -> Option<Index> {
         let state = self.lock();
         let mut entries = state.logs.as_ref()?.0.get(&place)?.iter().rev();
@@ -180,14 +177,12 @@ impl Watcher {
     }
 
     /// Starts to keep the applied entries, so that they can be lost. Call this before the nodes start.
-    #[doc(hidden)]
     pub fn track_logs(&self) {
         self.lock().logs = Some(Logs::default());
     }
 
     /// Notes that the group at `place` has lost its entries after `kept`. Returns `None`, and changes nothing, if `kept` is
     /// not an applied entry, none follows it, or one that follows is a step of a migration.
-    #[doc(hidden)]
     pub fn entries_are_lost(&self, place: Place, kept: Position) -> Option<Loss> {
         let state = &mut *self.lock();
         let log = state.logs.as_ref()?.0.get(&place)?;
@@ -198,13 +193,11 @@ impl Watcher {
     }
 
     /// Like [`Self::shards_are_lost`], for a group without shards.
-    #[doc(hidden)]
     pub fn group_is_lost(&self, group: GroupId) {
         self.shards_are_lost(group, &BTreeSet::new());
     }
 
     /// Notes that `group` starts again without its `shards`. The Raft invariants check it as a new group.
-    #[doc(hidden)]
     pub fn shards_are_lost(&self, group: GroupId, shards: &BTreeSet<ShardId>) -> Loss {
         let (state, now) = (&mut *self.lock(), self.time.elapsed());
         state.shards.lose(group, state.configs.latest().map_or(ConfigNum(0), |config| config.num));
@@ -215,7 +208,6 @@ impl Watcher {
     }
 
     /// Notes that `group`, which holds no shards, gets `--data-lost`, and so passes the configs up to the latest one without their data.
-    #[doc(hidden)]
     pub fn configs_are_replayed(&self, group: GroupId) {
         let state = &mut *self.lock();
         state.shards.lose(group, state.configs.latest().map_or(ConfigNum(0), |config| config.num));
@@ -223,7 +215,6 @@ impl Watcher {
     }
 
     /// Returns the losses so far.
-    #[doc(hidden)]
     pub fn losses(&self) -> Vec<Loss> {
         self.lock().losses.clone()
     }

@@ -208,7 +208,6 @@ impl Meter {
     }
 }
 
-#[doc(hidden)]
 impl Watcher {
     /// Measures the run within `window`. `probe` returns the counts since its start, and must not call the watcher.
     pub fn measure(

@@ -3,9 +3,7 @@
 //! Once an invariant is violated, nothing more is recorded: the violation is the last event of the run.
 
 mod boundaries;
-#[doc(hidden)]
 pub mod calls;
-#[doc(hidden)]
 pub mod canonical;
 mod divergence;
 mod failovers;
@@ -14,27 +12,20 @@ mod group;
 mod health;
 mod kv;
 mod ledger;
-#[doc(hidden)]
 pub mod logs;
 mod lost;
 mod meter;
 mod naming;
 mod overtaking;
-#[doc(hidden)]
 pub mod records;
-#[doc(hidden)]
 pub mod reference;
-#[doc(hidden)]
 pub mod remarks;
-#[doc(hidden)]
 pub mod scene;
 mod seen;
 mod spelled;
-#[doc(hidden)]
 pub mod transactions;
 mod triggers;
 mod view;
-#[doc(hidden)]
 pub mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +40,6 @@ use eraft_raft::{Membership, Raft};
 use eraft_sim_pure::diagnosis::Violation;
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::shards::Mirror;
-#[doc(hidden)]
 pub use eraft_sim_pure::timeline::replicas;
 use madsim::time::TimeHandle;
 use tokio::sync::{Notify, oneshot};
@@ -64,13 +54,10 @@ use crate::scene::Stage;
 use crate::trace::Recorder;
 use group::Group;
 use health::Health;
-#[doc(hidden)]
 pub use health::{Access, DiskLevels, TimedCall, Via, applies_to};
 pub use ledger::Fate;
 use ledger::Ledger;
-#[doc(hidden)]
 pub use lost::Loss;
-#[doc(hidden)]
 pub use overtaking::Overtaker;
 pub use seen::Seen;
 pub use view::NodeView;
@@ -208,13 +195,11 @@ impl Watcher {
 
     /// Ends the run with the first event at or after `at`. A timer could not do this, because every timer can change the
     /// order of others that expire at one instant, and so the run itself.
-    #[doc(hidden)]
     pub fn cut_off_at(&self, at: std::time::Duration) {
         self.lock().cutoff_ns = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
     }
 
     /// Whether the time of the cutoff has come.
-    #[doc(hidden)]
     pub fn is_cut_off(&self) -> bool {
         self.now_ns() >= self.lock().cutoff_ns
     }
@@ -251,13 +236,11 @@ impl Watcher {
     }
 
     /// Makes every liveness violation end with `caveat`, which says why the scenario's settings may be its cause.
-    #[doc(hidden)]
     pub fn set_liveness_caveat(&self, caveat: Option<String>) {
         self.lock().liveness_caveat = caveat;
     }
 
     /// The first violation.
-    #[doc(hidden)]
     pub fn violation(&self) -> Option<Violation> {
         self.lock().violation.clone()
     }
@@ -299,7 +282,6 @@ impl Watcher {
 
     /// Notes that the group of `survivor` continues with that node alone. Forced recovery breaks Raft's rules on purpose,
     /// so their invariants start again, from the log that the survivor opens.
-    #[doc(hidden)]
     pub fn recovered(&self, survivor: NodeId) {
         let (mut state, place) = (self.lock(), Place::of(survivor));
         let State { groups, checks, .. } = &mut *state;
@@ -323,7 +305,6 @@ impl Watcher {
     }
 
     /// Notes that an operator is about to set the size limit of the node's log to `bytes`.
-    #[doc(hidden)]
     pub fn allow_log_limit(&self, node: NodeId, bytes: usize) {
         self.lock().health.iter_mut().for_each(|health| health.allow_log_limit(node, bytes));
     }
@@ -341,13 +322,11 @@ impl Watcher {
     }
 
     /// The voters of `place` after the last completed change, if its members can change.
-    #[doc(hidden)]
     pub fn committed_voters(&self, place: Place) -> BTreeSet<NodeId> {
         self.lock().committed_voters.get(&place).cloned().unwrap_or_default()
     }
 
     /// Whether a leader has proposed a new data directory for `node`.
-    #[doc(hidden)]
     pub fn was_replaced(&self, node: NodeId) -> bool {
         self.lock().replaced.contains(&node)
     }
@@ -358,7 +337,6 @@ impl Watcher {
     }
 
     /// Starts to check the rules of sharding, if the run names that oracle. Call this before the nodes start.
-    #[doc(hidden)]
     pub fn track_shard_premises(&self, mutants: Mutants) {
         let mut state = self.lock();
         state.mirror = state.checks.contains(SHARD_PREMISES).then(|| Mirror::new(mutants));

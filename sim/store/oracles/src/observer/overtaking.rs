@@ -152,7 +152,6 @@ impl Overtaking {
     }
 }
 
-#[doc(hidden)]
 impl Watcher {
     /// Resolves once an `awaited` event has overtaken the task that `party` has parked at `point`, or [`Self::wake_parked`] is called.
     pub fn park(&self, party: Party, point: Point, awaited: Overtaker) -> oneshot::Receiver<()> {

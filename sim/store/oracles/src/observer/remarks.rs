@@ -31,7 +31,6 @@ impl Watcher {
     }
 
     /// Records a choice that the plan leaves to the run, as the sentence "`subject` `predicate`".
-    #[doc(hidden)]
     pub fn remark(&self, subject: &str, predicate: impl Display) {
         let predicate = predicate.to_string();
         logs::note(subject, REMARK, &predicate);
@@ -39,7 +38,6 @@ impl Watcher {
     }
 
     /// Records that a workload starts a fault of its own, so that it is shown like a planned one.
-    #[doc(hidden)]
     pub fn inject(&self, subject: &str, predicate: &str) -> InjectedFault<'_> {
         let name = format!("{subject} {predicate}");
         logs::note(subject, INJECTED_FAULT, predicate);
@@ -48,7 +46,6 @@ impl Watcher {
     }
 
     /// Records that the operation which `client` invokes on `key` at `time_ns` of the history is only a model of a `call`.
-    #[doc(hidden)]
     pub fn stands_for(&self, client: u64, key: &[u8], time_ns: u64, call: &'static str) {
         self.lock().real_calls.push(RealCall {
             client,
@@ -59,7 +56,6 @@ impl Watcher {
     }
 
     /// The calls that the history has in another form.
-    #[doc(hidden)]
     pub fn real_calls(&self) -> Vec<RealCall> {
         std::mem::take(&mut self.lock().real_calls)
     }

@@ -1,7 +1,6 @@
 //! Builds the timeline data of a run from node, scenario and client events.
 
 use eraft_sim_pure::timeline::events;
-#[doc(hidden)]
 pub use eraft_sim_pure::timeline::events::event;
 
 use crate::scenario::{FaultKind, places};
@@ -13,7 +12,6 @@ fn is_operator(name: &str) -> bool {
 }
 
 /// An event of the scenario or of a client, as the trace has it.
-#[doc(hidden)]
 pub fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
     match (lane, kind) {
         ("world", "fault.end") => scene.finish(at, text, ""),

@@ -517,13 +517,11 @@ pub fn check_whole_after_losses(pairs: &BTreeMap<Bytes, Bytes>, applied: &Applie
 
 impl Watcher {
     /// Starts the record for `client.transactions`. Call this before the nodes start.
-    #[doc(hidden)]
     pub fn track_transactions(&self) {
         self.lock().transactions = Some(Applied::default());
     }
 
     /// Runs `access` on the record for `client.transactions`.
-    #[doc(hidden)]
     pub fn applied<T>(&self, access: impl FnOnce(&Applied) -> T) -> T {
         access(self.lock().transactions.as_ref().unwrap_or(&Applied::default()))
     }

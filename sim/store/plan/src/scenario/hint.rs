@@ -1,6 +1,5 @@
 //! Suggestions for error messages about an unknown name, or a number that was written as a string.
 
-#[doc(hidden)]
 pub use eraft_sim_pure::spelling::suggestion;
 
 /// Suggests the name in `known` that is closest to `word`, or lists all names if none is close.

@@ -15,7 +15,6 @@
 
 mod buggify;
 mod call;
-#[doc(hidden)]
 pub mod fault;
 mod faults;
 mod hint;
@@ -38,9 +37,7 @@ mod variation;
 mod who;
 
 pub use buggify::Buggify;
-#[doc(hidden)]
 pub use buggify::OF_PARKING;
-#[doc(hidden)]
 pub use buggify::catalogue as buggify_catalogue;
 pub use call::Call;
 pub use fault::MessageKind;
@@ -50,21 +47,16 @@ pub use faults::{RandomFault, RandomFaults, TimedFault};
     not(madsim),
     allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
-#[doc(hidden)]
 pub use hint::suggestion;
-#[doc(hidden)]
 pub use model::{Fractions, Model};
 pub use names::Names;
-#[doc(hidden)]
 pub use nodes::NodeSettings;
 pub use operator::{Command, CommandKind, Operators, OperatorsSettings};
-#[doc(hidden)]
 pub use overrides::Override;
 pub use reader::ScenarioError;
 pub use schema::schema;
 pub use setting::{Number, Setting};
 pub use step::{Loss, Spread, Step};
-#[doc(hidden)]
 pub use steps::check_repeats;
 pub use target::{Present, Target};
 pub use text::read as read_text;
@@ -72,9 +64,7 @@ pub use text::read as read_text;
     not(madsim),
     allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
-#[doc(hidden)]
 pub use text::{elsewhere, with_ending};
-#[doc(hidden)]
 pub use variation::Variable;
 pub use who::Who;
 
@@ -555,7 +545,6 @@ fn read_checks(
 mod tests;
 
 /// The name of a scenario's file without its folder and its ending.
-#[doc(hidden)]
 pub fn stem(file: &str) -> String {
     let path = std::path::Path::new(file);
     path.file_stem().map_or_else(|| file.to_owned(), |stem| stem.to_string_lossy().into_owned())

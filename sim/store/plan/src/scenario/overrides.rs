@@ -133,7 +133,6 @@ impl Override {
     /// A further override that leaves in `checks.also` only the oracles that hold after `overrides`, if some do not.
     ///
     /// An invalid scenario needs none, because parsing it reports the error.
-    #[doc(hidden)] // shared with eraft-sim
     pub fn dropping_unsound_checks(overrides: &[Self], text: &str) -> Option<Self> {
         let changed = Self::apply_all(overrides, text).ok()?;
         let model = Model::of("", &changed).ok()?;

@@ -47,7 +47,6 @@ pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, S
 }
 
 /// Rejects a script that repeats too much. Some steps take no simulated time, so no time limit would end such a run.
-#[doc(hidden)]
 pub fn check_repeats(steps: &[Step]) -> Result<(), String> {
     /// Counts the steps that are executed when `steps` runs `rounds` times.
     fn executed(steps: &[Step], rounds: u64) -> Result<u64, String> {

@@ -40,7 +40,6 @@ pub fn read(path: &Path) -> Result<String, String> {
 }
 
 /// Returns `path` with `.toml` appended, for a scenario that was named without its extension.
-#[doc(hidden)]
 pub fn with_ending(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".toml");
@@ -49,7 +48,6 @@ pub fn with_ending(path: &Path) -> PathBuf {
 
 /// Looks for a missing file with `.toml` appended, and relative to each parent directory, where a printed command may
 /// have been meant to run.
-#[doc(hidden)]
 pub fn elsewhere(path: &Path) -> Option<PathBuf> {
     let whole = with_ending(path);
     if whole.is_file() {

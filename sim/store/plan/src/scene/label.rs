@@ -15,18 +15,14 @@ const ENTRIES_MAX: usize = 4;
 const VALUE_BYTES_MAX: usize = 24;
 
 /// The frames of gateway clients consist of one of these prefixes and their label.
-#[doc(hidden)]
 pub const GATEWAY_REQUEST: &str = "gateway request: ";
-#[doc(hidden)]
+/// The prefix of a reply to a gateway client.
 pub const GATEWAY_REPLY: &str = "gateway reply: ";
 
-#[doc(hidden)]
 pub use eraft_sim_pure::timeline::OPERATOR_ACTION;
 /// The kind of the events that record a choice which the plan leaves to the run.
-#[doc(hidden)]
 pub const REMARK: &str = "remark";
 /// The kind of the faults that a workload injects, which are not in the plan.
-#[doc(hidden)]
 pub const INJECTED_FAULT: &str = "injected";
 
 /// Kind and words of what one frame on `channel` to or from a group at `place` says; `is_reply`: it comes from a node.

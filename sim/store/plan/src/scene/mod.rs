@@ -1,13 +1,10 @@
 //! Describes eraft's commands and messages for the testbed's timeline.
 
 pub mod label;
-#[doc(hidden)]
 pub mod traffic;
 
 #[cfg(madsim)]
-#[doc(hidden)]
 pub use eraft_testbed_core::timeline::IN_FLIGHT;
-#[doc(hidden)]
 pub use eraft_testbed_core::timeline::{Cell, Replicas};
 #[doc(inline)]
 pub use eraft_testbed_core::timeline::{
@@ -16,5 +13,4 @@ pub use eraft_testbed_core::timeline::{
 
 #[doc(inline)]
 pub use eraft_sim_pure::timeline::command;
-#[doc(hidden)]
 pub use eraft_sim_pure::timeline::replicas::replicas_of;

@@ -17,47 +17,40 @@ use crate::scenario::{Direction, MessageKind};
 
 /// The properties of a message that decide its number.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Message {
-    #[doc(hidden)]
+    /// The sender.
     pub from: Party,
-    #[doc(hidden)]
+    /// The receiver.
     pub to: Party,
     /// [`MessageKind::Any`] if the message has none of the other kinds.
-    #[doc(hidden)]
     pub kind: MessageKind,
     /// Identifies the write that the message requests or answers. Retries have the same value.
-    #[doc(hidden)]
     pub write: Option<u64>,
 }
 
 /// An entry in the log of messages.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Sent {
-    #[doc(hidden)]
+    /// The time at which the message was sent.
     pub at: Duration,
-    #[doc(hidden)]
+    /// The message.
     pub message: Message,
     /// What the network did to the message at random.
-    #[doc(hidden)]
     pub effects: Vec<Effect>,
 }
 
 /// The log of messages. A run fills it if it is attached to the run's stage.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Log(Mutex<Vec<Sent>>);
 
 impl Log {
-    #[doc(hidden)]
+    /// Locks the entries.
     pub fn lock(&self) -> MutexGuard<'_, Vec<Sent>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Numbers the messages of one kind from or to some parties.
-#[doc(hidden)]
 pub struct Numbering {
     kind: MessageKind,
     parties: Vec<Party>,
@@ -67,13 +60,12 @@ pub struct Numbering {
 }
 
 impl Numbering {
-    #[doc(hidden)]
+    /// Starts before the first message.
     pub fn new(kind: MessageKind, parties: Vec<Party>, direction: Direction) -> Self {
         Self { kind, parties, direction, count: 0, writes: BTreeMap::new() }
     }
 
     /// Counts the next message. Returns its number, or `None` if it is not one of the numbered messages.
-    #[doc(hidden)]
     pub fn count(&mut self, message: &Message) -> Option<u64> {
         let (is_from, is_to) = (self.parties.contains(&message.from), self.parties.contains(&message.to));
         let is_numbered = self.direction.bends(is_from, is_to)

@@ -26,13 +26,11 @@ fn excludes(kind: FaultKind, other: FaultKind) -> bool {
 
 impl FaultEvent {
     /// Whether the seed has chosen this fault, and not the scenario's author.
-    #[doc(hidden)]
     pub fn is_random(&self) -> bool {
         !self.id.starts_with(SCRIPTED)
     }
 
     /// The index of the scenario's `[[faults]]` entry that this fault comes from.
-    #[doc(hidden)]
     pub fn index_in_scenario(&self) -> Option<usize> {
         self.id.strip_prefix(SCRIPTED)?.parse::<usize>().ok()?.checked_sub(1)
     }

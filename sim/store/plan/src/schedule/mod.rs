@@ -13,7 +13,6 @@ mod operators;
 mod thresholds;
 
 pub use crate::scenario::fault::Placed;
-#[doc(hidden)] // its public path is in `runner`
 pub use leak::Leak;
 pub use memory::Memory;
 pub use operations::{Operation, OperationKind};
@@ -30,11 +29,9 @@ use crate::scenario::{
 };
 
 /// The longest time until the peers of a killed process see their connections reset.
-#[doc(hidden)]
 pub const DEATH_NOTICE_MS_MAX: u64 = 50;
 /// The highest rate of lost messages after the fault phase. Liveness has no bound under heavy loss, and the project's campaigns check the
 /// bounds at up to this rate.
-#[doc(hidden)]
 pub const LASTING_LOSS_MAX: f64 = 0.02;
 
 /// The sampled settings of one run.
@@ -115,7 +112,6 @@ pub struct FaultEvent {
 }
 
 /// For fields that a file leaves out if they are 0.
-#[doc(hidden)]
 pub fn is_zero(number: &u64) -> bool {
     *number == 0
 }

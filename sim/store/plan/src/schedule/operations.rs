@@ -12,7 +12,6 @@ use crate::scenario::Workload;
 
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum OperationKind {
     Get,
     Put,

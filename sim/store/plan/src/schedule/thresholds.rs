@@ -13,7 +13,6 @@ const TIMEOUTS_MS: RangeInclusive<u64> = 40..=2_000;
 /// A dense run cannot afford many values above a larger limit.
 const SIZE_LIMIT_MAX: u64 = 1_024;
 
-#[doc(hidden)]
 impl Configuration {
     /// Returns a value below `threshold`, the threshold itself, and a value above it.
     pub fn around(threshold: u64) -> [u64; 3] {

@@ -156,7 +156,6 @@ impl Tally for Stats {
 }
 
 /// Returns the invariants with these IDs, and the scheduler's premises if `raft.premises` is among them.
-#[doc(hidden)] // shared with the observer of simulated clusters
 pub fn suite_of(ids: &[&str]) -> Suite {
     Suite::only(ids).extended(premises::Premises::default())
 }
@@ -180,7 +179,6 @@ pub fn run(options: &Options) -> CoreReport {
 }
 
 /// Like [`run`], but checks only the rules in `scope`.
-#[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> CoreReport {
     report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }

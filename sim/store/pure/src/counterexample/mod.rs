@@ -179,14 +179,12 @@ impl Counterexample {
     }
 
     /// A whole seed of the same scheduler, or `None` for a model.
-    #[doc(hidden)]
     pub fn with_seed(&self, seed: u64) -> Option<Self> {
         let scheduler = self.origin().ok()?;
         Some(Self(Plan::Seed { scheduler, seed, scope: self.scope() }))
     }
 
     /// The rules that a replay checks.
-    #[doc(hidden)] // shared with eraft-sim
     pub fn scope(&self) -> Scope {
         match &self.0 {
             Plan::Raft { setup, .. } => setup.scope,

@@ -90,7 +90,6 @@ struct Keys<V, D> {
 }
 
 /// Stores a violation under the keys `violation` and `diagnosis`. Use it with `#[serde(flatten, with = "…")]`.
-#[allow(missing_docs, reason = "serde defines these functions")]
 pub mod keys {
     use super::*;
 
@@ -105,7 +104,6 @@ pub mod keys {
 }
 
 /// Like [`keys`], for an optional violation. Without one, `violation` is null and `diagnosis` is absent.
-#[allow(missing_docs, reason = "serde defines these functions")]
 pub mod optional_keys {
     use super::*;
 

@@ -231,7 +231,6 @@ impl Suite {
     }
 
     /// Notes a call of [`Raft::suspect_leader`] on `node`.
-    #[doc(hidden)] // shared with the observer of simulated clusters
     pub fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
         self.invariants.iter_mut().for_each(|invariant| invariant.leader_suspected(node, leader, term));
     }

@@ -130,7 +130,6 @@ impl Known {
     }
 
     /// Whether a shard of this group has changed since another group began to copy it.
-    #[doc(hidden)] // shared with the simulator
     pub fn has_changed_during_copy(&self) -> bool {
         self.journals.values().any(|entries| *entries > 0)
     }
@@ -165,7 +164,6 @@ fn shard_of_tenures(key: &[u8]) -> Option<ShardId> {
 }
 
 /// Whether a key of the state store belongs to the journal of a live copy.
-#[doc(hidden)] // shared with the simulator
 pub fn is_journal(key: &[u8]) -> bool {
     key.starts_with(b"m/") || key.starts_with(b"x/")
 }
@@ -303,13 +301,11 @@ impl Shards {
     }
 
     /// Forgets a group that has lost its disks and starts again with an empty log.
-    #[doc(hidden)] // shared with the simulator
     pub fn forget(&mut self, group: GroupId) {
         self.groups.remove(&group);
     }
 
     /// Notes that `group` has lost its disks during `config`, and will replay the configs up to that one without data.
-    #[doc(hidden)] // shared with the simulator
     pub fn lose(&mut self, group: GroupId, config: ConfigNum) {
         self.config_order.lose(group, self.groups.get(&group).unwrap_or(&Known::default()));
         self.forget(group);
@@ -318,7 +314,6 @@ impl Shards {
     }
 
     /// Takes `group` back to the entry `kept` with the writes of `undo`.
-    #[doc(hidden)] // shared with the simulator
     pub fn rewind(&mut self, group: GroupId, kept: Index, undo: &Batch) {
         let known = self.groups.entry(group).or_default();
         known.seen = kept;

@@ -183,7 +183,6 @@ pub fn run(options: &Options) -> Report {
 }
 
 /// Like [`run`], but checks the premises only if they are in `scope`.
-#[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> Report {
     let started = Instant::now();
     let is_pulled = Arc::new(AtomicBool::new(false));

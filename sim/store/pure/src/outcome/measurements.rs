@@ -42,7 +42,6 @@ pub struct Measurements {
     /// The time since the start of the run at which the period began.
     pub start: Duration,
     /// The operations that ended in the period, and those that were in flight at its end.
-    #[doc(hidden)]
     pub operations: Vec<MeasuredOperation>,
     /// The failovers up to the end of the period, also those before its start. One that still lasted ends with the period.
     pub failovers: Vec<Range<Duration>>,
@@ -70,7 +69,6 @@ impl MeasuredOperation {
 
 /// How an operation has ended. A client that crashes abandons it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Ending {
     Acknowledged,
     Failed,

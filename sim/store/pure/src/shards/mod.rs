@@ -34,7 +34,6 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-#[doc(hidden)] // shared with the observer of simulated clusters
 pub use premises::mirror::Mirror;
 pub use stats::Stats;
 
@@ -74,7 +73,6 @@ pub fn run(options: &Options) -> ShardsReport {
 }
 
 /// Like [`run`], but checks only the rules in `scope`.
-#[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> ShardsReport {
     report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }

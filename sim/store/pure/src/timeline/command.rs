@@ -82,7 +82,7 @@ fn of_kv(command: &Bytes) -> Option<String> {
     Some(words)
 }
 
-#[doc(hidden)]
+/// Describes a group's report to the controllers.
 pub fn of_report(report: &ctrler::Report) -> String {
     let what = match report.claim() {
         ctrler::Claim::DataLost => "registers after a loss of data".to_owned(),
@@ -146,7 +146,6 @@ fn of_shards(command: &Bytes) -> Option<String> {
 }
 
 /// What a mutation does.
-#[doc(hidden)]
 pub fn mutation(mutation: Option<&kv::Mutation>) -> String {
     use kv::mutation::Operation;
     let key = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -175,7 +174,6 @@ pub fn mutation(mutation: Option<&kv::Mutation>) -> String {
 }
 
 /// What a step of a transaction, a lease or a watch does.
-#[doc(hidden)]
 pub fn of_step(step: &txn::Step) -> String {
     use txn::step::Kind;
     let name =
@@ -222,7 +220,6 @@ fn leases(list: &txn::Leases) -> String {
 }
 
 /// Describes a transaction, such as `if a matches then put b else get b`.
-#[doc(hidden)]
 pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::Transaction) -> String {
     let operation = |it: &txn::Operation| {
         let key = it.key.escape_ascii();
@@ -276,7 +273,6 @@ fn named(groups: impl ExactSizeIterator<Item = u64>) -> String {
 }
 
 /// The members of the group from an entry on.
-#[doc(hidden)]
 pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
     let names = |ids: &[u64]| {
         let names: Vec<String> = ids.iter().map(|id| places::name(NodeId(*id))).collect();
@@ -292,7 +288,7 @@ pub fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> String {
     text
 }
 
-#[doc(hidden)]
+/// Describes a change of a group's addresses.
 pub fn of_advertise(advertise: &ctrler::Advertise) -> String {
     let group = advertise.group.clone().unwrap_or_default();
     format!("g{} is at {}", group.group, group.addresses.join(","))

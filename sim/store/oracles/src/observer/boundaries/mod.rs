@@ -232,7 +232,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl Watcher {
     /// Checks a claim of `party`. `stored` returns the last entry in the durable log store of a node, or 0.
     pub fn claimed(&self, party: Party, claim: Claim<'_>, stored: &dyn Fn(NodeId) -> Index) {

@@ -26,25 +26,20 @@ use crate::scenario::oracles::{API_REFUSAL, API_WRITE};
 use crate::scenario::places::{self, Place};
 use quota::Quota;
 use versions::Versions;
-#[doc(hidden)]
 pub use versions::{Atomic, Range};
 use writes::Writes;
-#[doc(hidden)]
 pub use writes::{SessionId, session_id};
 
 /// A point in the order of the events of all nodes and the calls of all clients.
-#[doc(hidden)]
 pub type Moment = u64;
 
 /// The upper half of the ID of a session whose commands are proposed at a replica, without the checks of its service.
-#[doc(hidden)]
 pub const DIRECT_SESSION: u64 = 1;
 
 /// Longer messages, which contain large values, are cut off.
 pub(super) const MESSAGE_CHARS_MAX: usize = 4_000;
 
 /// The record of a run with API clients.
-#[doc(hidden)]
 pub struct Calls {
     /// The limits with which the nodes are configured.
     limits: [Limits; 2],
@@ -63,7 +58,7 @@ pub struct Calls {
 }
 
 impl Calls {
-    #[doc(hidden)]
+    /// Starts with no calls, for a `cluster` whose nodes have one of the two `limits`.
     pub fn new(cluster: &Cluster, limits: [Limits; 2]) -> Self {
         Self {
             limits,
@@ -80,27 +75,23 @@ impl Calls {
     }
 
     /// Whether a machine has served another group or cluster at any time since `begun`.
-    #[doc(hidden)]
     pub fn had_foreign_node(&self, begun: Moment) -> bool {
         self.foreign_until.values().any(|until| *until >= begun)
     }
 
     /// Whether every machine of some group has served another group or cluster since `begun`.
-    #[doc(hidden)]
     pub fn had_foreign_group(&self, begun: Moment) -> bool {
         let was_foreign = |node| self.foreign_until.get(node) >= Some(&begun);
         Exemption::ForeignGroup.applies(self.groups.iter().any(|nodes| nodes.iter().all(was_foreign)))
     }
 
     /// Returns a moment after all earlier ones.
-    #[doc(hidden)]
     pub fn now(&mut self) -> Moment {
         self.now += 1;
         self.now
     }
 
     /// Records the start of a call with `operation`.
-    #[doc(hidden)]
     pub fn begin_write(&mut self, operation: &Operation) {
         let now = self.now();
         self.writes.begin(operation, now);
@@ -223,13 +214,11 @@ impl Calls {
     }
 
     /// Whether the log has given `reply` to `session`, for the mutation with `sequence` or for no mutation.
-    #[doc(hidden)]
     pub fn has_replied(&self, session: SessionId, sequence: Option<u64>, reply: &Reply) -> bool {
         self.replies.get(&session).into_iter().flatten().any(|given| given.0 == sequence && given.1 == *reply)
     }
 
     /// Returns how often the log has refused any session for `reason` since `begun`.
-    #[doc(hidden)]
     pub fn refusals_since(&self, reason: RefusedReason, begun: Moment) -> usize {
         self.refusals
             .iter()
@@ -240,7 +229,6 @@ impl Calls {
     }
 
     /// api.status: checks the sizes in the `status` of a node at `place`.
-    #[doc(hidden)]
     pub fn check_status(&self, place: Place, status: &Status) -> Result<(), String> {
         let applied = Index(status.applied);
         let at = self.sizes_at(place, applied);
@@ -270,13 +258,11 @@ impl Calls {
 }
 
 /// Describes `operation` for traces.
-#[doc(hidden)]
 pub fn describe(operation: &Operation) -> String {
     crate::reference::words::mutation(operation).to_string()
 }
 
 /// Whether the quota applies to `operation`.
-#[doc(hidden)]
 pub fn grows(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_) | Operation::PutBatch(_) | Operation::Append(_) | Operation::Cas(_) => true,
@@ -287,7 +273,6 @@ pub fn grows(operation: &Operation) -> bool {
 
 impl Watcher {
     /// Starts the record for API clients. Call this before the nodes start.
-    #[doc(hidden)]
     pub fn track_calls(&self, cluster: &Cluster, limits: [Limits; 2]) {
         let mut state = self.lock();
         state.calls = Some(Calls::new(cluster, limits));
@@ -295,20 +280,17 @@ impl Watcher {
     }
 
     /// Runs `access` on the record for API clients.
-    #[doc(hidden)]
     pub fn calls<T>(&self, access: impl FnOnce(&mut Calls) -> T) -> T {
         access(self.lock().calls.as_mut().expect("calls are tracked"))
     }
 
     /// Records that the nodes of a group are low on disk space from now on, or that their leader has noticed the end of that.
-    #[doc(hidden)]
     pub fn set_low_on_space(&self, is_low: bool) {
         let Some(calls) = &mut self.lock().calls else { return };
         calls.quota.set_low_on_space(is_low, calls.now);
     }
 
     /// Records whether the machine of `node` serves another group or cluster from now on.
-    #[doc(hidden)]
     pub fn set_foreign(&self, node: NodeId, is_foreign: bool) {
         let Some(calls) = &mut self.lock().calls else { return };
         let until = calls.foreign_until.entry(node).or_default();

@@ -12,7 +12,6 @@ use super::Moment;
 use crate::scenario::places::Place;
 
 /// The quota state of all nodes.
-#[doc(hidden)]
 pub struct Quota {
     bytes: u64,
     nodes: BTreeMap<NodeId, Node>,
@@ -78,7 +77,6 @@ impl Quota {
     }
 
     /// Whether some leader was allowed to reject a write since `begun`.
-    #[doc(hidden)]
     pub fn may_reject_since(&self, begun: Moment) -> bool {
         Exemption::FullGroup.applies(self.low_on_space > 0)
             || self.allowed_until >= begun

@@ -21,7 +21,6 @@ const SHOWN_PAIRS_MAX: usize = 10;
 
 /// The keys that a read has asked for.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Range {
     pub prefix: Bytes,
     pub after: Option<Bytes>,
@@ -33,7 +32,6 @@ pub struct Range {
 
 impl Range {
     /// Returns the range of all keys that start with `prefix`.
-    #[doc(hidden)]
     pub fn of(prefix: Bytes) -> Self {
         Self { prefix, after: None, shard: None, limit: usize::MAX }
     }
@@ -63,7 +61,6 @@ impl Mention for Range {
 
 /// The keys whose values a read takes from a single moment.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub enum Atomic {
     /// All keys of a shard, as in one page of a scan.
     Shard,
@@ -72,7 +69,6 @@ pub enum Atomic {
 }
 
 /// The history of all keys.
-#[doc(hidden)]
 pub struct Versions {
     shards: usize,
     keys: BTreeMap<Bytes, Vec<(Moment, Option<Bytes>)>>,
@@ -91,7 +87,6 @@ impl Versions {
     }
 
     /// Returns a moment at which `shard` had the state of `position`.
-    #[doc(hidden)]
     pub fn moment_of(&self, shard: ShardId, position: u64) -> Moment {
         self.positions.range((shard, 0)..=(shard, position)).next_back().map_or(0, |(_, moment)| *moment)
     }
@@ -101,7 +96,6 @@ impl Versions {
     }
 
     /// Returns the value of `key` at `moment`.
-    #[doc(hidden)]
     pub fn value(&self, key: &[u8], moment: Moment) -> Option<&Bytes> {
         let versions = self.of(key);
         versions[..versions.partition_point(|(written, _)| *written <= moment)].last()?.1.as_ref()
@@ -115,7 +109,6 @@ impl Versions {
     }
 
     /// Returns the first moment of `window` at which `key` had `value`.
-    #[doc(hidden)]
     pub fn check_value(
         &self,
         key: &Bytes,
@@ -134,7 +127,6 @@ impl Versions {
     }
 
     /// Checks the `page` that a scan of `range` has returned. A page with `more` makes no claim about keys after its last one.
-    #[doc(hidden)]
     pub fn check_scan(
         &self,
         range: &Range,

@@ -15,10 +15,9 @@ use super::Moment;
 use crate::observer::wording;
 
 /// A session's ID.
-#[doc(hidden)]
 pub type SessionId = (u64, u64);
 
-#[doc(hidden)]
+/// The session of `client`, or zeros for a request without a session.
 pub fn session_id(client: Option<ClientId>) -> SessionId {
     client.map_or((0, 0), |client| (client.high, client.low))
 }
@@ -38,7 +37,6 @@ struct Mutation {
 
 /// The writes of all API clients.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Writes {
     mutations: BTreeMap<Vec<u8>, Mutation>,
     /// The mutation that each sequence number has carried.
@@ -111,7 +109,6 @@ impl Writes {
     }
 
     /// Checks a call that has returned the result `did`. Returns the session of its execution.
-    #[doc(hidden)]
     pub fn acknowledged(
         &mut self,
         operation: &Operation,
@@ -136,7 +133,6 @@ impl Writes {
     }
 
     /// Checks a call that was reported as not executed.
-    #[doc(hidden)]
     pub fn refused(&mut self, operation: &Operation) -> Result<(), Statement> {
         let mutation = self.mutations.entry(encoded(operation)).or_default();
         mutation.calls = mutation.calls.saturating_sub(1);
@@ -144,7 +140,6 @@ impl Writes {
     }
 
     /// Whether the state machine has refused `operation` since `begun`.
-    #[doc(hidden)]
     pub fn was_refused(&self, operation: &Operation, begun: Moment) -> bool {
         let mut executions = self.mutations.get(&encoded(operation)).into_iter().flat_map(|it| &it.unclaimed);
         executions

@@ -120,7 +120,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl Watcher {
     /// Records that `client` starts a call on `keys`. Returns `None` after the fault phase.
     pub fn call_started(&self, client: u64, via: Via, access: Access, keys: &[Bytes]) -> Option<TimedCall> {

@@ -33,7 +33,6 @@ pub(super) struct Group<'a> {
 
 /// The library client that sends an operation to the leader. Each has to find that leader for itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub enum Via {
     Client,
@@ -43,7 +42,6 @@ pub enum Via {
 
 /// An operation in flight.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Ticket {
     pub(super) client: u64,
     via: Via,

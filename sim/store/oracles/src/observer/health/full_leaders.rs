@@ -18,7 +18,6 @@ const HEARTBEATS_MAX: u64 = 4;
 
 /// The free space on the disks of a run.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct DiskLevels {
     /// The nodes that have used half of their reserve.
     pub exhausted: BTreeSet<NodeId>,

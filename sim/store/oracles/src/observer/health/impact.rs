@@ -126,7 +126,6 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
 }
 
 /// Whether the resource oracle `oracle` is sound with all faults and limits of the plan.
-#[doc(hidden)]
 pub fn applies_to(plan: &Plan, oracle: &str) -> bool {
     let compares = plan.configuration.buggify.contains_key(Limit::CompareInterval.id());
     let is_invalidated = plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle));

@@ -42,9 +42,7 @@ use crate::scenario::oracles::{
 use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
 use bounds::Bounds;
-#[doc(hidden)]
 pub use calls::{Access, TimedCall};
-#[doc(hidden)]
 pub use clients::Via;
 use clients::{Clients, Route};
 use compaction::Compaction;
@@ -53,18 +51,15 @@ use disturbances::{Disturbances, Subject};
 use driver::Drivers;
 use failover::{Exit, Failovers};
 use flow_control::FlowControl;
-#[doc(hidden)]
 pub use full_leaders::DiskLevels;
 use full_leaders::FullLeaders;
 use handover::Handovers;
-#[doc(hidden)]
 pub use impact::applies_to;
 use leadership::Leadership;
 use reserve::Reserves;
 use retries::Retries;
 use sessions::Sessions;
 pub(super) use sessions::command_in;
-#[doc(hidden)]
 pub use usage::Usage;
 
 /// The state of the availability and resource oracles.
@@ -269,7 +264,6 @@ impl State {
 
 impl Watcher {
     /// Enables the availability and resource oracles. Call this before the first node starts.
-    #[doc(hidden)]
     pub fn monitor_health(&self, plan: &Plan) {
         let wall = self.time.now_time().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.lock().health = Some(Health::new(plan, wall.saturating_sub(self.time.elapsed())));
@@ -280,7 +274,6 @@ impl Watcher {
     }
 
     /// Records that `fault` has started on `hit`. `cut` returns the links that are partitioned now.
-    #[doc(hidden)]
     pub fn fault_started(
         &self,
         fault: &FaultEvent,
@@ -300,19 +293,16 @@ impl Watcher {
     }
 
     /// Records whether the process of `node` has been told that its disk is at its reserve.
-    #[doc(hidden)]
     pub fn disk_is_low(&self, node: NodeId, is_low: bool) {
         self.with_health(|health, _| health.reserves.iter_mut().for_each(|it| it.set_low(node, is_low)));
     }
 
     /// Records the free space on the disks.
-    #[doc(hidden)]
     pub fn disks_measured(&self, levels: DiskLevels) {
         self.with_health(|health, _| health.full_leaders.levels = levels);
     }
 
     /// Checks a `frame` that `from` has sent on a client's connection `at` that time, against resource.retries.
-    #[doc(hidden)]
     pub fn client_frame_sent(&self, at: Duration, from: Party, frame: &Bytes) {
         if let Some(Err(violation)) = self.with_health(|health, _| health.retries.sent(at, from, frame)) {
             self.report(violation);
@@ -320,13 +310,11 @@ impl Watcher {
     }
 
     /// Records the end of the fault phase.
-    #[doc(hidden)]
     pub fn faults_ended(&self) {
         self.with_health(|health, now| health.disturbances.end_faults(now));
     }
 
     /// Records that `node` is unhealthy for the rest of the run.
-    #[doc(hidden)]
     pub fn stays_unhealthy(&self, node: NodeId) {
         self.lock().unhealed.push(node);
         self.with_health(|health, _| {
@@ -335,14 +323,12 @@ impl Watcher {
     }
 
     /// Whether a fault has affected a node or a link since `begun`.
-    #[doc(hidden)]
     pub fn had_fault_since(&self, begun: Duration) -> bool {
         self.with_health(|health, now| health.disturbances.had_fault(begun, now, |_| true)).unwrap_or(true)
     }
 
     /// Like [`Self::had_fault_since`], for the nodes that `gateway` needs to read `key`: itself, the controllers, and the groups
     /// that have owned the key.
-    #[doc(hidden)]
     pub fn had_fault_on_route(&self, gateway: NodeId, key: &[u8], begun: Duration) -> bool {
         let configs = (1..).map_while(|num| self.config(ConfigNum(num)));
         let owners: BTreeSet<_> = configs.filter_map(|it| it.placement(it.shard_of(key))?.owner).collect();
@@ -351,7 +337,6 @@ impl Watcher {
     }
 
     /// Returns the resources that the running process of `node` uses.
-    #[doc(hidden)]
     pub fn usage(&self, node: NodeId) -> Usage {
         self.with_health(|health, _| health.usage.get(&node).copied()).flatten().unwrap_or_default()
     }

@@ -6,7 +6,6 @@ use eraft_raft::{Effect, Flow, Input, Role};
 
 /// The state and the counters of a node since its last start.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct Usage {
     /// The number of inputs that the Raft core has processed.
     pub steps: u64,
@@ -28,7 +27,6 @@ pub struct Usage {
 
 impl Usage {
     /// Returns the size to which the node must compact its log, given the setting `log_bytes_max`.
-    #[doc(hidden)]
     pub fn log_bytes_max(&self, setting: usize) -> usize {
         if self.has_sent_snapshot { setting.saturating_mul(2) } else { setting }
     }

@@ -46,7 +46,6 @@ impl MessageKind {
     ];
 
     /// Whether messages of this kind are numbered by the write that they belong to.
-    #[doc(hidden)]
     pub fn is_numbered_by_write(self) -> bool {
         matches!(self, Self::Write | Self::WriteReply)
     }
@@ -75,7 +74,6 @@ impl FromSlot<u64> for MessageKind {
 
 /// What a decision does to its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Effect {
     Lose,
     /// A copy arrives this much later than the original.
@@ -90,20 +88,17 @@ pub enum Effect {
 
 /// The parameters that the three decision faults share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Decision {
-    #[doc(hidden)]
+    /// The effect on the message.
     pub effect: Effect,
-    #[doc(hidden)]
+    /// The kind of messages that are counted.
     pub message: MessageKind,
     /// The message's position among those of its kind, from 1.
-    #[doc(hidden)]
     pub number: u64,
 }
 
 impl Decision {
     /// Returns `None` for the other faults.
-    #[doc(hidden)]
     pub fn of(action: &Action) -> Option<Self> {
         let (effect, message, number) = match *action {
             Action::NetLoseOne { message, number } => (Effect::Lose, message, number),
@@ -118,7 +113,7 @@ impl Decision {
         Some(Self { effect, message, number })
     }
 
-    #[doc(hidden)]
+    /// The fault that makes this decision.
     pub fn action(self) -> Action {
         let Self { effect, message, number } = self;
         match effect {

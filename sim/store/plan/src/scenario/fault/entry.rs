@@ -202,7 +202,6 @@ macro_rules! catalogue {
         /// A kind of fault together with its sampled parameters.
         #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
         #[serde(tag = "action")]
-        #[allow(missing_docs)]
         pub enum Action { $(
             #[serde(rename = $id)]
             $fault $({ $( $(#[$attribute])* $field: $type ),+ })?,
@@ -216,7 +215,6 @@ macro_rules! catalogue {
             }
 
             /// Describes the effect on `target` in a clause, such as "n1 loses power".
-            #[doc(hidden)]
             pub fn describe(&self, target: &str, direction: Direction) -> String {
                 match *self { $( Action::$fault $({ $($field),+ })? => {
                     let $target = target;
@@ -226,7 +224,6 @@ macro_rules! catalogue {
             }
 
             /// Returns the forms of this action that the shrinker tries, in order. They can include the action itself.
-            #[doc(hidden)]
             pub fn simpler(&self) -> Vec<Action> {
                 match *self { $( Action::$fault $({ $($field),+ })? => vec![$($($simpler),+)?], )* }
             }
@@ -290,13 +287,11 @@ impl FaultKind {
 
     /// Whether the fault stays active until it is ended. The downtime that follows a crash does not count as active.
     #[cfg(any(madsim, test))]
-    #[doc(hidden)]
     pub fn stays_active(self) -> bool {
         matches!(self.ends(), Ends::ByUndo(_) | Ends::WithFaultPhase | Ends::WithDegradedPhase)
     }
 
     /// Whether the fault stays after all others have ended.
-    #[doc(hidden)]
     pub fn is_degradation(self) -> bool {
         self.ends() == Ends::WithDegradedPhase
     }
@@ -321,20 +316,17 @@ impl FaultKind {
     }
 
     /// Whether an operator injects this fault through the admin API, or on a node's disks.
-    #[doc(hidden)]
     pub fn is_administrative(self) -> bool {
         self.oracles(&Cluster::default()).iter().any(|oracle| oracle.starts_with("admin."))
     }
 
     /// Returns the additional oracles of a scenario that contains this fault.
-    #[doc(hidden)]
     pub fn oracles(self, cluster: &Cluster) -> &'static [&'static str] {
         (self.rules().oracles)(cluster)
     }
 
     /// Chooses the controller command of a placement change. Returns `None` for other faults, and if no command is
     /// valid in `placement`.
-    #[doc(hidden)]
     pub fn command(
         self,
         target: &Target,
@@ -353,7 +345,6 @@ impl fmt::Display for FaultKind {
 }
 
 /// Formats milliseconds as seconds, such as `1.250 s`.
-#[doc(hidden)]
 pub fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1_000, ms % 1_000)
 }

@@ -12,10 +12,8 @@ mod values;
 
 pub use catalogue::{Action, FaultKind};
 pub use decision::MessageKind;
-#[doc(hidden)]
 pub use decision::{Decision, Effect};
 pub(super) use entry::Hits;
-#[doc(hidden)]
 pub use entry::seconds;
 pub use placement::Placed;
 pub use profile::{Numbers, Profile};

@@ -46,7 +46,6 @@ pub struct Profile {
 
 /// One sampled value of each parameter. An action uses only the values of its own parameters.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct Numbers {
     pub rate: f64,
     pub delay_ms: u64,

@@ -49,7 +49,6 @@ impl Mirror {
     }
 
     /// Checks the configs in `kept` that a controller has just created by applying `entry`.
-    #[doc(hidden)] // shared with the observer of simulated clusters
     pub fn check_controller(&mut self, entry: &Entry, kept: &Kept) -> Result<(), Violation> {
         for config in kept.values().skip(self.configs.len()) {
             let change = change_of(entry).and_then(|change| change.change);
@@ -70,7 +69,6 @@ impl Mirror {
     }
 
     /// Checks `entry`, which has written `batch` at a replica of `group`, unless another replica has applied it before.
-    #[doc(hidden)] // shared with the observer of simulated clusters
     pub fn check_group(&mut self, group: GroupId, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         let place = self.groups.iter().position(|seen| seen.group.id == group).unwrap_or_else(|| {
             self.groups.push(Seen::new(Group::new(group, self.mutants)));
