@@ -5,15 +5,14 @@
 //!
 //! This crate injects the faults, drives the phases of a run, and has the commands. It re-exports the public modules of the crates
 //! below it, which docs/internals/ARCHITECTURE.md lists.
+//!
+//! This crate is internal to eraft. Its API may change in any release.
 
 pub mod artifact;
 #[cfg(madsim)]
 pub mod cli;
 pub mod comparison;
 pub mod corpus;
-mod diagnosis;
-#[cfg(madsim)]
-mod drills;
 pub mod explain;
 mod failed_write;
 pub mod forever;
@@ -21,13 +20,14 @@ pub mod fuzz;
 #[cfg(madsim)]
 mod log_lines;
 pub mod mutants;
+mod quantiles;
 mod recorded;
 #[cfg(madsim)]
 mod recurrence;
 pub mod runner;
-#[doc(hidden)]
 pub mod script;
 pub mod shrink;
+mod stored;
 #[cfg(madsim)]
 mod sweep;
 pub mod words;

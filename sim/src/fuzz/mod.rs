@@ -11,7 +11,6 @@ mod lock;
 pub mod results;
 #[cfg(madsim)]
 pub(crate) mod schedulers;
-mod scope;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eraft::env::random::Draws;
+use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -35,7 +35,6 @@ pub(crate) use {eraft_testbed_core::results::is_written, lock::claim};
 
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
-use crate::diagnosis::{self, Diagnosis};
 use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{self, Scenario};
@@ -65,6 +64,13 @@ impl Source {
         Ok(Self { file, text, scenario })
     }
 
+    /// Removes the oracles that are outside of `scope`.
+    pub fn within(mut self, scope: Scope) -> Self {
+        self.scenario.checks.retain(|id| scope.includes(id));
+        self.scenario.scope = self.scenario.scope.and(scope);
+        self
+    }
+
     /// Builds the request to run this scenario with `seed`.
     pub fn request(&self, seed: u64, mutant: Option<&str>) -> RunRequest {
         RunRequest {
@@ -72,6 +78,8 @@ impl Source {
             scenario: self.scenario.name.clone(),
             scenario_text: self.text.clone(),
             is_scripted: self.scenario.is_scripted(),
+            model: self.scenario.model.clone(),
+            scope: self.scenario.scope,
             seed,
             mutant: mutant.map(str::to_owned),
             plan: Plan::new(&self.scenario, seed),
@@ -198,9 +206,9 @@ fn run_scenario(
     seed: u64,
 ) -> Result<Finished, RunError> {
     let request = source.request(seed, campaign.mutant.as_deref());
-    let (outcome, diagnosis, same_twice) = run(simulate, campaign, &request)?;
+    let (outcome, same_twice) = run(simulate, campaign, &request)?;
     Ok(Box::new(move |out| {
-        let line = Line::with_diagnosed_artifact(&request, &outcome, diagnosis.as_ref(), out);
+        let line = Line::with_artifact(&request, &outcome, out);
         Run::new(&request, outcome, line, same_twice)
     }))
 }
@@ -230,27 +238,32 @@ fn drive(
     Ok(summary)
 }
 
-/// One run of a campaign, the data of its violation, and whether it was the same when it was made a second time, if it was.
+/// One run of a campaign, and whether it was the same when it was made a second time, if it was.
 pub(crate) fn run(
     simulate: Simulate,
     campaign: &Campaign,
     request: &RunRequest,
-) -> Result<(Outcome, Option<Diagnosis>, Option<bool>), RunError> {
-    let (mut outcome, diagnosis) = diagnosis::run(simulate, request, &RunOptions::default())?;
+) -> Result<(Outcome, Option<bool>), RunError> {
+    let mut outcome = runner::run(simulate, request, &RunOptions::default())?;
     if !campaign.runs_twice(request.seed) {
-        return Ok((outcome, diagnosis, None));
+        return Ok((outcome, None));
     }
     let second = runner::run(simulate, request, &RunOptions::default())?;
     let violation = campaign::nondeterminism(request.seed, &outcome, &second);
     let is_same = violation.is_none();
     if let Some(violation) = violation {
         outcome.verdict = Verdict::Fail;
-        outcome.violation.get_or_insert(violation);
+        outcome.violation.get_or_insert(violation.into());
     }
-    Ok((outcome, diagnosis, Some(is_same)))
+    Ok((outcome, Some(is_same)))
 }
 
 impl Campaign {
+    /// The oracles that `--no-premises` and `--skip` leave.
+    pub(crate) fn scope(&self) -> Scope {
+        self.sources.iter().map(|source| source.scenario.scope).fold(Scope::ALL, Scope::and)
+    }
+
     /// The scenario and the seed at `position` of this shard's sequence.
     pub(crate) fn at(&self, position: u64) -> Option<(usize, u64)> {
         let sources = self.sources.len() as u64;

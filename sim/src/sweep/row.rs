@@ -9,15 +9,15 @@ use serde_json::Value;
 
 use super::Variant;
 use super::course::{Course, Fired, Recovery};
-use super::statistics::percentile;
+use super::table;
 use super::warnings::{Missed, Warnings};
 use crate::artifact::RunRequest;
 use crate::digest::hex;
 use crate::fuzz::Line;
-use crate::observer::{Ending, Measurements};
-use crate::outcome::Verdict;
-use crate::runner::{RunError, Simulate};
-use crate::scenario::{Model, Override, suggestion};
+use crate::outcome::{Ending, Measurements, Verdict};
+use crate::quantiles::percentile;
+use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::scenario::{Override, suggestion};
 
 /// What a run's metrics are computed from.
 struct Run<'a> {
@@ -148,7 +148,7 @@ pub(crate) struct Row {
 /// The settings of a run in the shape of its scenario, with the samples of ranges and the defaults of missing keys.
 fn settings_of(request: &RunRequest) -> Value {
     let configuration = &request.plan.configuration;
-    let model = Model::of(&request.scenario_file, &request.scenario_text).unwrap_or_default();
+    let model = &request.model;
     let mut settings = serde_json::to_value(configuration).unwrap_or_default();
     settings["cluster"]["election_timeout_max_ms"] =
         model.election_timeout_ms(&configuration.cluster).1.into();
@@ -201,11 +201,12 @@ impl Columns {
         request: &RunRequest,
         artifacts: &Path,
     ) -> Result<Row, RunError> {
-        let (mut outcome, diagnosis, measurements) = crate::diagnosis::measure(simulate, request)?;
+        let mut outcome =
+            runner::run(simulate, request, &RunOptions { is_measured: true, ..RunOptions::default() })?;
         let mut metrics = vec![None; METRICS.len()];
         let mut course = Course::default();
         let mut warnings = Warnings::of_unmeasured(&outcome);
-        if let Some(found) = &measurements {
+        if let Some(found) = &outcome.measurements {
             let interval_ms = variants[variant].interval_ms;
             let fired = Fired::all(&request.plan, &outcome.hits, found.start + found.duration);
             let run = Run { found, recovery: Recovery::of(found, &fired, interval_ms) };
@@ -226,7 +227,7 @@ impl Columns {
         }
         let mut artifact = None;
         if outcome.verdict == Verdict::Fail {
-            let line = Line::with_diagnosed_artifact(request, &outcome, diagnosis.as_ref(), artifacts);
+            let line = Line::with_artifact(request, &outcome, artifacts);
             artifact = line.artifact.and_then(|path| Some(path.file_name()?.to_str()?.to_owned()));
         }
         let sampled = settings_of(request);
@@ -305,40 +306,6 @@ impl Columns {
     /// The rows under a header.
     pub fn csv(&self, rows: &[Row], variants: &[Variant]) -> String {
         let header = self.names().into_iter().map(Value::from).collect();
-        [header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants))).map(csv_line).collect()
-    }
-}
-
-/// A line of RFC 4180. A missing value is an empty field.
-pub(super) fn csv_line(values: impl IntoIterator<Item = Value>) -> String {
-    let field = |value: Value| match value {
-        Value::Null => String::new(),
-        Value::String(text) => csv_text(&text),
-        other => other.to_string(),
-    };
-    values.into_iter().map(field).collect::<Vec<_>>().join(",") + "\n"
-}
-
-/// A spreadsheet evaluates a field that starts like a formula, even in quotes, unless an apostrophe comes first. Some also split
-/// fields at semicolons and tabs.
-fn csv_text(text: &str) -> String {
-    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']);
-    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
-    if text.contains([',', ';', '\t', '"', '\n', '\r']) {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn csv_has_no_formula_and_keeps_numbers() {
-        let texts = ["-prevote", "=1+1", " @x", "+a,b", "a;=1", "a-b"].map(Value::from);
-        assert_eq!(csv_line(texts), "'-prevote,'=1+1,' @x,\"'+a,b\",\"a;=1\",a-b\n");
-        assert_eq!(csv_line([Value::from(-1), Value::Null]), "-1,\n");
+        table::csv([header].into_iter().chain(rows.iter().map(|row| Self::values(row, variants))))
     }
 }

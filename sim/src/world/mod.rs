@@ -26,7 +26,6 @@ use eraft_base::limits::Lowered;
 pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};
-use eraft_sim_pure::diagnosis::Breach;
 use eraft_sim_pure::{allowances, exemptions};
 use eraft_sim_workloads::Clients;
 #[doc(inline)]
@@ -36,12 +35,11 @@ use tokio::sync::mpsc;
 
 use crate::artifact::RunRequest;
 use crate::disk::DiskSim;
-use crate::drills;
 use crate::net::madsim_config;
 use crate::observer::Watcher;
-use crate::outcome::{Hit, Outcome};
+use crate::outcome::{Hit, Measurements, Outcome};
 use crate::runner::{self, RunError, RunOptions};
-use crate::scenario::{FaultKind, Model};
+use crate::scenario::FaultKind;
 use crate::trace::{Recorder, Sink};
 
 use checks::Checks;
@@ -71,6 +69,7 @@ pub(crate) struct Remains {
     pub(crate) epoch: Duration,
     pub(crate) ended: Option<Ended>,
     pub(crate) hits: Vec<Hit>,
+    pub(crate) measurements: Option<Measurements>,
     pub(crate) judged: BTreeMap<&'static str, u64>,
 }
 
@@ -96,7 +95,6 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
             Mutants::with(id.parse::<MutantId>().map_err(|error| RunError::Internal(error.to_string()))?)
         }
     };
-    let model = Model::of(&request.scenario_file, &request.scenario_text).unwrap_or_default();
     let buggify = &request.plan.configuration.buggify;
     let _limits = Lowered::new(|limit| buggify.get(limit.id()).map(|value| *value as u16));
     // The run is put where this function can reach it before the run begins, because a panic unwinds everything else.
@@ -110,11 +108,18 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
         panics::watch();
         runtime.block_on(async move {
             let (exits, exited) = mpsc::unbounded_channel();
-            let stage = crate::diagnosis::drawn_stage(options);
+            let stage = options.stage.clone();
             let leak = options.leak.clone();
-            let setup = Setup { seed: request.seed, plan: &request.plan, mutants, stage, leak };
-            let world = World::with_model(setup, model, Recorder::new(sink), exits);
-            if crate::diagnosis::is_measured(options) {
+            let setup = Setup {
+                seed: request.seed,
+                plan: &request.plan,
+                model: request.model.clone(),
+                mutants,
+                stage,
+                leak,
+            };
+            let world = World::new(setup, Recorder::new(sink), exits);
+            if options.is_measured {
                 world.measure();
             }
             let run = Arc::new(Run::new(world, backups));
@@ -135,35 +140,16 @@ fn execute(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
         Err(panic) => {
             // A violation even if the scenario does not check this oracle: the run is over, and nothing later was
             // checked.
-            run.world.watcher.report(panics::breach(&panic));
+            run.world.watcher.report(panics::violation(&panic));
             None
         }
     };
-    crate::diagnosis::deliver_measurements(options, run.world.watcher.measurements());
-    let mut remains = run.remains(ended);
+    let remains = run.remains(ended);
     let _ = runner::catch(|| runtime.block_on(run.world.close()));
     drop(run);
     // Destructors in the nodes run here. They may panic, but the run is over.
     let _ = runner::catch(move || drop(runtime));
-    run_drills(request, &mut remains)?;
     judge::judge(request, options, remains, started)
-}
-
-/// Delivers the faults that name drills. They need no cluster, so they follow the simulated run.
-fn run_drills(request: &RunRequest, remains: &mut Remains) -> Result<(), RunError> {
-    let is_complete = remains.ended.is_some_and(|ended| ended.is_complete);
-    for kind in request.plan.faults.iter().map(|fault| fault.kind()) {
-        let Some(module) = kind.drill_module().filter(|_| is_complete && drills::are_available()) else {
-            continue;
-        };
-        let oracles = kind.oracles(&request.plan.configuration.cluster);
-        if let Some(message) = drills::run(module, request)? {
-            remains.watcher.report(Breach::new(oracles[0], message));
-        }
-        *remains.delivered.entry(kind).or_default() += 1;
-        remains.judged.extend(oracles.iter().map(|oracle| (*oracle, 1)));
-    }
-    Ok(())
 }
 
 fn open_trace(path: &std::path::Path) -> Result<Sink, RunError> {
@@ -196,6 +182,7 @@ impl Run {
                 .unwrap_or_default(),
             ended,
             hits: lock(&world.hits).clone(),
+            measurements: world.watcher.measurements(),
             judged: {
                 let mut judged = lock(&world.judged).clone();
                 judged.insert("sim.no_lost_wakeup", world.outstanding.ended());

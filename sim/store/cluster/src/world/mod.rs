@@ -31,7 +31,8 @@ use eraft_client::history;
 use eraft_env::BoxFuture;
 use eraft_env::link::{Channel, Party, Route};
 use eraft_env::random::Draws;
-use eraft_sim_pure::diagnosis::{Breach, Statement};
+use eraft_sim_pure::diagnosis::{Statement, Violation};
+use eraft_sim_pure::outcome::Traffic;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 use tokio::sync::mpsc;
@@ -39,7 +40,7 @@ use tokio::sync::mpsc;
 use crate::buggify::Points;
 use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, SimNet};
-use crate::observer::{NodeView, Traffic, Watcher};
+use crate::observer::{NodeView, Watcher};
 use crate::outcome::Hit;
 use crate::scenario::oracles::RESOURCE_RETRIES;
 use crate::scenario::places::{self, Place};
@@ -60,6 +61,7 @@ pub use wakeups::{Outstanding, Pulse};
 pub struct Setup<'a> {
     pub seed: u64,
     pub plan: &'a Plan,
+    pub model: Model,
     pub mutants: Mutants,
     /// Receives the events for a timeline.
     pub stage: Option<Stage>,
@@ -73,7 +75,6 @@ const END_ROUNDS: usize = 3;
 pub struct World {
     pub seed: u64,
     pub plan: Plan,
-    #[doc(hidden)]
     pub model: Model,
     pub mutants: Mutants,
     pub net: SimNet,
@@ -116,18 +117,7 @@ pub struct World {
 impl World {
     /// Creates the world inside its runtime. It reports nodes that exit unexpectedly to `exits`.
     pub fn new(setup: Setup<'_>, recorder: Recorder, exits: mpsc::UnboundedSender<Exit>) -> Arc<Self> {
-        Self::with_model(setup, Model::default(), recorder, exits)
-    }
-
-    /// Like [`Self::new`], with the settings that are not part of a plan.
-    #[doc(hidden)]
-    pub fn with_model(
-        setup: Setup<'_>,
-        mut model: Model,
-        recorder: Recorder,
-        exits: mpsc::UnboundedSender<Exit>,
-    ) -> Arc<Self> {
-        let Setup { seed, plan, mutants, stage, leak } = setup;
+        let Setup { seed, plan, mut model, mutants, stage, leak } = setup;
         let mutants = model.disabled.iter().copied().fold(mutants, Mutants::without).with_knob(model.knob);
         let configuration = &plan.configuration;
         let disk = DiskSim::current();
@@ -210,7 +200,6 @@ impl World {
     }
 
     /// [`Self::check`], with the data of the violation.
-    #[doc(hidden)]
     pub fn verify(&self, oracle: &'static str, violation: Option<Statement>) {
         self.judged(oracle, 1);
         if let Some(statement) = violation {
@@ -224,10 +213,9 @@ impl World {
     }
 
     /// [`Self::report`], with the data of the violation.
-    #[doc(hidden)]
     pub fn fail(&self, oracle: &'static str, statement: Statement) {
         if self.watcher.checks(oracle) {
-            self.watcher.report(Breach::new(oracle, statement));
+            self.watcher.report(Violation::new(oracle, statement));
         }
     }
 
@@ -359,7 +347,6 @@ impl World {
     }
 
     /// How the link from `from` to `to` behaves without faults.
-    #[doc(hidden)]
     pub fn quiet_link_between(&self, from: Party, to: Party) -> LinkConfig {
         self.link_with(self.model.links.get(&(from, to)).copied())
     }
@@ -371,13 +358,11 @@ impl World {
     }
 
     /// Whether `network.loss` is too high for the bounds of liveness.
-    #[doc(hidden)]
     pub fn has_heavy_loss(&self) -> bool {
         self.plan.configuration.network.loss > crate::schedule::LASTING_LOSS_MAX
     }
 
     /// Lowers `network.loss` to a rate at which the bounds of liveness hold, or restores it. Returns whether the links have changed.
-    #[doc(hidden)]
     pub fn limit_loss(&self, is_limited: bool) -> bool {
         if !self.has_heavy_loss() || self.is_loss_limited.swap(is_limited, Ordering::Relaxed) == is_limited {
             return false;
@@ -390,7 +375,6 @@ impl World {
     }
 
     /// The shortest and the longest election timeout of all nodes.
-    #[doc(hidden)]
     pub fn election_timeout_ms(&self) -> (u64, u64) {
         let of_node = |node| self.model.election_timeout_ms_of(node, &self.plan.configuration.cluster);
         let ranges = self.node_ids().into_iter().map(of_node);
@@ -398,7 +382,6 @@ impl World {
     }
 
     /// Makes the watcher measure the run.
-    #[doc(hidden)]
     pub fn measure(&self) {
         let (net, disk) = (self.net.clone(), self.disk.clone());
         let safety = Duration::from_millis(self.plan.configuration.phases.safety_ms);

@@ -28,8 +28,8 @@ use std::time::Duration;
 use eraft_base::mutants::Mutants;
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::Breach;
-use crate::invariants::{Suite, Violation};
+use crate::diagnosis::Violation;
+use crate::invariants::Suite;
 pub use crate::outcome::Verdict;
 use crate::scope::Scope;
 use seeds::{Searched, Tally, note_step};
@@ -156,13 +156,12 @@ impl Tally for Stats {
 }
 
 /// Returns the invariants with these IDs, and the scheduler's premises if `raft.premises` is among them.
-#[doc(hidden)] // shared with the observer of simulated clusters
 pub fn suite_of(ids: &[&str]) -> Suite {
     Suite::only(ids).extended(premises::Premises::default())
 }
 
 /// One seed's run.
-pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Breach>) {
+pub(crate) fn run_seed(seed: u64, options: &Options, scope: Scope) -> (Stats, Option<Violation>) {
     seeds::caught(|| {
         let suite = if options.oracles.is_empty() { Suite::default() } else { Suite::only(&options.oracles) };
         let mut world = World::new(seed, options.mutants, suite).within(scope);
@@ -180,7 +179,6 @@ pub fn run(options: &Options) -> CoreReport {
 }
 
 /// Like [`run`], but checks only the rules in `scope`.
-#[doc(hidden)] // shared with eraft-sim
 pub fn run_within(options: &Options, scope: Scope) -> CoreReport {
     report(seeds::search(options, scope, |seed| run_seed(seed, options, scope)))
 }

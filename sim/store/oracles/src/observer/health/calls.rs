@@ -8,7 +8,7 @@ use eraft_client::Outcome;
 use eraft_env::link::Party;
 use eraft_machine::kv::change_hash;
 use eraft_sim_pure::allowances::Allowance;
-use eraft_sim_pure::diagnosis::{Breach, Key};
+use eraft_sim_pure::diagnosis::{Key, Violation};
 use eraft_sim_pure::exemptions::Exemption;
 use eraft_sim_pure::statement;
 
@@ -120,7 +120,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl Watcher {
     /// Records that `client` starts a call on `keys`. Returns `None` after the fault phase.
     pub fn call_started(&self, client: u64, via: Via, access: Access, keys: &[Bytes]) -> Option<TimedCall> {
@@ -153,7 +152,7 @@ impl Watcher {
             actual = wording::ms(now - started),
             expected = wording::ms(bound)
         );
-        self.report(Breach::new(AVAILABILITY_CLIENTS, message));
+        self.report(Violation::new(AVAILABILITY_CLIENTS, message));
     }
 
     /// Like [`Self::call_started`], for a write to one key.
