@@ -160,10 +160,11 @@ fn benchmark(only: &str) -> Result<(), String> {
 
 /// Reads the timings file into a map by history ID.
 fn read_timings(file: &Path) -> Result<BTreeMap<String, Timing>, String> {
-    let text = fs::read_to_string(file)
+    let text = fs::File::open(file)
+        .and_then(|file| std::io::read_to_string(encoding_rs_io::DecodeReaderBytes::new(file)))
         .map_err(|error| format!("cannot read PORCUPINE_TIMINGS file {}: {error}", file.display()))?;
     let mut timings = BTreeMap::new();
-    let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
+    let lines = text.lines().enumerate();
     for (at, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
         let place = format!("{}:{}", file.display(), at + 1);
         let timing: Timing = serde_json::from_str(line).map_err(|error| {

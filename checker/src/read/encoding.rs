@@ -1,101 +1,66 @@
-//! Detects a file's compression and encoding from its first bytes, and converts it to UTF-8.
+//! Decompresses and decodes a history, so that the parsers see only UTF-8.
 //!
-//! Invariant: a file is either decoded completely or rejected with an error that names its type. Only line endings are
-//! altered.
+//! Invariant: no character is altered. Invalid UTF-8 passes through, and [`Lines`](super::lines::Lines) reports its position.
 
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 
-use crate::read::lines::{Malformed, TEXT_BYTES_MAX};
-
-/// The number of leading bytes that are inspected to detect the encoding and line endings.
-const SAMPLE_BYTES_MAX: usize = 1 << 12;
+use crate::read::lines::Malformed;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
+const BUFFER_BYTES: usize = 1 << 16;
 
-/// The signatures of unsupported file types, with their error messages.
-const REFUSED: [(&[u8], &str); 5] = [
-    (
-        b"JEPSEN",
-        "this is test.jepsen, Jepsen's binary record of a run; check history.edn in the same directory instead",
-    ),
-    (b"PK\x03\x04", "this is a zip archive; extract it and check the history inside"),
-    (&[0x28, 0xb5, 0x2f, 0xfd], "zstd compression is not supported; decompress the file, or use gzip"),
-    (&[0xfd, b'7', b'z', b'X', b'Z'], "xz compression is not supported; decompress the file, or use gzip"),
-    (b"BZh", "bzip2 compression is not supported; decompress the file, or use gzip"),
-];
+/// A buffered reader of UTF-8.
+pub(crate) type Text<'r> = BufReader<Box<dyn Read + 'r>>;
 
-/// Returns the input as UTF-8. Accepts UTF-8 and UTF-16 (as written by PowerShell), optionally gzipped.
-pub(crate) fn decoded<'r>(reader: &'r mut dyn BufRead) -> Result<Box<dyn BufRead + 'r>, Malformed> {
-    let (first, packed) = begun(Box::new(reader))?;
-    if !first.starts_with(GZIP) {
-        return as_utf8(&first, packed);
+/// Returns the input as UTF-8. Accepts UTF-8, and UTF-16 with a byte order mark (as written by PowerShell), optionally gzipped.
+pub(crate) fn decoded<'r>(mut reader: impl Read + 'r) -> Result<Text<'r>, Malformed> {
+    let head = read_head(&mut reader)?;
+    let is_gzip = head == GZIP;
+    let input = Cursor::new(head).chain(reader);
+    if is_gzip {
+        as_utf8(MultiGzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, input)))
+    } else {
+        as_utf8(input)
     }
-    let (first, unpacked) = begun(Box::new(BufReader::new(MultiGzDecoder::new(packed))))?;
-    as_utf8(&first, unpacked)
 }
 
-/// Returns the leading bytes, and a reader that still yields the whole input.
-fn begun<'r>(mut reader: Box<dyn BufRead + 'r>) -> Result<(Vec<u8>, Box<dyn BufRead + 'r>), Malformed> {
-    let mut first = Vec::with_capacity(SAMPLE_BYTES_MAX);
-    (&mut reader).take(SAMPLE_BYTES_MAX as u64).read_to_end(&mut first).map_err(unreadable)?;
-    Ok((first.clone(), Box::new(Cursor::new(first).chain(reader))))
+fn as_utf8<'r>(mut reader: impl Read + 'r) -> Result<Text<'r>, Malformed> {
+    let head = read_head(&mut reader)?;
+    let is_utf16 = matches!(head[..], [0xff, 0xfe] | [0xfe, 0xff]);
+    let input = Cursor::new(head).chain(reader);
+    let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+    let text: Box<dyn Read> =
+        if is_utf16 { Box::new(Lossless(BufReader::new(text))) } else { Box::new(text) };
+    Ok(BufReader::with_capacity(BUFFER_BYTES, text))
 }
 
-/// Reads the whole input, which can be a thousand times the size of its gzip file.
-fn read_all(reader: impl Read, limit: usize) -> Result<Vec<u8>, Malformed> {
-    let mut bytes = Vec::new();
-    reader.take(limit as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() > limit { Err(Malformed::too_large(1, limit)) } else { Ok(bytes) }
+/// Reads the first two bytes, or fewer at the end of the input.
+fn read_head(reader: &mut dyn Read) -> Result<Vec<u8>, Malformed> {
+    let mut head = Vec::new();
+    let read = reader.take(2).read_to_end(&mut head);
+    read.map(|_| head).map_err(|error| Malformed::new(1, 1, format!("cannot read the input: {error}")))
 }
 
-fn unreadable(error: std::io::Error) -> Malformed {
-    Malformed::new(1, 1, format!("cannot read the input: {error}"))
-}
+/// Fails at U+FFFD, which the decoder substitutes for invalid UTF-16. The decoder fills the buffer with whole characters.
+struct Lossless<R>(BufReader<R>);
 
-fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn BufRead + 'r>, Malformed> {
-    if let Some((_, message)) = REFUSED.iter().find(|(signature, _)| first.starts_with(signature)) {
-        return Err(Malformed::new(1, 1, *message));
+impl<R: Read> Read for Lossless<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let text = self.0.fill_buf()?;
+        let count = match memchr::memmem::find(text, "\u{fffd}".as_bytes()) {
+            Some(0) => {
+                return Err(io::Error::other(
+                    "invalid UTF-16, or the replacement character U+FFFD; record the history as UTF-8",
+                ));
+            }
+            end => (&text[..end.unwrap_or(text.len())]).read(buffer)?,
+        };
+        self.0.consume(count);
+        Ok(count)
     }
-    // The byte-order mark is optional, because a UTF-8 history never contains a zero byte.
-    let unit: fn([u8; 2]) -> u16 = match first {
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
-        _ => return with_line_feeds(first, reader),
-    };
-    let bytes = read_all(reader, TEXT_BYTES_MAX)?;
-    let mut text = String::with_capacity(bytes.len() / 2);
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let wrong = |text: &str| {
-        let (line, column) = end_of(text);
-        Malformed::new(line, column, "invalid UTF-16: incomplete character")
-    };
-    for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        text.push(character.map_err(|_| wrong(&text))?);
-    }
-    if rest.is_empty() { Ok(Box::new(Cursor::new(text.into_bytes()))) } else { Err(wrong(&text)) }
-}
-
-/// Converts line endings to line feeds if the input uses only carriage returns.
-fn with_line_feeds<'r>(
-    first: &[u8],
-    reader: Box<dyn BufRead + 'r>,
-) -> Result<Box<dyn BufRead + 'r>, Malformed> {
-    if first.contains(&b'\n') || !first.contains(&b'\r') {
-        return Ok(reader);
-    }
-    let mut bytes = read_all(reader, TEXT_BYTES_MAX)?;
-    if !bytes.contains(&b'\n') {
-        bytes.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
-    }
-    Ok(Box::new(Cursor::new(bytes)))
-}
-
-/// Returns the line and column just past the end of `text`.
-fn end_of(text: &str) -> (usize, usize) {
-    let last = text.rfind('\n').map_or(0, |end| end + 1);
-    (1 + text.matches('\n').count(), text.len() - last + 1)
 }
 
 #[cfg(test)]
@@ -106,12 +71,10 @@ mod tests {
     use flate2::write::GzEncoder;
 
     use super::*;
+    use crate::read::lines::{Lines, TEXT_BYTES_MAX};
 
     fn text_of(bytes: &[u8]) -> Result<String, Malformed> {
-        let mut bytes = bytes;
-        let mut text = String::new();
-        decoded(&mut bytes)?.read_to_string(&mut text).unwrap();
-        Ok(text)
+        Lines::new(decoded(bytes)?).rest(TEXT_BYTES_MAX).map(|(text, _)| text)
     }
 
     fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -120,52 +83,49 @@ mod tests {
         packed.finish().unwrap()
     }
 
+    fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(unit).collect()
+    }
+
     #[test]
-    fn a_text_is_the_same_however_it_is_stored() {
-        let text = "{:f :read} ; ä𝄞\n";
-        let units = || text.encode_utf16();
-        let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
-        for (mark, stored) in [
-            ("", text.as_bytes().to_vec()),
-            ("\u{feff}", [&[0xff, 0xfe], &little[..]].concat()),
-            ("", little),
-        ]
-        .into_iter()
-        .chain([("\u{feff}", [&[0xfe, 0xff], &big[..]].concat()), ("", big)])
-        {
-            let expected = format!("{mark}{text}");
-            assert_eq!(text_of(&stored).as_ref(), Ok(&expected));
-            assert_eq!(text_of(&gzip(&stored)), Ok(expected));
+    fn decoded_gives_the_same_text_for_every_supported_encoding() {
+        for text in ["", "a", "ab", "{:f :read} ; ä𝄞\n{:f :write}", &"ä𝄞".repeat(10_000)] {
+            let marked = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+            let (little, big) = (utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes));
+            for stored in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+                assert_eq!(text_of(stored).as_deref(), Ok(text));
+                assert_eq!(text_of(&gzip(stored)).as_deref(), Ok(text));
+            }
         }
-        for short in ["", "a", "ab"] {
-            assert_eq!(text_of(short.as_bytes()).as_deref(), Ok(short));
+        assert_eq!(text_of("\u{feff}\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
+    }
+
+    #[test]
+    fn decoded_rejects_invalid_text_at_its_position() {
+        let start = utf16("\u{feff}a\nb", u16::to_le_bytes);
+        for (bytes, cause) in [
+            ([&start[..], b"\x00\xd8c\0"].concat(), "invalid UTF-16"),
+            ([&start[..], b"\x00\xd8"].concat(), "invalid UTF-16"),
+            ([&start[..], b"c"].concat(), "invalid UTF-16"),
+            (b"\xef\xbb\xbfa\nb\xe9".to_vec(), "invalid UTF-8"),
+        ] {
+            let error = text_of(&bytes).unwrap_err();
+            assert!((error.line, error.column) == (2, 2) && error.message.contains(cause), "{error}");
         }
     }
 
     #[test]
-    fn a_carriage_return_alone_ends_a_line() {
-        assert_eq!(text_of(b"a\rb\r").as_deref(), Ok("a\nb\n"));
-        let long = "a".repeat(SAMPLE_BYTES_MAX) + "\rb\r\n";
-        for text in ["a\r\nb\r\n", "a\rb\n", &long] {
-            assert_eq!(text_of(text.as_bytes()).as_deref(), Ok(text));
+    fn unsupported_files_are_rejected_with_the_fix() {
+        for (bytes, fix) in [
+            (utf16("{:f :read}\n", u16::to_le_bytes), "byte order mark"),
+            (utf16("{:f :read}\n", u16::to_be_bytes), "byte order mark"),
+            (b"JEPSEN\0\0\0\x01".to_vec(), "history.edn"),
+            (b"PK\x03\x04\x14\0".to_vec(), "uncompressed or gzipped"),
+            (b"\x28\xb5\x2f\xfd\n".to_vec(), "uncompressed or gzipped"),
+            (b"{:f :read} ; comment\r{:f :write}\r".to_vec(), "LF or CRLF"),
+        ] {
+            let error = text_of(&bytes).unwrap_err();
+            assert!(error.message.contains(fix), "{error}");
         }
-    }
-
-    #[test]
-    fn what_is_not_read_is_named() {
-        assert!(text_of(b"JEPSEN\0\0\0\x01").unwrap_err().message.contains("check history.edn"));
-        assert!(text_of(b"PK\x03\x04rest").unwrap_err().message.contains("zip archive"));
-        let torn = [&[0xff, 0xfe], &b"a\0\n\0b\0"[..], &[0x00, 0xd8, b'c', 0]].concat();
-        let error = text_of(&torn).unwrap_err();
-        assert_eq!((error.line, error.column), (2, 2), "{error}");
-        assert_eq!(text_of(&[&torn[..7], &[0]].concat()).as_deref(), Ok("\u{feff}a\nb"));
-        assert!(text_of(&torn[..7]).is_err(), "half of the last character");
-    }
-
-    #[test]
-    fn read_all_stops_at_the_size_limit() {
-        assert_eq!(read_all(&b"abc"[..], 3), Ok(b"abc".to_vec()));
-        assert!(read_all(std::io::repeat(b'a'), 1024).unwrap_err().message.contains("size limit of 1 KiB"));
     }
 }

@@ -16,7 +16,7 @@ const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 /// Whether `text` starts with a JSON object or an array of objects. JSON has a quote after the brace, where EDN has a
 /// colon.
 pub(crate) fn recognises(text: &str) -> bool {
-    let text = text.trim_start_matches('\u{feff}').trim_start();
+    let text = text.trim_start();
     let text = text.strip_prefix('[').map_or(text, str::trim_start);
     text.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'))
 }

@@ -30,7 +30,7 @@ impl Malformed {
     /// The error for a history that passes the size limit of `limit` bytes at `line`.
     pub(crate) fn too_large(line: usize, limit: usize) -> Malformed {
         let message = format!(
-            "the history exceeds the size limit of {} for its format; convert it to UTF-8 JSON Lines, which are read line \
+            "the history exceeds the size limit of {} for its format; convert it to JSON Lines, which are read line \
              by line",
             sized(limit)
         );
@@ -61,9 +61,6 @@ pub(crate) fn offset(text: &str, part: &str) -> usize {
     part.as_ptr() as usize - text.as_ptr() as usize
 }
 
-/// The buffer size for `--follow`.
-const FOLLOWED_BYTES: usize = 1 << 16;
-
 /// Iterates over the non-blank lines of a reader.
 pub(crate) struct Lines<R> {
     /// Lines to return before reading more input.
@@ -77,11 +74,6 @@ pub(crate) struct Lines<R> {
 }
 
 impl<R: Read> Lines<BufReader<R>> {
-    /// Creates a line reader for input that is still being written.
-    pub(crate) fn followed(reader: R) -> Self {
-        Lines::new(BufReader::with_capacity(FOLLOWED_BYTES, reader))
-    }
-
     /// Whether a complete line is buffered, so that `next` will not block.
     pub(crate) fn has_line(&self) -> bool {
         self.peeked || self.given.len() > 0 || memchr::memchr(b'\n', self.reader.buffer()).is_some()
@@ -172,10 +164,14 @@ impl<R: BufRead> Lines<R> {
             bytes.clear();
             self.number += 1;
             let number = self.number;
-            self.read_line(&mut bytes)
-                .map_err(|error| Malformed::new(number, 1, format!("cannot read the input: {error}")))?;
+            self.read_line(&mut bytes).map_err(|error| {
+                Malformed::new(number, bytes.len() + 1, format!("cannot read the input: {error}"))
+            })?;
             if bytes.is_empty() {
                 return Ok(None);
+            }
+            if number == 1 {
+                check_first_line(&bytes)?;
             }
             if bytes.len() == LINE_BYTES_MAX && bytes.last() != Some(&b'\n') {
                 return Err(Malformed::new(
@@ -189,16 +185,10 @@ impl<R: BufRead> Lines<R> {
             }
             let mut text = String::from_utf8(bytes).map_err(|error| {
                 let column = error.utf8_error().valid_up_to() + 1;
-                Malformed::new(
-                    number,
-                    column,
-                    "invalid UTF-8; write binary keys and values as {\"hex\":\"…\"}",
-                )
+                let message = "invalid UTF-8; the history must be UTF-8 text, uncompressed or gzipped, with binary keys and \
+                               values written as {\"hex\":\"…\"}";
+                Malformed::new(number, column, message)
             })?;
-            // Strip a byte-order mark.
-            if number == 1 && text.starts_with('\u{feff}') {
-                text.drain(..'\u{feff}'.len_utf8());
-            }
             let ended = text.ends_with('\n');
             text.truncate(text.trim_end_matches(['\n', '\r']).len());
             self.last = Line { number, before: 0, text, ended };
@@ -209,13 +199,31 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
+/// Rejects a file that is not text with supported line endings.
+fn check_first_line(line: &[u8]) -> Result<(), Malformed> {
+    if let Some(at) = memchr::memchr(0, line) {
+        let message = "a zero byte, so this is not a text file; pass a history such as history.edn, uncompressed or gzipped, in \
+                       UTF-8 or in UTF-16 with a byte order mark";
+        return Err(Malformed::new(1, at + 1, message));
+    }
+    // The whole file would count as one line, and a comment in EDN would hide all later operations.
+    if !line.ends_with(b"\n")
+        && let Some(at) = memchr::memchr(b'\r', line.trim_ascii_end())
+    {
+        let message =
+            "the lines end with a carriage return only; convert them to LF or CRLF, as with `tr '\\r' '\\n'`";
+        return Err(Malformed::new(1, at + 1, message));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn blank_lines_count_but_do_not_show() {
-        let mut lines = Lines::new("\u{feff}a\n\n  \r\nb".as_bytes());
+        let mut lines = Lines::new("a\n\n  \r\nb".as_bytes());
         assert_eq!(lines.peek().unwrap().unwrap().text, "a");
         let first = lines.next().unwrap().unwrap();
         assert_eq!((first.number, first.text.as_str(), first.ended), (1, "a", true));

@@ -212,7 +212,7 @@ impl Source {
         options: OnlineOptions,
         on_time: &mut dyn FnMut(usize, u64),
     ) -> Result<Report, Malformed> {
-        let mut lines = Lines::followed(reader);
+        let mut lines = Lines::new(decoded(reader)?);
         let lines = &mut lines;
         if let Some(first) = lines.peek()?
             && other_format(&first.text).is_some()

@@ -7,6 +7,7 @@ use std::io::{self, BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
+use crate::read::encoding::decoded;
 use crate::read::lines::{Lines, Malformed};
 
 /// The name of the format in the first line.
@@ -29,7 +30,7 @@ pub(crate) fn write(orders: &[Vec<usize>], out: &mut impl Write) -> io::Result<(
 
 /// Reads a witness.
 pub(crate) fn read(reader: impl BufRead) -> Result<Vec<Vec<usize>>, Malformed> {
-    let mut lines = Lines::new(reader);
+    let mut lines = Lines::new(decoded(reader)?);
     let expected = || format!("expected {{\"format\":\"{WITNESS_FORMAT}\",\"version\":{VERSION}}}");
     let first =
         lines.next()?.ok_or_else(|| Malformed::new(1, 1, format!("the witness is empty; {}", expected())))?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read as _;
 
+use encoding_rs_io::DecodeReaderBytes;
 use granit_parser::{Event, Parser, ScalarStyle};
 
 use super::ConfigError;
@@ -20,14 +21,23 @@ pub struct Setting {
 }
 
 pub fn read(path: &str) -> Result<Vec<Setting>, ConfigError> {
-    let mut text = String::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
-    match read {
-        Ok(bytes) if bytes as u64 <= BYTES_MAX => parse(path, text.trim_start_matches('\u{feff}')),
-        Ok(_) => {
-            Err(ConfigError::new("--config-file", format!("{path:?} is larger than 1 MiB; check the path")))
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| DecodeReaderBytes::new(file).take(BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| ConfigError::new("--config-file", format!("cannot read {path:?}: {error}")))?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(ConfigError::new(
+            "--config-file",
+            format!("{path:?} is larger than 1 MiB; check the path"),
+        ));
+    }
+    // Invalid text becomes U+FFFD, and UTF-16 without a byte order mark has zero bytes.
+    let text = String::from_utf8_lossy_owned(bytes);
+    match (1..).zip(text.lines()).find(|(_, line)| line.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
+        Some((line, _)) => {
+            Err(ConfigError::new(format!("{path}:{line}"), "invalid text; save the file as UTF-8"))
         }
-        Err(error) => Err(ConfigError::new("--config-file", format!("cannot read {path:?}: {error}"))),
+        None => parse(path, &text),
     }
 }
 

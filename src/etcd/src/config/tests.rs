@@ -130,7 +130,7 @@ fn config_takes_the_loose_lists_and_values_that_etcd_takes() {
     assert!(both.problem.contains("its own port"), "{both}");
 }
 
-fn parse_file(text: &str) -> std::result::Result<Config, ConfigError> {
+fn parse_file(text: impl AsRef<[u8]>) -> std::result::Result<Config, ConfigError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     parse(&format!("--name replaced ETCD_CONFIG_FILE={}", file.path().display()))
@@ -225,7 +225,7 @@ fn config_file_replaces_flags() {
 #[test]
 fn config_file_ignores_harmless_tls_keys_with_a_warning() {
     let with = |extra: &str| {
-        parse_file(&format!(
+        parse_file(format!(
             "listen-peer-urls: https://a:1\ninitial-advertise-peer-urls: https://a:1\npeer-transport-security:\n  cert-file: c\n  \
              key-file: k\n  trusted-ca-file: ca\n  {extra}"
         ))
@@ -249,10 +249,22 @@ fn config_file_ignores_harmless_tls_keys_with_a_warning() {
 #[test]
 fn config_file_takes_whole_numbers_in_any_decimal_spelling() {
     let quota =
-        |text| parse_file(&format!("quota-backend-bytes: {text}")).ok().map(|config| config.quota_bytes);
+        |text| parse_file(format!("quota-backend-bytes: {text}")).ok().map(|config| config.quota_bytes);
     assert!(quota("8589934592").is_some());
     assert_eq!(["8_589_934_592", "8.589934592e+09"].map(quota), [quota("8589934592"); 2]);
     assert_eq!(["1.5", "1e30", "nan", "inf"].map(quota), [None; 4]);
+}
+
+#[test]
+fn config_file_is_decoded_by_its_byte_order_mark_and_never_altered() {
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let marked = utf16("\u{feff}\ndata-dir: größe");
+    assert_eq!(parse_file(&marked).unwrap().data_dir, PathBuf::from("größe"));
+    for bytes in [b"\ndata-dir: gr\xf6".to_vec(), [&marked[..], b"\x00\xd8"].concat(), utf16("\ndata-dir: a")]
+    {
+        let error = parse_file(bytes).unwrap_err();
+        assert!(error.place.ends_with(":2") && error.problem.contains("UTF-8"), "{error}");
+    }
 }
 
 #[test]

@@ -9,7 +9,8 @@ use serde::de::{
     Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 
-use super::input::BOM;
+/// The byte order mark in UTF-8.
+const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// The position of the parser, shared between the reader that advances it and the visitors that report it.
 #[derive(Default)]
@@ -90,7 +91,7 @@ impl<'a, R: BufRead> Tracked<'a, R> {
         Ok(Some(byte))
     }
 
-    /// Skips whitespace and byte order marks, which also occur between concatenated files. Returns the first byte of the
+    /// Skips whitespace and the byte order marks between concatenated files. Returns the first byte of the
     /// next value and its line, or `None` at the end of the input.
     pub(super) fn next_value(&mut self) -> io::Result<Option<(u8, u64)>> {
         loop {

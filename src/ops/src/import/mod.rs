@@ -4,7 +4,7 @@
 
 // | File | Purpose |
 // |---|---|
-// | `input.rs` | text encodings, and recognizing files of the wrong kind |
+// | `input.rs` | text decoding, and rejecting input that is not JSON |
 // | `json.rs`, `forms.rs` | streaming the JSON structure of each format |
 // | `records.rs`, `strings.rs` | converting one JSON object to a key and a value |
 // | `expiry.rs` | the expiry that an object states, and what becomes of it |

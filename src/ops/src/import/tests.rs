@@ -86,12 +86,12 @@ proptest! {
     }
 
     #[test]
-    fn parser_reads_the_same_records_in_every_encoding(value in "\\PC{0,300}", bom in any::<bool>(), crlf in any::<bool>()) {
+    fn parser_reads_the_same_records_in_every_encoding(value in "[^\\pC\u{fffd}]{0,300}", bom in any::<bool>(), crlf in any::<bool>()) {
         let line = serde_json::json!({ "key": "k", "value": value }).to_string() + if crlf { "\r\n" } else { "\n" };
         // Concatenated files have a byte order mark in the middle.
         let text = format!("{}{line}", if bom { "\u{feff}" } else { "" }).repeat(5);
         let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expiry: Expiry::default(), source: Source::Other };
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             prop_assert_eq!(records(Format::Eraft, &bytes).unwrap(), (1..=5).map(record).collect::<Vec<_>>());
         }
@@ -153,8 +153,23 @@ fn a_mistake_is_told_with_its_line() {
 #[test]
 fn parser_rejects_malformed_text_instead_of_replacing_it() {
     assert_rejected(Format::Eraft, b"{\"key\":\"latin\",\"value\":\"\xe9\"}", &["key \"latin\"", "UTF-8"]);
-    assert_rejected(Format::Eraft, b"\xff\xfe{\0\"\0\x00\xdc\"\0", &["invalid UTF-16"]);
-    assert_rejected(Format::Eraft, b"\xff\xfe{\0\"", &["middle of a character"]);
+    assert_rejected(
+        Format::Eraft,
+        b"\xef\xbb\xbf{\"key\":\"k\",\"value\":\"\xe9\"}",
+        &["key \"k\"", "UTF-8"],
+    );
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    for lines in [1, 1_000] {
+        let start = utf16(&format!("\u{feff}{}{{\"key\":\"k\",\"value\":\"", PAIR.repeat(lines)));
+        for rest in [&b"\x00\xdc\"\0}\0"[..], b"\x00\xd8\"\0}\0", b"\xfd\xff\"\0}\0", b"x"] {
+            let place = format!("line {}: key \"k\": invalid UTF-16", lines + 1);
+            assert_rejected(Format::Eraft, [&start[..], rest].concat(), &[&place]);
+        }
+    }
+    assert_eq!(
+        told(Format::Eraft, "\u{feff}{\"key\":\"k\",\"value\":\"\u{fffd}\"}"),
+        [at(1, "k", "\u{fffd}")]
+    );
     assert_rejected(Format::Eraft, r#"{"key":"a","value":"1","key":"b"}"#, &["\"key\" occurs twice"]);
 }
 
@@ -221,17 +236,27 @@ fn parser_rejects_empty_input() {
 }
 
 #[test]
-fn parser_names_a_file_of_the_wrong_kind_and_the_command_that_works() {
-    let snapshot = [&[0; 16][..], b"\xed\xda\x0c\xed\x02"].concat();
+fn parser_says_what_it_expects_if_the_input_is_not_json_text() {
+    for input in [
+        &b"\x1f\x8b\x08\0"[..],
+        b"REDIS0011\xfa",
+        b"key,value\r\n",
+        b"{\0\"\0",
+        b"\0{\0\"",
+        b"\xff\xfe\0\0{\0\0\0",
+    ] {
+        assert_rejected(
+            Format::Eraft,
+            input,
+            &["not JSON text", "--from", "uncompressed", "byte order mark"],
+        );
+    }
+}
+
+#[test]
+fn parser_names_the_format_of_foreign_json_and_the_command_that_works() {
     for (input, words) in [
-        (&snapshot[..], ["etcd snapshot", "--from etcd"]),
-        (b"REDIS0011\xfa", ["RDB file", "--from rdbtools"]),
-        (b"\x1f\x8b\x08\0", ["gzip file", "gzip -dc in | eraft import -"]),
-        (b"ERAFTBK1\x01", ["eraft backup", "eraft backup restore in"]),
-        (b"\xef\xbb\xbfkey,value\r\na,1\r\n", ["CSV", "mlr --icsv"]),
-        (b"*2\r\n$6\r\nSELECT\r\n", ["append-only", "--from redis"]),
-        (b"hello\n", ["not JSON", "--from"]),
-        (br#"{"header":{},"kvs":[]}"#, ["etcdctl", "eraft import in --from etcd"]),
+        (&br#"{"header":{},"kvs":[]}"#[..], ["etcdctl", "eraft import in --from etcd"]),
         (br#"{"key":"YQ==","mod_revision":2,"value":"MQ=="}"#, ["\"mod_revision\"", "--from etcd"]),
         (br#"{"db":0,"key":"a","type":"string","value":"1"}"#, ["Redis dump", "--from redis"]),
         (br#"[{"key":"a","flags":0,"value":"MQ=="}]"#, ["consul kv export", "jq"]),
