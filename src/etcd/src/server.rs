@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::api::{self, Api};
-use crate::config::{Config, ConfigError, Extras, Initial, Url};
+use crate::config::{Config, ConfigError, Initial, Url};
 pub use crate::directory::{Bump, RestoreOptions};
 use crate::directory::{Directory, DirectoryError, Identity};
 use crate::member::{Local, Machine, Member, PEER_PREFIX};
@@ -130,7 +130,6 @@ impl Endpoints {
 
 fn credentials(
     config: &Config,
-    extras: &Extras,
     files: &Option<Files>,
     is_for_peers: bool,
 ) -> Result<NodeCredentials, StartError> {
@@ -138,7 +137,7 @@ fn credentials(
     Ok(loaded
         .map_err(process::StartError::Tls)?
         .without_roles(config.accepts_tls12)
-        .with_tls12_suites(extras.tls12_suites.clone()))
+        .with_tls12_suites(config.tls12_suites.clone()))
 }
 
 /// As in etcd, a whitelist applies to all HTTP requests. Without one, only browsers are limited to the member's own names.
@@ -256,16 +255,11 @@ pub struct Server {
 impl Server {
     /// Opens the data and the ports. Requests wait until the cluster has a leader.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_with_extras(config, Extras::default()).await
-    }
-
-    pub(crate) async fn start_with_extras(config: Config, extras: Extras) -> Result<Self, StartError> {
-        Self::start_with_limit(config, extras, UNREAD_BYTES_MAX).await
+        Self::start_with_limit(config, UNREAD_BYTES_MAX).await
     }
 
     pub(crate) async fn start_with_limit(
         config: Config,
-        extras: Extras,
         unread_bytes_max: usize,
     ) -> Result<Self, StartError> {
         for warning in &config.warnings {
@@ -275,15 +269,15 @@ impl Server {
         let for_clients = config
             .client_tls
             .is_some()
-            .then(|| credentials(&config, &extras, &config.client_tls, false))
+            .then(|| credentials(&config, &config.client_tls, false))
             .transpose()?;
-        let for_peers = credentials(&config, &extras, &config.peer_tls, true)?;
+        let for_peers = credentials(&config, &config.peer_tls, true)?;
         let endpoints = [
-            Endpoints::bind(&config.client_urls, &extras.client_sockets, true).await?,
-            Endpoints::bind(&config.metrics_urls, &extras.metrics_sockets, false).await?,
+            Endpoints::bind(&config.client_urls, &config.client_sockets, true).await?,
+            Endpoints::bind(&config.metrics_urls, &config.metrics_sockets, false).await?,
         ];
         // The node binds its ports itself, but cannot choose a free one or an address family.
-        let peer_urls = [std::slice::from_ref(&config.peer_url), &extras.further_peer_urls].concat();
+        let peer_urls = [std::slice::from_ref(&config.peer_url), &config.further_peer_urls].concat();
         let mut peer_addresses: Vec<_> =
             bind(&peer_urls).await?.into_iter().map(|port| port.address).collect();
         let peer_address = peer_addresses.remove(0);
@@ -314,8 +308,8 @@ impl Server {
                 .heartbeat(config.heartbeat)
                 .election_timeout(config.election_timeout..=2 * config.election_timeout)
                 .quota(config.quota_bytes)
-                .disk_reserve(extras.disk_reserve.unwrap_or(Reserve::Usual))
-                .hold_upgrade(extras.holds_upgrade)
+                .disk_reserve(config.disk_reserve.unwrap_or(Reserve::Usual))
+                .hold_upgrade(config.holds_upgrade)
                 .replica_options(|options| options.log_bytes_max = config.tuning.log_bytes_max)
                 .locate()
                 .await?;
@@ -345,7 +339,7 @@ impl Server {
             tls::Server::with_credentials(credentials, Refused::new(node_metrics.metrics.clone()))
         });
         let (api, mut listeners) =
-            (Api::new(member.clone(), node_metrics, extras.has_latency_metrics), JoinSet::new());
+            (Api::new(member.clone(), node_metrics, member.config.has_latency_metrics), JoinSet::new());
         let stopping = || {
             let member = member.clone();
             async move { member.stopping.wait().await }

@@ -265,11 +265,11 @@ async fn serve(arguments: Vec<OsString>) -> Result<(), Failure> {
     let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_"));
     let variables =
         variables.map(|(name, value)| Ok((text(name)?, text(value)?))).collect::<Result<Vec<_>, String>>()?;
-    let (config, extras) = Config::parse_with_extras(&arguments, &variables)?;
+    let config = Config::parse(&arguments, &variables)?;
     logging::start(config.log_level, config.log_format)?;
     let _ = rlimit::increase_nofile_limit(u64::MAX);
     let mut signals = Signals::catch()?;
-    let server = signals.end_before(Server::start_with_extras(config, extras)).await?;
+    let server = signals.end_before(Server::start(config)).await?;
     let ready = server.ready();
     tokio::spawn(async move {
         ready.await;

@@ -145,13 +145,6 @@ pub struct Config {
     pub log_level: &'static str,
     pub log_format: LogFormat,
     pub tuning: Tuning,
-    /// Messages about settings that have no effect.
-    pub warnings: Vec<String>,
-}
-
-/// The settings that were added after release 0.1.5. [`Config`] cannot grow, because callers can build it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Extras {
     /// The peer listeners besides [`Config::peer_url`].
     pub further_peer_urls: Vec<Url>,
     pub client_sockets: Vec<PathBuf>,
@@ -160,6 +153,8 @@ pub(crate) struct Extras {
     pub has_latency_metrics: bool,
     pub disk_reserve: Option<Reserve>,
     pub holds_upgrade: bool,
+    /// Messages about settings that have no effect.
+    pub warnings: Vec<String>,
 }
 
 fn number<T: FromStr + PartialOrd>(range: std::ops::RangeInclusive<T>) -> impl FnOnce(&str) -> Option<T> {
@@ -175,27 +170,8 @@ fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Config {
-    /// Reads the flags, without the program's name, and the variables of the environment. Refuses the listeners and the security
-    /// settings that this type cannot hold.
+    /// Reads the flags, without the program's name, and the variables of the environment.
     pub fn parse(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
-        let (config, extras) = Self::parse_with_extras(arguments, environment)?;
-        let flags = [
-            ("--listen-peer-urls", !extras.further_peer_urls.is_empty()),
-            ("--listen-client-urls", !extras.client_sockets.is_empty()),
-            ("--listen-metrics-urls", !extras.metrics_sockets.is_empty()),
-            ("--cipher-suites", extras.tls12_suites.is_some()),
-            ("--hold-upgrade", extras.holds_upgrade),
-        ];
-        match flags.into_iter().find(|(_, is_needed)| *is_needed) {
-            Some((flag, _)) => Err(ConfigError::new(flag, "only the eraft-etcd command supports this value")),
-            None => Ok(config),
-        }
-    }
-
-    pub(crate) fn parse_with_extras(
-        arguments: &[String],
-        environment: &[(String, String)],
-    ) -> Result<(Self, Extras), ConfigError> {
         let mut flags = Flags::parse(arguments, environment)?;
         let name = flags.text("name").to_owned();
         let clients = flags.listeners(&["listen-client-urls", "listen-client-http-urls"])?;
@@ -219,28 +195,15 @@ impl Config {
         let levels = [&levels[..], &[("panic", "error"), ("fatal", "error")]].concat();
         let progress_interval =
             flags.get("watch-progress-notify-interval", "a duration such as 5s", duration)?;
-        let extras = Extras {
-            further_peer_urls,
-            client_sockets: clients.sockets.clone(),
-            metrics_sockets: metrics.sockets.clone(),
-            tls12_suites: flags.tls12_suites()?,
-            has_latency_metrics: flags.text("metrics") == "extensive",
-            disk_reserve: flags.get(
-                "disk-reserve",
-                "a size or a percentage, such as 1GiB or 5%",
-                |text| {
-                    if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
-                },
-            )?,
-            holds_upgrade: flags.text("hold-upgrade") == "true",
-        };
+        let tls12_suites = flags.tls12_suites()?;
+        let disk_reserve =
+            flags.get("disk-reserve", "a size or a percentage, such as 1GiB or 5%", |text| {
+                if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
+            })?;
         let client_tls = flags.client_tls(&clients, &metrics.urls)?;
         let peer_tls = flags.peer_tls(&peer_url)?;
-        flags.check_peer_access(
-            client_tls.as_ref(),
-            std::iter::once(&peer_url).chain(&extras.further_peer_urls),
-        )?;
-        let config = Self {
+        flags.check_peer_access(client_tls.as_ref(), std::iter::once(&peer_url).chain(&further_peer_urls))?;
+        Ok(Self {
             data_dir: if flags.text("data-dir").is_empty() {
                 format!("{name}.etcd")
             } else {
@@ -296,13 +259,19 @@ impl Config {
                 sweep_events: 512,
                 log_bytes_max: 64 << 20,
             },
+            has_latency_metrics: flags.text("metrics") == "extensive",
+            holds_upgrade: flags.text("hold-upgrade") == "true",
             warnings: flags.warnings,
             name,
             client_urls: clients.urls,
+            client_sockets: clients.sockets,
             metrics_urls: metrics.urls,
+            metrics_sockets: metrics.sockets,
             peer_url,
-        };
-        Ok((config, extras))
+            further_peer_urls,
+            tls12_suites,
+            disk_reserve,
+        })
     }
 }
 

@@ -4,18 +4,14 @@ use super::*;
 
 /// Parses a line of words, in which `ETCD_NAME=value` is a variable.
 fn parse(line: &str) -> std::result::Result<Config, ConfigError> {
-    parse_with_extras(line).map(|(config, _)| config)
-}
-
-fn parse_with_extras(line: &str) -> std::result::Result<(Config, Extras), ConfigError> {
     let (variables, arguments): (Vec<_>, Vec<_>) =
         line.split_whitespace().map(str::to_owned).partition(|word| word.starts_with("ETCD_"));
     let variables = variables
         .iter()
         .filter_map(|it| it.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let (config, extras) = Config::parse_with_extras(&arguments, &variables.collect::<Vec<_>>())?;
-    config.initial.clone().map(|_| (config, extras))
+    let config = Config::parse(&arguments, &variables.collect::<Vec<_>>())?;
+    config.initial.clone().map(|_| config)
 }
 
 const CLIENT_TLS: &str = "--listen-client-urls https://10.0.0.1:2379 --cert-file c --key-file k";
@@ -25,7 +21,7 @@ const PEER_TLS: &str = "--listen-peer-urls https://10.0.0.1:2380 --peer-cert-fil
 fn hold_of_an_upgrade_applies_even_if_a_file_replaces_the_other_flags() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "name: default\n").unwrap();
-    let holds = |line: &str| parse_with_extras(line).unwrap().1.holds_upgrade;
+    let holds = |line: &str| parse(line).unwrap().holds_upgrade;
     let with_file = format!("--config-file {}", file.path().display());
     assert!(holds("--hold-upgrade") && holds(&format!("ETCD_HOLD_UPGRADE=true {with_file}")));
     assert!(!holds("") && !holds(&with_file));
@@ -109,22 +105,16 @@ fn config_errors_name_the_flag_and_the_fix() {
 }
 
 #[test]
-fn config_alone_refuses_cipher_suites_that_it_would_not_enforce() {
-    let flags = ["--cipher-suites=TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305".to_owned()];
-    assert_eq!(Config::parse(&flags, &[]).unwrap_err().place, "--cipher-suites");
-}
-
-#[test]
 fn config_takes_the_loose_lists_and_values_that_etcd_takes() {
-    let parsed = parse_with_extras(
+    let parsed = parse(
         "--listen-client-urls http://a:1,http://a:1,unix://etcd.socket:2379 --listen-peer-urls http://a:2,http://b:2 \
          --initial-cluster default=http://a:2, --auto-compaction-mode revision --auto-compaction-retention 5m \
          --cipher-suites TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_AES_128_CBC_SHA",
     );
-    let (config, extras) = parsed.unwrap();
+    let config = parsed.unwrap();
     assert_eq!(config.advertised_client_urls, ["http://a:1", "unix://etcd.socket:2379"]);
-    assert_eq!((extras.further_peer_urls.len(), config.retention), (1, Retention::Everything));
-    assert_eq!(extras.tls12_suites.unwrap(), [CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]);
+    assert_eq!((config.further_peer_urls.len(), config.retention), (1, Retention::Everything));
+    assert_eq!(config.tls12_suites.unwrap(), [CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]);
     assert_eq!(config.warnings.len(), 2);
     let both = parse("--listen-client-urls http://a:1,https://a:1").unwrap_err();
     assert!(both.problem.contains("its own port"), "{both}");
@@ -296,7 +286,7 @@ proptest! {
     fn config_blames_a_flag_for_any_value(flag in any::<prop::sample::Index>(), value in "[-0-9a=,:/hm\\[\\]é]{0,12}|[0-9]{9,20}h?|http://.{0,6}") {
         let help = help();
         let flags: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  --")?.split([' ', '[']).next()).collect();
-        if let Err(error) = Config::parse_with_extras(&[format!("--{}={value}", flag.get(&flags))], &[]) {
+        if let Err(error) = Config::parse(&[format!("--{}={value}", flag.get(&flags))], &[]) {
             prop_assert!(flags.contains(&error.place.trim_start_matches('-')), "{error}");
         }
     }

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use crate::config::{Config, Extras};
+use crate::config::Config;
 use crate::server::{Server, StartError, StopError};
 
 /// Returns a free port below the range of outgoing connections, so that it stays free while its member is stopped.
@@ -93,17 +93,12 @@ impl Cluster {
         line.split_whitespace().map(str::to_owned).collect()
     }
 
-    pub fn config(&self, member: usize, flags: &str) -> (Config, Extras) {
-        Config::parse_with_extras(&self.arguments(member, flags), &[]).expect("valid flags")
+    pub fn config(&self, member: usize, flags: &str) -> Config {
+        Config::parse(&self.arguments(member, flags), &[]).expect("valid flags")
     }
 
-    pub async fn start(
-        &mut self,
-        member: usize,
-        (config, extras): (Config, Extras),
-    ) -> Result<Ready, StartError> {
-        let (server, (stop, stopped)) =
-            (soon(Server::start_with_extras(config, extras)).await?, oneshot::channel());
+    pub async fn start(&mut self, member: usize, config: Config) -> Result<Ready, StartError> {
+        let (server, (stop, stopped)) = (soon(Server::start(config)).await?, oneshot::channel());
         let ready = Ready(Box::pin(server.ready()));
         self.running.insert(member, (stop, tokio::spawn(server.run_until(stopped))));
         Ok(ready)

@@ -107,9 +107,9 @@ async fn lease_expires_after_a_restart() {
 #[tokio::test]
 async fn slow_watcher_and_large_range_get_everything() {
     let mut cluster = Cluster::new(1, "--watch-progress-notify-interval 100ms");
-    let (mut config, extras) = cluster.config(0, "");
+    let mut config = cluster.config(0, "");
     config.tuning.watch_queue_bytes = 1;
-    cluster.start(0, (config, extras)).await.unwrap();
+    cluster.start(0, config).await.unwrap();
     let mut responses = cluster.watch(0, 0).await;
     let keys: Vec<String> = (0..60).map(|number| format!("key {number}")).collect();
     futures_util::future::try_join_all(keys.iter().map(|key| cluster.put(0, key, 100_000, 0))).await.unwrap();
@@ -216,8 +216,8 @@ async fn invalid_authority_of_old_go_clients_is_accepted() {
 async fn unread_limit_refuses_only_reads_and_closes_a_stalled_reader() {
     const MIB: usize = 1 << 20;
     let cluster = Cluster::new(1, "");
-    let (config, extras) = cluster.config(0, "");
-    let _server = Server::start_with_limit(config, extras, 16 * MIB).await.unwrap();
+    let config = cluster.config(0, "");
+    let _server = Server::start_with_limit(config, 16 * MIB).await.unwrap();
     cluster.put(0, "k", MIB, 0).await.unwrap();
     let txn = async |ranges: usize, writes: bool| {
         use pb::request_op::Request::{RequestPut, RequestRange};
@@ -261,9 +261,9 @@ fn large_deletion_leaves_the_event_loop_free() {
         tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
         let mut cluster = Cluster::new(1, QUICK);
-        let (mut config, extras) = cluster.config(0, "");
+        let mut config = cluster.config(0, "");
         config.tuning.small_read_bytes = 8 << 10;
-        cluster.start(0, (config, extras)).await.unwrap();
+        cluster.start(0, config).await.unwrap();
         let lease = cluster.grant(0, 600).await;
         for number in 0..40 {
             cluster.put(0, &number.to_string(), 1, lease).await.unwrap();
