@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{
@@ -84,7 +85,7 @@ pub struct Args {
 
     /// With --order-by-time, the largest difference between any two clocks, such as 250us or 5ms. Zero by default. A read
     /// that is stale by up to this time can pass.
-    #[arg(long, value_name = "TIME", requires = "order_by_time", value_parser = parse_clock_error)]
+    #[arg(long, value_name = "TIME", requires = "order_by_time", value_parser = parse_time)]
     pub clock_error: Option<Duration>,
 
     /// Time limit per file, such as 500ms, 60s or 5m. With --follow, it limits each incremental check instead.
@@ -351,48 +352,16 @@ fn with_environment(command: clap::Command) -> clap::Command {
     names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_environment))
 }
 
-/// Splits `12ms` into 12 and `ms`. Sizes are parsed here because `bytesize` would accept a size without a unit.
-fn number_and_unit(text: &str) -> Option<(u64, &str)> {
-    let unit = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-    Some((text[..unit].parse().ok()?, &text[unit..]))
+/// The limit of about 584 years lets the duration be added to an instant, and be counted in nanoseconds.
+fn parse_time(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok().filter(|time| u64::try_from(time.as_nanos()).is_ok());
+    duration.ok_or("expected a duration with a unit, such as 250us, 500ms, 60s or 5m")
 }
 
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let milliseconds = number_and_unit(text).and_then(|(number, unit)| match unit {
-        "ms" => Some(number),
-        "s" => number.checked_mul(1_000),
-        "m" => number.checked_mul(60_000),
-        "h" => number.checked_mul(3_600_000),
-        _ => None,
-    });
-    milliseconds
-        .map(Duration::from_millis)
-        .ok_or_else(|| "expected a duration such as 500ms, 60s or 5m".to_owned())
-}
-
-fn parse_clock_error(text: &str) -> Result<Duration, String> {
-    let duration = match number_and_unit(text) {
-        Some((0, "")) => Some(Duration::ZERO),
-        Some((number, "ns")) => Some(Duration::from_nanos(number)),
-        Some((number, "us" | "µs")) => Some(Duration::from_micros(number)),
-        _ => parse_time(text).ok(),
-    };
-    duration
-        .filter(|duration| u64::try_from(duration.as_nanos()).is_ok())
-        .ok_or_else(|| "expected a whole number and a unit, such as 800ns, 250us, 5ms or 2s".to_owned())
-}
-
-fn parse_size(text: &str) -> Result<usize, String> {
-    let bytes = number_and_unit(text).and_then(|(number, unit)| match unit {
-        "B" => Some(number),
-        "KiB" => number.checked_mul(1 << 10),
-        "MiB" => number.checked_mul(1 << 20),
-        "GiB" => number.checked_mul(1 << 30),
-        _ => None,
-    });
-    bytes
-        .and_then(|bytes| usize::try_from(bytes).ok())
-        .ok_or_else(|| "expected a size such as 512MiB or 1GiB".to_owned())
+/// A unit is required, so that `--memory 512` is not taken for 512 bytes.
+fn parse_size(text: &str) -> Result<usize, &'static str> {
+    let bytes = text.parse().ok().and_then(|ByteSize(bytes)| usize::try_from(bytes).ok());
+    bytes.filter(|_| text.ends_with(char::is_alphabetic)).ok_or("expected a size such as 512MiB or 1GiB")
 }
 
 #[cfg(test)]
@@ -404,10 +373,10 @@ mod tests {
         assert_eq!(parse_time("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_time("5m"), Ok(Duration::from_secs(300)));
         assert_eq!(parse_size("2KiB"), Ok(2048));
-        for wrong in ["", "5", "s", "-1s", "1.5s", "5 s", "99999999999999999999s", "18446744073709551615h"] {
+        for wrong in ["", "5", "s", "-1s", "600y", "99999999999999999999s", "18446744073709551615h"] {
             assert!(parse_time(wrong).is_err(), "{wrong}");
         }
-        for wrong in ["", "1", "1GB", "18446744073709551615GiB"] {
+        for wrong in ["", "1", "GiB", "-1GiB", "1s"] {
             assert!(parse_size(wrong).is_err(), "{wrong}");
         }
     }

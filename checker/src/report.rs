@@ -180,14 +180,6 @@ pub(crate) fn counted(count: impl fmt::Display, what: &str) -> String {
     format!("{count} {what}{ending}")
 }
 
-/// Formats a size in the largest unit that represents it exactly.
-pub(crate) fn sized(bytes: usize) -> String {
-    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let fits = |(shift, _): &(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *shift;
-    let (shift, unit) = units.into_iter().find(fits).unwrap_or((0, "B"));
-    format!("{} {unit}", bytes >> shift)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,10 +189,6 @@ mod tests {
         assert_eq!(
             [counted(0, "step"), counted(1, "step"), counted(2, "step")],
             ["0 steps", "1 step", "2 steps"]
-        );
-        assert_eq!(
-            [0, 1, 64 << 10, 3 << 29, 1 << 30].map(sized),
-            ["0 B", "1 B", "64 KiB", "1536 MiB", "1 GiB"]
         );
     }
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use serde::de::{self, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -179,7 +180,7 @@ impl fmt::Display for Value {
                 }
                 write!(f, "{:?}", &text[..shown])?;
             }
-            Err(_) => write!(f, "hex {}", to_hex(&bytes[..shown]))?,
+            Err(_) => write!(f, "hex {}", HEX.encode(&bytes[..shown]))?,
         }
         if shown < bytes.len() { write!(f, "… ({} bytes)", bytes.len()) } else { Ok(()) }
     }
@@ -197,7 +198,7 @@ impl Serialize for Value {
             Ok(text) => serializer.serialize_str(text),
             Err(_) => {
                 let mut map = serializer.serialize_map(Some(1))?;
-                map.serialize_entry("hex", &to_hex(self.as_bytes()))?;
+                map.serialize_entry("hex", &HEX.encode(self.as_bytes()))?;
                 map.end()
             }
         }
@@ -230,28 +231,16 @@ impl<'de> Visitor<'de> for ValueVisitor {
         if name != "hex" {
             return Err(de::Error::unknown_field(&name, &["hex"]));
         }
-        let value = from_hex(&digits)
+        let value = HEX
+            .decode(digits.as_bytes())
+            .ok()
+            .map(|bytes| Value::new(&bytes))
             .ok_or_else(|| de::Error::custom("hex must be an even number of digits 0-9, a-f"))?;
         match map.next_key::<String>()? {
             Some(more) => Err(de::Error::unknown_field(&more, &[])),
             None => Ok(value),
         }
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hex(digits: &str) -> Option<Value> {
-    let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
-    if !rest.is_empty() {
-        return None;
-    }
-    let digit = |byte: u8| (byte as char).to_digit(16).map(|digit| digit as u8);
-    let bytes: Option<Vec<u8>> =
-        pairs.iter().map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?)).collect();
-    bytes.map(|bytes| Value::new(&bytes))
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use crate::report::{counted, sized};
+use bytesize::ByteSize;
+
+use crate::report::counted;
 
 /// The clock is read once in this many calls, or steps: some calls account for many.
 const CLOCK_PERIOD: u64 = 1024;
@@ -53,7 +55,7 @@ impl std::fmt::Display for Exhausted {
                 write!(f, "the step limit of {} was reached", counted(*steps_max, "step"))
             }
             Exhausted::Memory(bytes_max) => {
-                write!(f, "the memory limit of {} was reached", sized(*bytes_max))
+                write!(f, "the memory limit of {} was reached", ByteSize(*bytes_max as u64))
             }
             Exhausted::Time => f.write_str(TIME_IS_UP),
             Exhausted::Open { open_max } => {

@@ -54,18 +54,7 @@ pub fn compressed(value: &impl Serialize) -> String {
 
 /// Escapes text for use in HTML content or attribute values.
 pub fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '&' => escaped.push_str("&amp;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            _ => escaped.push(character),
-        }
-    }
-    escaped
+    html_escape::encode_quoted_attribute(text).into_owned()
 }
 
 /// Replaces each `@@name@@` placeholder with `part(name)`. This takes a single pass, so placeholders in the
@@ -88,7 +77,7 @@ mod tests {
     #[test]
     fn parts_have_no_parts_and_text_is_no_markup() {
         assert_eq!(fill("a @@b@@ c", |name| format!("@@{name}@@<")), "a @@b@@< c");
-        assert_eq!(escape("<a href='\"&'>"), "&lt;a href=&#39;&quot;&amp;&#39;&gt;");
+        assert_eq!(escape("<a href='\"&'>"), "&lt;a href=&#x27;&quot;&amp;&#x27;&gt;");
         assert_eq!(json(&serde_json::json!(["</script>"])), "[\"\\u003c/script>\"]");
         assert_eq!(danger("x.innerHTML = y"), Some("innerHTML"));
         assert_eq!(danger("x.textContent = y"), None);

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use crate::report::sized;
+use bytesize::ByteSize;
 
 /// The size limit of one line, far above what recorders write.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -32,7 +32,7 @@ impl Malformed {
         let message = format!(
             "the history exceeds the size limit of {} for its format; convert it to JSON Lines, which are read line \
              by line",
-            sized(limit)
+            ByteSize(limit as u64)
         );
         Malformed::new(line, 1, message)
     }
@@ -179,7 +179,7 @@ impl<R: BufRead> Lines<R> {
                     1,
                     format!(
                         "the line exceeds the size limit of {}; write one event per line",
-                        sized(LINE_BYTES_MAX)
+                        ByteSize(LINE_BYTES_MAX as u64)
                     ),
                 ));
             }

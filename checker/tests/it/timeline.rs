@@ -90,7 +90,7 @@ fn page_is_self_contained_and_blocks_external_resources() {
     {
         assert!(!markup.contains(outside), "{outside}");
     }
-    let policy = between(&page, "Content-Security-Policy\" content=\"", "\"").replace("&#39;", "'");
+    let policy = between(&page, "Content-Security-Policy\" content=\"", "\"").replace("&#x27;", "'");
     assert!(policy.starts_with("default-src 'none';"), "{policy}");
     let digest = |text: &str| format!("'sha256-{}'", BASE64.encode(Sha256::digest(text)));
     let script = &page[page.rfind("<script>").unwrap()..];

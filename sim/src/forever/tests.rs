@@ -154,7 +154,7 @@ fn the_page_links_seeds_to_their_pictures_and_takes_no_text_for_markup() {
         found.keep(rude, &mut state, out.path()).unwrap();
     }
     let page = page(&state, "cargo sim fuzz 'a<b>.toml'", true);
-    assert!(page.contains("&lt;script&gt;alert(&#39;n1&#39;)") && !page.contains("<script"), "{page}");
+    assert!(page.contains("&lt;script&gt;alert(&#x27;n1&#x27;)") && !page.contains("<script"), "{page}");
     assert!(page.contains("a&lt;b&gt;.toml") && !page.contains("a<b>"), "{page}");
     let links: BTreeSet<&str> =
         page.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();

@@ -155,7 +155,7 @@ fn new_identity(name: &str, initial: &Initial, directory: &Directory) -> Result<
     let mut cluster = format!("{CLUSTER_PREFIX}{}", initial.token.replace('+', "%2B"));
     if directory.seed().exists() {
         let checksum = Reader::open(&directory.seed())?.checksum;
-        cluster = checksum[..4].iter().fold(cluster + RESTORED, |name, byte| format!("{name}{byte:02x}"));
+        cluster = cluster + RESTORED + &data_encoding::HEXLOWER.encode(&checksum[..4]);
     }
     let id = initial.members.keys().take_while(|other| *other != name).count() as u64 + 1;
     Ok(Identity {

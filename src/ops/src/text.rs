@@ -3,6 +3,7 @@
 use std::str::FromStr as _;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use eraft_base::types::ShardId;
 use eraft_base::untrusted::excerpt;
 use shlex::try_quote;
@@ -19,17 +20,13 @@ pub fn parse_hex(text: &str) -> Result<Bytes, String> {
     if !text.len().is_multiple_of(2) {
         return Err(format!("{} hexadecimal digits; the count must be even", text.len()));
     }
-    let byte = |pair: &[u8]| {
-        let digits = std::str::from_utf8(pair).ok().filter(|digits| !digits.starts_with('+'));
-        digits.and_then(|digits| u8::from_str_radix(digits, 16).ok())
-    };
-    let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-    bytes.map(Bytes::from).ok_or_else(|| format!("\"{}\" is not hexadecimal", excerpt(text)))
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes());
+    bytes.map(Bytes::from).map_err(|_| format!("\"{}\" is not hexadecimal", excerpt(text)))
 }
 
 /// Formats bytes as hexadecimal digits.
 pub fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER_PERMISSIVE.encode(bytes)
 }
 
 /// Formats bytes on one line. Printable text is unchanged, and anything else is escaped.

@@ -1,4 +1,7 @@
 //! Reads etcd's configuration file, and translates its keys to flags.
+//!
+//! This module takes the parser's events instead of using serde-saphyr. A key can hold a scalar or a list, and serde-saphyr then infers the
+//! scalar's type and drops its spelling, so `name: 1.10` would become `1.1` and `initial-cluster-token: 0x10` would become `16`.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
