@@ -28,6 +28,8 @@ use eraft_checker::models::whole::Whole;
 use eraft_checker::{
     AnyHistory, Format, History, Model, Online, OnlineOptions, Options, Verdict, check, read_history,
 };
+use procfs_core::FromRead as _;
+use procfs_core::process::Status;
 
 /// Only what a check without explanation costs, as other checkers do by default.
 fn verdict_only() -> Options {
@@ -107,9 +109,7 @@ fn forget_peak() {
 }
 
 fn peak_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    Status::from_file("/proc/self/status").ok().and_then(|status| status.vmhwm).unwrap_or(0)
 }
 
 fn assert_verdict(history: &AnyHistory, options: &Options, verdict: Verdict) {

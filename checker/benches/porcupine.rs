@@ -40,6 +40,8 @@ use std::time::{Duration, Instant};
 use eraft_checker::generate::{Shape, generate};
 use eraft_checker::models::whole::Whole;
 use eraft_checker::{AnyHistory, Format, Options, Verdict, check, read_history};
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use serde::{Deserialize, Serialize};
 
 /// Runs the benchmark as a child process that measures the history file given as the last argument.
@@ -240,19 +242,10 @@ fn micros(time: Duration) -> f64 {
 
 /// What all threads of this process have had of the processors, those included that have ended. Linux only; 0 elsewhere.
 fn processor_time() -> Duration {
-    let ticks = |stat: &str| {
-        // The name of the program, in brackets, may contain anything. The fields are numbered from its end.
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let field = |at: usize| fields.get(at)?.parse::<u64>().ok();
-        Some(field(USER_TICKS_FIELD)? + field(SYSTEM_TICKS_FIELD)?)
-    };
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    Duration::from_secs(1) * ticks(&stat).unwrap_or(0) as u32 / TICKS_PER_SECOND
+    let ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.utime + stat.stime);
+    Duration::from_secs(1) * ticks as u32 / TICKS_PER_SECOND
 }
 
-/// In `/proc/self/stat`, behind the name.
-const USER_TICKS_FIELD: usize = 11;
-const SYSTEM_TICKS_FIELD: usize = 12;
 const TICKS_PER_SECOND: u32 = 100;
 
 /// Linux only; elsewhere the peak is that of the whole process.
@@ -261,9 +254,7 @@ fn forget_peak() {
 }
 
 fn peak() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    Status::from_file("/proc/self/status").ok().and_then(|status| status.vmhwm).unwrap_or(0)
 }
 
 #[derive(Default)]

@@ -3,22 +3,20 @@
 use std::time::Duration;
 use std::{fs, io};
 
-/// Reads a file of the process `pid`, and finds a number in it.
-fn number(pid: u32, file: &str, find: impl FnOnce(&str) -> Option<u64>) -> io::Result<u64> {
-    let path = format!("/proc/{pid}/{file}");
-    let text = fs::read_to_string(&path)
-        .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
-    find(&text)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("{path}: unexpected format")))
-}
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 
-/// The bytes in one field of proc_pid_status(5): `VmRSS` is the resident memory, and `VmHWM` its peak since [`forget_peak`].
+/// The bytes in one field of proc_pid_status(5): `VmRSS` is the resident memory, `RssAnon` the part of it that is not backed by files,
+/// and `VmHWM` its peak since [`forget_peak`].
 pub fn memory_bytes(pid: u32, field: &str) -> io::Result<u64> {
-    let kib = number(pid, "status", |status| {
-        let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
-        value.trim().strip_suffix(" kB")?.parse().ok()
-    })?;
-    Ok(kib << 10)
+    let status = Status::from_file(format!("/proc/{pid}/status")).map_err(io::Error::other)?;
+    let kib = match field {
+        "VmRSS" => status.vmrss,
+        "RssAnon" => status.rssanon,
+        "VmHWM" => status.vmhwm,
+        _ => None,
+    };
+    kib.map(|kib| kib << 10).ok_or_else(|| io::Error::other(format!("cannot read {field} of process {pid}")))
 }
 
 /// Resets the peak of the resident memory to its present size.
@@ -28,10 +26,21 @@ pub fn forget_peak(pid: u32) -> io::Result<()> {
 
 /// The CPU time that the process has used so far, with a resolution of 10 ms.
 pub fn processor_time(pid: u32) -> io::Result<Duration> {
-    let ticks = number(pid, "stat", |stat| {
-        // The name in parentheses may have spaces. User and system time are the 12th and 13th field after it.
-        let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-        fields.map(|field| field.parse::<u64>().ok()).sum()
-    })?;
-    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+    let Stat { utime, stime, .. } = Stat::from_file(format!("/proc/{pid}/stat")).map_err(io::Error::other)?;
+    Ok(Duration::from_secs_f64((utime + stime) as f64 / rustix::param::clock_ticks_per_second() as f64))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_reports_the_memory_and_cpu_time_of_a_running_process() {
+        const BYTES: usize = 32 << 20;
+        let (pid, _held) = (std::process::id(), std::hint::black_box(vec![1_u8; BYTES]));
+        for field in ["VmRSS", "RssAnon", "VmHWM"] {
+            assert!(memory_bytes(pid, field).unwrap() >= BYTES as u64, "{field}");
+        }
+        assert!((0..1_000_000).any(|_| !processor_time(pid).unwrap().is_zero()));
+    }
 }

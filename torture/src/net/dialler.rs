@@ -3,12 +3,12 @@
 //! The kernel reports the inode of a TCP socket, and `/proc/PID/fd` lists the inodes that a process has open.
 //! Only this tool's own processes are examined.
 
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
+
+use procfs::process::{FDTarget, Process};
 
 /// Asks the kernel for the inode of the socket that is bound to `local` and connected to `remote`, as sock_diag(7) says. `None`
 /// if there is no such socket, or the kernel does not know the question.
-#[cfg(target_os = "linux")]
 fn asked_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
     use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
@@ -53,42 +53,24 @@ fn asked_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-fn asked_inode(_: SocketAddr, _: SocketAddr) -> Option<u64> {
-    None
-}
-
-/// As [`asked_inode`], from `table`, the text of `/proc/net/tcp`. That has every socket of the machine, also the thousands that
-/// were closed within a minute, and takes a hundred times as long to read.
-fn inode(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let ends = (address(fields.next()?)?, address(fields.next()?)?);
-        // State, queues, timer, retransmissions, user and timeout come between.
-        (ends == (local, remote)).then(|| fields.nth(6)?.parse().ok()).flatten()
-    })
-}
-
-/// Reads `0100007F:1F90`: the address as the machine has it in memory, and the port.
-fn address(text: &str) -> Option<SocketAddr> {
-    let (ip, port) = text.split_once(':')?;
-    let ip = Ipv4Addr::from(u32::from_str_radix(ip, 16).ok()?.to_ne_bytes());
-    Some(SocketAddr::V4(SocketAddrV4::new(ip, u16::from_str_radix(port, 16).ok()?)))
+/// As [`asked_inode`], from `/proc/net/tcp`. That has every socket of the machine, also the thousands that were closed within a
+/// minute, and takes a hundred times as long to read.
+fn listed_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
+    let mut sockets = procfs::net::tcp().ok()?.into_iter();
+    sockets
+        .find(|socket| (socket.local_address, socket.remote_address) == (local, remote))
+        .map(|socket| socket.inode)
 }
 
 /// Whether the process has the socket with this inode open.
 fn holds(pid: u32, inode: u64) -> bool {
-    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    let socket = format!("socket:[{inode}]");
-    entries
-        .flatten()
-        .any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == socket.as_str()))
+    let Ok(files) = Process::new(pid.cast_signed()).and_then(|process| process.fd()) else { return false };
+    files.flatten().any(|file| matches!(file.target, FDTarget::Socket(open) if open == inode))
 }
 
 /// Returns the member of `processes` that connected from `local` to `remote`.
 pub fn find<T: Copy>(local: SocketAddr, remote: SocketAddr, processes: &[(T, u32)]) -> Option<T> {
-    let listed = || inode(&fs::read_to_string("/proc/net/tcp").ok()?, local, remote);
-    let inode = asked_inode(local, remote).or_else(listed)?;
+    let inode = asked_inode(local, remote).or_else(|| listed_inode(local, remote))?;
     processes.iter().find(|(_, pid)| holds(*pid, inode)).map(|(party, _)| *party)
 }
 
@@ -99,14 +81,11 @@ mod tests {
 
     #[test]
     fn a_socket_is_found_in_the_kernels_table() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-                     0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 11 1 x\n   \
-                     1: 0100007F:8001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000     0        0 4242 1 x\n";
-        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        if cfg!(target_endian = "little") {
-            assert_eq!(inode(table, at(0x8001), at(8080)), Some(4242));
-            assert_eq!(inode(table, at(8080), at(0x8001)), None);
-        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (local, remote) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
+        assert_eq!(listed_inode(local, remote), Some(rustix::fs::fstat(&stream).unwrap().st_ino));
+        assert_eq!(listed_inode(local, local), None);
     }
 
     #[test]
@@ -118,7 +97,6 @@ mod tests {
         assert_eq!(find(local, remote, &[("none", 0)]), None);
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn the_kernel_tells_the_inode_of_one_connection_and_of_no_listener() {
         use rustix::net::{AddressFamily, SocketType, netlink, socket};

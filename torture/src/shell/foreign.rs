@@ -7,12 +7,11 @@
 //! Processes are held by pidfd, so a signal can never reach another process that reused the PID.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use procfs::process::{Process, all_processes};
 use rustix::process::{Pid, PidfdFlags, Signal, geteuid, pidfd_open, pidfd_send_signal};
 
 /// Selects the nodes to find.
@@ -87,27 +86,22 @@ fn seat(words: &[String]) -> Option<Seat> {
 
 /// The command line of a process of the same user.
 fn command_line(pid: i32) -> Option<Vec<String>> {
-    let owner = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
-    if owner != geteuid().as_raw() {
+    let process = Process::new(pid).ok()?;
+    if process.uid().ok()? != geteuid().as_raw() {
         return None;
     }
-    let bytes = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words = bytes.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
-    Some(words.filter(|word| !word.is_empty()).collect())
+    process.cmdline().ok()
 }
 
 /// Finds the nodes that match `wanted`, sorted by name.
 pub fn find(wanted: &Wanted) -> std::io::Result<Vec<Foreign>> {
     let same = |db: &Path, pid: i32| {
-        let folder = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
+        let folder = Process::new(pid).and_then(|process| process.cwd()).unwrap_or_default();
         let data = wanted.data.as_ref().and_then(|data| data.canonicalize().ok());
         data.is_some() && folder.join(db).canonicalize().ok() == data
     };
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc")? {
-        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
-            continue;
-        };
+    for Process { pid, .. } in all_processes().map_err(std::io::Error::other)?.flatten() {
         let is_meant = |seat: &Seat| {
             let is_local = seat.group.values().all(|address| address.ip().is_loopback());
             is_local && (wanted.has_group_of(seat) || same(&seat.db, pid))
