@@ -3,19 +3,20 @@
 //! Each scenario runs on a series of clusters, each managed by a `run` child process. Progress is saved to a
 //! file, so an interrupted soak can resume.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use eraft::untrusted::{escaped, escaped_lines};
+use eraft::untrusted::escaped;
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::Verdict;
 use futures_util::StreamExt as _;
+use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
@@ -51,10 +52,8 @@ const CLUSTER_MINUTES: u64 = 1;
 const OVERTIME_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time that a cluster which is given up gets to shut down.
 const END_MAX: Duration = Duration::from_secs(20);
-/// The time between two status lines on a terminal, and elsewhere.
-const SAY_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// A status line on a terminal has at most so many characters, because one that is wrapped cannot be replaced.
-const LINE_MAX: usize = 79;
+/// The time between two status lines if standard error is not a terminal.
+const LOG_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  eraft-torture soak\n  \
@@ -144,51 +143,39 @@ fn code(all: &[Soaked]) -> u8 {
     [1, 70, 5].into_iter().find(|code| codes.contains(code)).unwrap_or(0)
 }
 
-/// Where everything is, for the status line.
-#[derive(Debug)]
+/// Shows the scenarios that have finished and those that are running.
 struct Board {
-    begun: Instant,
-    scenarios: usize,
-    now: Mutex<Now>,
-}
-
-#[derive(Debug, Default)]
-struct Now {
-    done: usize,
-    running: BTreeSet<String>,
+    bar: ProgressBar,
+    running: RefCell<BTreeSet<String>>,
 }
 
 impl Board {
-    fn line(&self) -> String {
-        let now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        let running = now.running.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        let minutes = self.begun.elapsed().as_secs() / 60;
-        format!("{minutes} min, {} of {} done: {running}", now.done, self.scenarios)
+    fn new(scenarios: usize) -> Self {
+        let style = ProgressStyle::with_template("{elapsed}, {pos} of {len} done: {wide_msg}");
+        let bar = ProgressBar::new(scenarios as u64).with_style(style.expect("a valid template"));
+        bar.enable_steady_tick(Duration::from_secs(1));
+        Self { bar, running: RefCell::default() }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Now)) {
-        change(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-}
-
-/// Shows one status line, over and over.
-async fn show(board: Arc<Board>) {
-    let is_terminal = std::io::stderr().is_terminal();
-    loop {
-        sleep(if is_terminal { SAY_EVERY.0 } else { SAY_EVERY.1 }).await;
-        let line = escaped(&board.line()).into_owned();
-        match is_terminal {
-            true => say(&line.chars().take(LINE_MAX).collect::<String>()),
-            false => say(&(line + "\n")),
-        }
+    fn change(&self, change: impl FnOnce(&mut BTreeSet<String>) -> bool) {
+        let mut running = self.running.borrow_mut();
+        change(&mut running);
+        self.bar.set_message(Vec::from_iter(running.iter().map(|name| escaped(name))).join(", "));
     }
 }
 
-/// Writes to standard error, on a terminal in place of the status line. A closed pipe is not an error.
-fn say(text: &str) {
-    let mut out = std::io::stderr().lock();
-    let clear = if out.is_terminal() { "\r\x1b[K" } else { "" };
-    let _ = write!(out, "{clear}{}", escaped_lines(text)).and_then(|()| out.flush());
+/// Prints the status at intervals, because the progress bar is hidden without a terminal.
+async fn log_status(bar: ProgressBar) {
+    while bar.is_hidden() {
+        sleep(LOG_EVERY).await;
+        let (minutes, all) = (bar.elapsed().as_secs() / 60, bar.length().unwrap_or_default());
+        say(&bar, &format!("{minutes} min, {} of {all} done: {}", bar.position(), bar.message()));
+    }
+}
+
+/// Prints a line to standard error, above the progress bar. A closed pipe is not an error.
+fn say(bar: &ProgressBar, line: &str) {
+    bar.suspend(|| _ = writeln!(std::io::stderr(), "{}", escaped(line)));
 }
 
 /// All that the scenarios have in common.
@@ -305,21 +292,17 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     }
     let tool = std::env::current_exe().map_err(|error| Failure::internal(error.to_string()))?;
     let soak = Soak { eraft: program(arguments.eraft.as_deref(), None)?, tool, arguments };
-    let now = Mutex::default();
-    let board = Arc::new(Board { begun: Instant::now(), scenarios: sources.len(), now });
-    let status = tokio::spawn(show(board.clone()));
-    let (soak, shown) = (&soak, &*board);
+    let (soak, board) = (&soak, &Board::new(sources.len()));
+    let status = tokio::spawn(log_status(board.bar.clone()));
     let mut running = futures_util::stream::iter(sources.iter().enumerate())
         .map(|(place, source)| async move {
             let name = &source.scenario.name;
-            shown.change(|now| _ = now.running.insert(name.clone()));
+            board.change(|running| running.insert(name.clone()));
             let soaked = soak.go(source).await;
-            shown.change(|now| {
-                now.running.remove(name);
-                now.done += 1;
-            });
+            board.change(|running| running.remove(name));
+            board.bar.inc(1);
             if soaked.verdict != Some(Verdict::Pass) {
-                say(&format!("{}: {}\n", escaped(name), escaped(&soaked.words())));
+                say(&board.bar, &format!("{name}: {}", soaked.words()));
             }
             (place, soaked)
         })
@@ -327,7 +310,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         .collect::<Vec<_>>()
         .await;
     status.abort();
-    say("");
+    board.bar.finish_and_clear();
     running.sort_by_key(|(place, _)| *place);
     let all: Vec<Soaked> = running.into_iter().map(|(_, soaked)| soaked).collect();
     // A closed pipe is not an error.
