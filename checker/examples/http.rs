@@ -5,26 +5,32 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use eraft_checker::Recorder;
 use eraft_checker::models::register::{Register, RegisterOp, RegisterRet};
 
 pub(crate) fn main() -> io::Result<()> {
-    let address = start_service()?;
+    let url = format!("http://{}/", start_service()?);
+    let http = ureq::config::Config::builder()
+        .timeout_global(Some(Duration::from_secs(10)))
+        .proxy(None)
+        .build()
+        .new_agent();
     let recorder = Recorder::new();
     thread::scope(|clients| {
         for client in 0..4 {
-            let recorder = &recorder;
+            let (recorder, http, url) = (&recorder, &http, &url);
             clients.spawn(move || {
                 for number in 0..100 {
                     let value = format!("{client}.{number}");
                     let call = recorder.invoke(RegisterOp::Write { key: None, value: value.as_str().into() });
-                    match ask(address, "PUT", &value) {
+                    match http.put(url).send(&value) {
                         Ok(_) => call.ok(RegisterRet::Done),
                         Err(_) => call.unknown(),
                     }
                     let call = recorder.invoke(RegisterOp::Read { key: None });
-                    match ask(address, "GET", "") {
+                    match http.get(url).call().and_then(|mut response| response.body_mut().read_to_string()) {
                         Ok(read) => call.ok(RegisterRet::Value(Some(read.as_str().into()))),
                         Err(_) => call.unknown(),
                     }
@@ -35,16 +41,6 @@ pub(crate) fn main() -> io::Result<()> {
     recorder.assert(&Register::plain());
     println!("linearizable");
     Ok(())
-}
-
-/// Sends a request; returns the body of the answer.
-fn ask(address: SocketAddr, method: &str, body: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address)?;
-    write!(stream, "{method} / HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-    Ok(body.to_owned())
 }
 
 /// The service, here on a free port of this machine.
