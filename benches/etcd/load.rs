@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, processor_time};
+use super::report::quantile;
 
 /// So many requests write the keys at the beginning.
 const FILLERS: u64 = 64;
@@ -189,11 +190,6 @@ pub async fn measure<S: Store>(
         own: each(after.0 - before.0),
         servers: each(after.1 - before.1),
     })
-}
-
-/// `sorted` must not be empty.
-pub fn quantile(sorted: &[Duration], share: f64) -> Duration {
-    sorted[((sorted.len() - 1) as f64 * share) as usize]
 }
 
 /// One request after the other. Returns how long those took that ended during the measurement.

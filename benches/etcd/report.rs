@@ -31,9 +31,14 @@ impl Results {
     }
 }
 
+/// `sorted` must not be empty, and `share` must be below 1.
+pub fn quantile<T: Copy>(sorted: &[T], share: f64) -> T {
+    sorted[(sorted.len() as f64 * share) as usize]
+}
+
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
-    values[values.len() / 2]
+    quantile(&values, 0.5)
 }
 
 fn seconds(time: Duration) -> f64 {

@@ -15,8 +15,8 @@ use super::api::stores::{Grpc, System};
 use super::cluster::Cluster;
 use super::coordination::etcd::{WatchResponse, put_all, watch};
 use super::etcd_client::{PutRequest, leader};
-use super::load::{Data, Kind, Load, Store, fill, key, measure, quantile};
-use super::report::{FLOOR, Results, median, print, spread};
+use super::load::{Data, Kind, Load, Store, fill, key, measure};
+use super::report::{FLOOR, Results, median, print, quantile, spread};
 use super::run::{Binary, seconds};
 use super::{failover, scale};
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use eraft::client::{self, Store};
 use tokio::task::{JoinSet, LocalSet};
 
-use crate::report::median;
+use crate::report::{median, quantile};
 use crate::run::{Nodes, seconds};
 
 const VALUE: bytes::Bytes = bytes::Bytes::from_static(&[b'v'; 256]);
@@ -136,7 +136,7 @@ async fn latency(
     time: Duration,
 ) -> Result<f64, String> {
     let latencies = load([request], time).await?;
-    Ok(latencies[latencies.len() / 2].as_secs_f64() * 1e3)
+    Ok(quantile(&latencies, 0.5).as_secs_f64() * 1e3)
 }
 
 /// The order of `count` contenders in a pass. A turn leaves background work to the next one, so the orders form a balanced
