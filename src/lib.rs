@@ -34,66 +34,121 @@
 //! # }
 //! ```
 //!
-//! This crate re-exports smaller ones, such as `eraft-client` and `eraft-raft`, which can also be used alone. Each
-//! module uses only those listed above it. The modules up to and including [`machine`] are pure, with no access to
-//! clocks, randomness or disks.
-//!
-//! | Module | Contents |
-//! |---|---|
-//! | [`types`], [`addresses`], [`proto`], [`mutants`] | IDs, address lists, protobuf messages, test mutants |
-//! | [`errors`] | Machine-readable error codes |
-//! | [`raft`] | The Raft protocol, as a function from inputs to effects |
-//! | [`machine`] | State machines: key-value store, shards, controller, [custom state machines] |
-//! | [`mod@env`] | A node's environment: clock, peer connections, randomness |
-//! | [`storage`] | Storage engines (LevelDB, in-memory) and their conformance test suite |
-//! | [`observe`] | The hook through which metrics, logs and the simulator observe a node |
-//! | [`replica`] | The I/O shell around the core: event loop, persistence, snapshots, peer streams |
-//! | [`client`], [`history`] | The client, and history recording for the linearizability checker |
-//! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
-//! | [`process`] | Running a node: its builder, TLS, logging, signals, the admin port |
-//! | [`ops`] | Backup, restore, import, inspection, membership changes and forced recovery |
-//! | [`cli`] | The `eraft` command line |
-//!
-//! `examples/` shows how to use the client and how to replicate a custom state machine. The simulator is the
-//! `eraft-sim` package. The linearizability checker is `eraft-checker`, which does not depend on this
-//! library.
+//! `examples/` shows how to use the client, replicate a custom state machine and make a backup. The linearizability checker is
+//! `eraft-checker`, which does not depend on this library.
 //!
 //! # Compatibility
 //!
-//! The names that the manual shows are stable across releases. The generated types in [`proto`] may gain fields and variants, so
-//! build those messages with `..Default::default()` and match their enums with a `_` arm. Other structs may
-//! not implement `Default`: create them with their constructor, such as [`client::ClientOptions::new`], and
-//! then set the fields you need.
-//!
-//! [custom state machines]: machine::application
+//! This crate exports the stable API: the names that the manual and the examples show, and the types in their signatures. The crates
+//! from which they come are internal, and so is a method or field whose type this crate does not export. Structs may gain fields, so create
+//! them with `Default` or their constructor, such as [`client::ClientOptions::new`], and then set the fields you need.
 
 #[cfg(not(madsim))]
+#[doc(hidden)] // the `eraft` binary
 pub mod cli;
 
-#[doc(hidden)] // shared with the simulator and the torture tool
-pub use eraft_base::untrusted;
-#[doc(inline)]
-pub use eraft_base::{addresses, errors, mutants, types};
-#[doc(inline)]
-pub use eraft_client::{self as client, history};
-#[doc(inline)]
-pub use eraft_env as env;
-#[doc(inline)]
-pub use eraft_machine as machine;
+/// The client. Start with `connect`, which returns a [`Store`](client::Store).
+pub mod client {
+    pub use eraft_client::{
+        Addresses, Bytes, Client, ClientOptions, Env, Error, ErrorCode, IntoBytes, Outcome, Page, Refused,
+        Scan, Store, Watch, named_members,
+    };
+    #[cfg(not(madsim))]
+    pub use eraft_client::{Builder, connect};
+
+    /// The arguments, results and handles of a [`Store`]'s transactions, leases, locks and watches.
+    pub mod store {
+        pub use eraft_client::store::{
+            Committed, Compare, Cursor, DeletionCounts, ETag, Event, Events, Item, LeaseId, Lock, Op,
+            PrefixDeletion, PrefixWatch, Transaction,
+        };
+    }
+}
+
+/// Records a client's operations for the linearizability checker.
+pub mod history {
+    pub use eraft_client::history::{
+        HistoryError, Operation, OperationHandle, OperationResult, Outcome, Recorder,
+    };
+}
+
+/// Machine-readable error codes.
+pub mod errors {
+    pub use eraft_base::errors::ErrorCode;
+}
+
+/// IDs and address lists.
+pub mod types {
+    pub use eraft_base::addresses::{Addresses, AddressesError};
+    pub use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
+}
+
+/// The environment of a client or a node: its connections, clock and randomness.
+pub mod env {
+    pub use eraft_env::Env;
+    pub use eraft_env::link::Link;
+}
+
+/// The state machines that a node can replicate.
+pub mod machine {
+    /// Custom state machines. `examples/own_machine.rs` replicates one.
+    pub mod application {
+        pub use eraft_machine::application::{Application, ApplicationMachine};
+    }
+
+    /// The key-value store of one group.
+    pub mod kv {
+        pub use eraft_machine::kv::{KvLimits, KvMachine, LimitError};
+    }
+
+    /// The reads and writes of a state machine.
+    pub mod view {
+        pub use eraft_machine::view::{Batch, KeyBounds, KeyRange, PageLimit, Pair, View, ViewError};
+    }
+}
+
+/// Runs nodes in this process.
 #[cfg(not(madsim))]
-#[doc(inline)]
-pub use eraft_node::process;
-#[cfg(madsim)]
-#[doc(hidden)] // shared with the simulator
-pub use eraft_node::process;
-#[doc(inline)]
-pub use eraft_node::{observe, replica, service};
+pub mod process {
+    pub use eraft_node::process::room::Reserve;
+    pub use eraft_node::process::{
+        NodeBuilder, RunError, RunningNode, StartError, serve_in_memory, surroundings,
+    };
+    pub use eraft_node::service::node::NodeError;
+    pub use eraft_storage::leveldb::{Compression, Sizes};
+
+    /// The certificate files of a node or a client.
+    pub mod tls {
+        pub use eraft_node::process::tls::{Files, Own, client};
+    }
+}
+
+/// Backups, imports and rebalancing, as the `eraft` command does them. `examples/backup.rs` shows the first two.
 #[cfg(not(madsim))]
-#[doc(inline)]
-pub use eraft_ops as ops;
-#[doc(inline)]
-pub use eraft_proto as proto;
-#[doc(inline)]
-pub use eraft_raft as raft;
-#[doc(inline)]
-pub use eraft_storage as storage;
+pub mod ops {
+    pub use eraft_ops::loader::{Deadlines, WriteCounts};
+    pub use eraft_ops::{Cluster, Connection, Error, ErrorKind, Event, Progress, Reporter, Stage};
+
+    /// Saves, lists, verifies, prunes and restores backups.
+    pub mod backup {
+        pub use eraft_ops::backup::{
+            Backup, Compression, Listing, Manifest, PruneOptions, Pruned, Restore, RestoreError,
+            RestoreOptions, Restored, SaveOptions, Saved, Verified, list, prune, save, verify,
+        };
+    }
+
+    /// Imports keys from the output of `eraft export`, etcdctl or a Redis dump tool.
+    pub mod import {
+        pub use eraft_ops::import::{
+            Escape, Format, ImportOptions, Imported, Input, Outdated, dry_run, import,
+        };
+    }
+
+    /// Measures the load of each shard, and moves shards to even it out.
+    pub mod rebalance {
+        pub use eraft_ops::rebalance::{
+            Action, Balancer, Decision, GroupCommand, GroupShare, Load, Metric, Plan, RebalanceOptions,
+            ScaleOptions, Scaler, ShardMove, Share, apply, measure,
+        };
+    }
+}

@@ -143,41 +143,37 @@
 //! force and with another checker on thousands of random histories. A check that exceeds the limits in
 //! [`Options`] is reported as *undecided*.
 
-pub mod check;
+mod check;
 mod engine;
 mod evidence;
-pub mod generate;
-pub mod history;
-pub mod model;
+mod generate;
+mod history;
+pub mod internal;
+mod model;
 pub mod models;
-pub mod online;
+mod online;
 mod partition;
 mod picture;
-#[doc(hidden)] // shared with the command
-pub mod private;
+mod private;
 mod read;
-pub mod recorder;
-pub mod report;
+mod recorder;
+mod report;
 mod sorted;
-#[doc(hidden)] // shared with the `eraft-check` binary
-pub mod text;
+mod text;
 pub mod transactions;
-pub mod value;
+mod value;
 mod verify;
 
 pub use check::minimize::minimize;
 pub use check::{Options, check, linearize};
-pub use history::{History, HistoryBuilder, Operation, Outcome};
+pub use history::{Failed, History, HistoryBuilder, Misfit, Note, Operation, Optional, Outcome, Position};
 pub use model::{Class, Content, Entry, Model, Passage, Reveal, Tally};
 pub use models::ModelKind;
 pub use models::event::{Event, EventType, FieldError, Wire};
 pub use online::{Online, OnlineOptions};
-pub use picture::{Interval, html, intervals, picture};
+pub use picture::{Interval, intervals, picture};
 pub use read::jsonl::write_jsonl;
 pub use read::lines::Malformed;
-#[cfg(feature = "cli")]
-#[doc(hidden)] // shared with the `eraft-check` binary
-pub use read::merge;
 pub use read::transactions::Recording;
 pub use read::witness::WITNESS_FORMAT;
 pub use read::{AnyHistory, Format, Guess, Source, check_jsonl, follow_jsonl, read_history};

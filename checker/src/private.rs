@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 /// Like [`File::create`]. An existing file keeps its mode.
-pub fn create(path: &Path) -> io::Result<File> {
+pub fn create_private(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

@@ -207,7 +207,6 @@ fn name_of_test() -> String {
 }
 
 /// If Cargo has built `program` as a test, in `PROFILE/build/PACKAGE/HASH/out`, returns the directory of the profile.
-#[doc(hidden)]
 pub fn cargo_test_profile(program: &Path) -> Option<&Path> {
     let out = program.parent().filter(|folder| folder.ends_with("out"))?;
     out.ancestors().nth(3).filter(|build| build.ends_with("build"))?.parent()
@@ -227,7 +226,7 @@ fn leave(name: &str, page: &str) -> std::io::Result<PathBuf> {
     let folder = target.map_or_else(std::env::temp_dir, Path::to_owned).join("linearizability");
     fs::create_dir_all(&folder)?;
     let file = folder.join(format!("{name}.html"));
-    crate::private::create(&file)?.write_all(page.as_bytes())?;
+    crate::private::create_private(&file)?.write_all(page.as_bytes())?;
     Ok(file)
 }
 

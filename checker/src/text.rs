@@ -31,7 +31,6 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
 /// Prepares text for a JUnit report: removes U+FFFE, U+FFFF and all control characters except line feeds, and turns tabs
 /// into spaces. On its own, `quick-junit` keeps the first two, which XML forbids, drops tabs, and drops the text that
 /// follows an escape character.
-#[doc(hidden)]
 pub fn xml_safe(text: &str) -> String {
     let safe = |character| match character {
         '\n' => Some('\n'),

@@ -1,4 +1,4 @@
-//! The `eraft` binary: servers, clients and operator commands. The implementation is in [`eraft::cli`].
+//! The `eraft` binary: servers, clients and operator commands. The implementation is in `src/cli`.
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {

@@ -106,7 +106,6 @@ pub fn check<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: &Op
 }
 
 /// Runs a check with only some of the engine's algorithms, for testing them.
-#[doc(hidden)]
 pub fn check_by<M: Model>(
     engine: Engine,
     model: &M,

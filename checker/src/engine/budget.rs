@@ -16,7 +16,6 @@ const CLOCK_PERIOD: u64 = 1024;
 pub const TIME_IS_UP: &str = "the timeout expired";
 
 /// Selects which algorithms may be used. Tests check that the verdict does not depend on the choice.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Engine {
     /// All algorithms, cheapest first.
