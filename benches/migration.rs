@@ -22,11 +22,11 @@ mod bench {
     use std::time::{Duration, Instant};
 
     use bytes::Bytes;
-    use eraft::client::{Client, ClientOptions};
-    use eraft::machine::ctrler::shard_of;
-    use eraft::proto::ctrler::{Move, change::Change};
-    use eraft::types::{NodeId, ShardId};
+    use eraft_base::types::{NodeId, ShardId};
+    use eraft_client::{Client, ClientOptions};
     use eraft_launcher::{Up, without_settings};
+    use eraft_machine::ctrler::shard_of;
+    use eraft_proto::ctrler::{Move, change::Change};
     use futures_util::StreamExt as _;
     use tokio::task::JoinSet;
     use tokio::time::sleep;

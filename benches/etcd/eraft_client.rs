@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::proto::admin::StatusRequest;
-use eraft::proto::admin::admin_client::AdminClient;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_proto::admin::StatusRequest;
+use eraft_proto::admin::admin_client::AdminClient;
 
 use super::load::Store;
 
@@ -17,7 +17,7 @@ pub struct Eraft(Arc<Client>);
 /// Creates a client of the nodes at `addresses`. The client discovers the leader automatically.
 pub fn connect(addresses: &[SocketAddr]) -> Result<Eraft, String> {
     let nodes = (1..).map(NodeId).zip(addresses.iter().copied()).collect();
-    let surroundings = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
+    let surroundings = eraft_node::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
     Ok(Eraft(Arc::new(Client::new(ClientOptions::new(nodes), surroundings, None))))
 }
 

@@ -22,8 +22,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use eraft_checker::check::{Engine, check_by};
-use eraft_checker::generate::{Shape, generate};
+use eraft_checker::internal::generate::{Shape, generate};
+use eraft_checker::internal::{Engine, check_by};
 use eraft_checker::models::whole::Whole;
 use eraft_checker::{
     AnyHistory, Format, History, Model, Online, OnlineOptions, Options, Verdict, check, read_history,

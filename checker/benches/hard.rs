@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use eraft_checker::generate::{Shape, generate_model};
+use eraft_checker::internal::generate::{Shape, generate_model};
 use eraft_checker::{AnyHistory, ModelKind, Options, Verdict};
 
 /// About a tenth of a second, for most models.

@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use eraft_checker::generate::{Shape, generate};
+use eraft_checker::internal::generate::{Shape, generate};
 use eraft_checker::models::whole::Whole;
 use eraft_checker::{AnyHistory, Format, Options, Verdict, check, read_history};
 use procfs_core::FromRead as _;

@@ -10,9 +10,9 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{
     ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint, value_parser,
 };
-use eraft_checker::check::{STEPS_MAX_DEFAULT, TIME_IS_UP};
-use eraft_checker::generate::Shape;
-use eraft_checker::text::escaped;
+use eraft_checker::internal::generate::Shape;
+use eraft_checker::internal::text::escaped;
+use eraft_checker::internal::{STEPS_MAX_DEFAULT, TIME_IS_UP};
 use eraft_checker::transactions::Consistency;
 use eraft_checker::{Format, ModelKind, OnlineOptions, Options, Source, Value};
 

@@ -16,8 +16,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use eraft_checker::merge::{Merge, MergeError, Merged};
-use eraft_checker::text::escaped;
+use eraft_checker::internal::merge::{Merge, MergeError, Merged};
+use eraft_checker::internal::text::escaped;
 use eraft_checker::{AnyHistory, Format, Recording, Report, Verdict, transactions};
 use same_file::Handle;
 
@@ -58,7 +58,7 @@ fn run(args: &Args) -> u8 {
                 &mut script,
             );
             return write_out("the script", |out| {
-                out.write_all(eraft_checker::text::completion_script(&script).as_bytes())
+                out.write_all(eraft_checker::internal::text::completion_script(&script).as_bytes())
             });
         }
         None => {}
@@ -462,7 +462,7 @@ fn write_file(
     target: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> Result<(), String> {
-    let written = eraft_checker::private::create(target).map(BufWriter::new).and_then(|mut out| {
+    let written = eraft_checker::internal::create_private(target).map(BufWriter::new).and_then(|mut out| {
         write(&mut out)?;
         out.flush()
     });
@@ -493,8 +493,8 @@ fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
 fn write_random(generate: &Generate) -> u8 {
     let shape = generate.shape();
     let history = match generate.of {
-        None => eraft_checker::generate::generate(&shape, generate.seed),
-        Some(kind) => eraft_checker::generate::generate_model(kind, &shape, generate.seed),
+        None => eraft_checker::internal::generate::generate(&shape, generate.seed),
+        Some(kind) => eraft_checker::internal::generate::generate_model(kind, &shape, generate.seed),
     };
     write_out("the history", |out| history.write(out))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_HORIZONTAL_ONLY;
-use eraft_checker::text::{escaped, xml_safe};
+use eraft_checker::internal::text::{escaped, xml_safe};
 use eraft_checker::{Guess, Report, Verdict, transactions};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;

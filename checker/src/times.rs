@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft_checker::Verdict;
-use eraft_checker::merge::{Merged, Origin};
+use eraft_checker::internal::merge::{Merged, Origin};
 
 /// Finds the events whose time is earlier than that of a previous event.
 #[derive(Default)]

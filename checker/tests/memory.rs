@@ -3,7 +3,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use eraft_checker::generate::{Shape, generate};
+use eraft_checker::internal::generate::{Shape, generate};
 use eraft_checker::{AnyHistory, Online, OnlineOptions, Options, Verdict};
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);

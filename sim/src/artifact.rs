@@ -8,7 +8,7 @@ pub(crate) mod finding;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use eraft::untrusted::excerpt;
+use eraft_base::untrusted::excerpt;
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::diagnosis::violation::optional_keys;
 use eraft_sim_pure::scope::Scope;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use eraft::untrusted::excerpt;
+use eraft_base::untrusted::excerpt;
 use eraft_checker::{Report, Role};
 use serde_json::Value;
 

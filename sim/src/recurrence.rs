@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
 use eraft_sim_cluster::reseed;
 use serde::Serialize;
 

@@ -21,14 +21,14 @@ use clap::builder::BoolishValueParser;
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::process::logging::{self, LogFormat};
-use crate::process::panics;
-use crate::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub use common::embedded::{Ended, run_embedded};
 use common::failure::{Code, Failure};
 use common::output::{Format, Output};
+use eraft_node::process::logging::{self, LogFormat};
+use eraft_node::process::panics;
+use eraft_node::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
 #[cfg(feature = "mutants")]
 pub use node::planted::main_with_mutants;
 
@@ -379,7 +379,7 @@ fn run() -> Result<(), Failure> {
         .map_err(|error| Failure::new(Code::Internal, format!("cannot start the async runtime: {error}")))?;
     let ended = runtime.block_on(execute(cli.command, output));
     runtime.shutdown_timeout(if is_server { STOP_MAX } else { Duration::ZERO });
-    crate::process::telemetry::finish();
+    eraft_node::process::telemetry::finish();
     if let Some(file) = logging::log_file() {
         file.finish();
     }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use eraft::machine::kv::ETag;
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_machine::kv::ETag;
 use serde_json::{Value, json};
 
 use crate::gateway::gateway;
@@ -498,7 +498,7 @@ print(len(cursor) > 8192)
     wait_until(|| std::net::TcpStream::connect(&proxy));
     let keys: BTreeMap<_, _> = (0..20_000)
         .map(|it| format!("k{it}"))
-        .map(|key| (eraft::machine::ctrler::shard_of(key.as_bytes(), 1_024), key))
+        .map(|key| (eraft_machine::ctrler::shard_of(key.as_bytes(), 1_024), key))
         .collect();
     assert_eq!(keys.len(), 1_024);
     run(python()

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::client::store::{Op, Store, Transaction};
-use eraft::process::tls::{self, Files, Own};
 use eraft_checker::transactions::{Consistency, Verdict};
 use eraft_checker::{Format, Options, Source};
+use eraft_client::store::{Op, Store, Transaction};
 use eraft_launcher::dies_with_us;
+use eraft_node::process::tls::{self, Files, Own};
 use serde_json::{Value, json};
 
 use crate::support::{

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use crate::shell::{Shell, blocks};
 use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run, run_with_input, serve_as};
-use eraft::client::store::{Op, Transaction};
-use eraft::machine::ctrler::shard_of;
-use eraft::types::ShardId;
+use eraft_base::types::ShardId;
+use eraft_client::store::{Op, Transaction};
+use eraft_machine::ctrler::shard_of;
 
 /// A cluster of `eraft up`, and the variable that leads to it.
 struct Cluster {
@@ -88,7 +88,7 @@ fn backup_has_whole_transactions_and_no_leased_keys() {
     let cluster = Cluster::sharded(&directory.path().join("old"), "4");
     let counters = keys("counter/", 16, "");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let store = runtime.block_on(eraft::client::connect([&cluster.addresses])).unwrap();
+    let store = runtime.block_on(eraft_client::connect([&cluster.addresses])).unwrap();
     let count = || {
         let appends = counters.keys().map(|key| Op::append(key.clone(), "x"));
         runtime.block_on(store.transact(appends.fold(Transaction::new(), Transaction::then)))

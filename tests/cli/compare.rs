@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use eraft::machine::view::Batch;
-use eraft::storage::Volume as _;
-use eraft::storage::leveldb::LevelDbVolume;
+use eraft_machine::view::Batch;
+use eraft_storage::Volume as _;
+use eraft_storage::leveldb::LevelDbVolume;
 
 use crate::common::wait_until;
 use crate::returned_keys::let_a_key_return;

@@ -4,8 +4,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Outcome};
 use futures_util::future::join_all;
 
 use crate::admin::sample;
@@ -61,7 +61,7 @@ fn more_clients_than_open_files_are_told_so_and_the_cluster_goes_on() {
     let mut options = ClientOptions::new((1..=3).map(at).collect());
     options.deadline_ms = 3_000;
     let clients: Vec<Client> = runtime.block_on(async {
-        let around = || eraft::process::surroundings("client").unwrap();
+        let around = || eraft_node::process::surroundings("client").unwrap();
         (0..FILES).map(|_| Client::new(options.clone(), around(), None)).collect()
     });
     let ask_all = || runtime.block_on(join_all(clients.iter().map(|client| client.get("a".into()))));

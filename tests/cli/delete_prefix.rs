@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use eraft::proto::api::DeletePrefixRequest;
-use eraft::proto::api::prefixes_client::PrefixesClient;
+use eraft_proto::api::DeletePrefixRequest;
+use eraft_proto::api::prefixes_client::PrefixesClient;
 use serde_json::json;
 
 use crate::gateway::{channel, gateway};

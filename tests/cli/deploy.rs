@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use eraft::observe::{Measured, Observer as _};
-use eraft::process::admin::Metrics;
-use eraft::proto::admin::{MemberStatus, ShardStatus, Status};
-use eraft::types::{NodeId, ShardId};
+use eraft_base::types::{NodeId, ShardId};
+use eraft_node::observe::{Measured, Observer as _};
+use eraft_node::process::admin::Metrics;
+use eraft_proto::admin::{MemberStatus, ShardStatus, Status};
 
 fn read(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);

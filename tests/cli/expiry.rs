@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::machine::ctrler::shard_of;
+use eraft_machine::ctrler::shard_of;
 use serde_json::Value;
 
 use crate::fencing::{await_status, serves};

@@ -374,7 +374,7 @@ fn sharded_cluster_keeps_acknowledged_writes_through_recovery_returning_members_
 #[test]
 #[ignore = "slow"]
 fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
-    use eraft::proto::{kv, raft, shardkv};
+    use eraft_proto::{kv, raft, shardkv};
     use prost::Message as _;
 
     let db = tempfile::tempdir().unwrap();
@@ -401,7 +401,10 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
     };
     let operation = Some(kv::request::Operation::Arrived(confirm));
     let call = kv::Call {
-        hello: Some(kv::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() }),
+        hello: Some(kv::ClientHello {
+            format_version: eraft_node::replica::FORMAT_VERSION,
+            ..Default::default()
+        }),
         request: Some(kv::Request { id: 1, deadline_ms: 30_000, operation, ..Default::default() }),
     };
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {

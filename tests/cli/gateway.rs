@@ -3,8 +3,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use eraft::proto::api::key_value_client::KeyValueClient;
-use eraft::proto::api::{PutRequest, WatchRequest};
+use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_proto::api::{PutRequest, WatchRequest};
 use tonic::Code;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;

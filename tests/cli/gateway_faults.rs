@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Stdio;
 
-use eraft::proto::api::WatchRequest;
-use eraft::proto::api::key_value_client::KeyValueClient;
+use eraft_proto::api::WatchRequest;
+use eraft_proto::api::key_value_client::KeyValueClient;
 use tonic::Code;
 
 use crate::common::resident_bytes;

@@ -1,11 +1,11 @@
 //! Tests of versions, transactions, leases and prefix watches in the HTTP and typed gRPC APIs.
 
-use eraft::machine::kv::ETag;
-use eraft::proto::api::coordination_client::CoordinationClient;
-use eraft::proto::api::locks_client::LocksClient;
-use eraft::proto::api::operation::Kind;
-use eraft::proto::api::scan_entries_request::Fields;
-use eraft::proto::api::{self as pb, compare::Expected};
+use eraft_machine::kv::ETag;
+use eraft_proto::api::coordination_client::CoordinationClient;
+use eraft_proto::api::locks_client::LocksClient;
+use eraft_proto::api::operation::Kind;
+use eraft_proto::api::scan_entries_request::Fields;
+use eraft_proto::api::{self as pb, compare::Expected};
 use serde_json::{Value, json};
 use tonic::Code;
 

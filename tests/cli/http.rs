@@ -8,11 +8,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::caller::Role;
-use eraft::machine::kv::ETag;
-use eraft::process::tls::issue::{Pair, Subject, certificate};
-use eraft::process::tls::{Files, Own};
-use eraft::proto::kv::{self as pb, kv_client::KvClient, reply, request};
+use eraft_env::caller::Role;
+use eraft_machine::kv::ETag;
+use eraft_node::process::tls::issue::{Pair, Subject, certificate};
+use eraft_node::process::tls::{Files, Own};
+use eraft_proto::kv::{self as pb, kv_client::KvClient, reply, request};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -471,11 +471,11 @@ fn https_enforces_roles_and_scopes_idempotency_keys_by_certificate() {
 
     let get = |forwards| async move {
         let own = Own { certificate: certs.join("anna.crt"), key: certs.join("anna.key") };
-        let link =
-            eraft::process::tls::client(Files { own: Some(own), ca: Some(certs.join("ca.crt")) }).unwrap();
+        let link = eraft_node::process::tls::client(Files { own: Some(own), ca: Some(certs.join("ca.crt")) })
+            .unwrap();
         let channel = link.dial(([127, 0, 0, 1], port).into()).await.expect("a connection");
         let hello = pb::ClientHello {
-            format_version: eraft::replica::FORMAT_VERSION,
+            format_version: eraft_node::replica::FORMAT_VERSION,
             forwards,
             ..Default::default()
         };

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use eraft::client::store::Store;
-use eraft::process::tls::{Files, Own};
-use eraft::proto::kv::{self as pb, done, kv_client::KvClient, reply, request};
+use eraft_client::store::Store;
 use eraft_launcher::without_settings;
+use eraft_node::process::tls::{Files, Own};
+use eraft_proto::kv::{self as pb, done, kv_client::KvClient, reply, request};
 use prost::Message as _;
 
 use crate::gateway::gateway;
@@ -282,10 +282,11 @@ async fn limited_watcher_learns_of_its_own_keys_only() {
     let cluster = Cluster::new(free_ports(1));
     let _node = cluster.start_single();
     cluster.succeeds("full", "put shop/a 1");
-    let link = eraft::process::tls::client(cluster.files("shop")).unwrap();
+    let link = eraft_node::process::tls::client(cluster.files("shop")).unwrap();
     let channel = link.dial(([127, 0, 0, 1], cluster.port).into()).await.expect("a connection");
     let changes = async |after| {
-        let hello = pb::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() };
+        let hello =
+            pb::ClientHello { format_version: eraft_node::replica::FORMAT_VERSION, ..Default::default() };
         let operation = Some(request::Operation::Changes(pb::Changes { after, wait_ms: 0 }));
         let request = pb::Request { id: 1, deadline_ms: 30_000, operation, ..Default::default() };
         let payload = pb::Call { hello: Some(hello), request: Some(request) }.encode_to_vec().into();
@@ -305,7 +306,7 @@ async fn limited_watcher_learns_of_its_own_keys_only() {
     cluster.succeeds("full", "put secret/key hidden");
     cluster.succeeds("full", "put shop/a 2");
     assert_eq!(tokio::time::timeout(PATIENCE, watch.next()).await, Ok(Some(Ok(Some("2".into())))));
-    assert_eq!(changes(start).await.keys, [eraft::machine::kv::change_hash(b"shop/a")]);
+    assert_eq!(changes(start).await.keys, [eraft_machine::kv::change_hash(b"shop/a")]);
 }
 
 /// The client combines some requests of its callers, and must not make them need more permissions than each has needed.
@@ -314,7 +315,7 @@ async fn limited_watcher_learns_of_its_own_keys_only() {
 async fn limited_client_combines_no_requests_into_a_denied_one() {
     let cluster = Cluster::new(free_ports(1));
     let _node = cluster.start_single();
-    let link = eraft::process::tls::client(cluster.files("shop")).unwrap();
+    let link = eraft_node::process::tls::client(cluster.files("shop")).unwrap();
     let store = Store::builder([addresses(cluster.port, 1)]).tls(link).connect().await.unwrap();
 
     // The second renewal waits for the first, and would take the third along.

@@ -1,10 +1,10 @@
 //! Tests that a node refuses the requests of groups and commands before release 0.1.8, and serves those of 0.1.8.
 
-use eraft::proto::backup::ReadRequest;
-use eraft::proto::backup::backup_client::BackupClient;
-use eraft::proto::kv::reply::Outcome;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::{ctrler, kv, raft, shardkv};
+use eraft_proto::backup::ReadRequest;
+use eraft_proto::backup::backup_client::BackupClient;
+use eraft_proto::kv::reply::Outcome;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::{ctrler, kv, raft, shardkv};
 use prost::Message as _;
 
 use crate::fencing::{Group, ask};
@@ -13,7 +13,10 @@ use crate::support::{Single, addresses};
 /// Returns the outcome of `operation` at `address` as a text.
 fn outcome_of(address: &str, operation: Operation) -> String {
     let call = kv::Call {
-        hello: Some(kv::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() }),
+        hello: Some(kv::ClientHello {
+            format_version: eraft_node::replica::FORMAT_VERSION,
+            ..Default::default()
+        }),
         request: Some(kv::Request { deadline_ms: 30_000, operation: Some(operation), ..Default::default() }),
     };
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {

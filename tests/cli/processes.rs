@@ -3,8 +3,8 @@
 
 use std::process::{Command, Stdio};
 
-use eraft::process::logging::{self, FileOptions, LogFile, LogFormat};
-use eraft::process::{panics, shutdown::Signals};
+use eraft_node::process::logging::{self, FileOptions, LogFile, LogFormat};
+use eraft_node::process::{panics, shutdown::Signals};
 
 use crate::support::{Server, run};
 

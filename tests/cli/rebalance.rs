@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use eraft::machine::ctrler::shard_of;
+use eraft_machine::ctrler::shard_of;
 use serde_json::{Value, json};
 
 use crate::support::{Server, addresses, eraft, free_ports, run, serve_as, wait_for};

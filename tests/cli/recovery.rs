@@ -65,7 +65,7 @@ impl Cluster {
         let grant =
             || self.http(2, "POST /v1/leases?ttl=1h", "").json()["lease"].as_str().unwrap().to_owned();
         let home = |id: &str| {
-            eraft::machine::ctrler::shard_of(&u64::from_str_radix(id, 16).unwrap().to_be_bytes(), 2).0
+            eraft_machine::ctrler::shard_of(&u64::from_str_radix(id, 16).unwrap().to_be_bytes(), 2).0
         };
         let lease = std::iter::repeat_with(grant).find(|id| home(id) == 0).unwrap();
         self.http(2, &format!("PUT /v1/kv/{key}?lease={lease}"), "held").is(204, "");

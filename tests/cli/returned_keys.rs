@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use eraft::machine::view::Batch;
-use eraft::storage::Volume as _;
-use eraft::storage::leveldb::LevelDbVolume;
+use eraft_machine::view::Batch;
+use eraft_storage::Volume as _;
+use eraft_storage::leveldb::LevelDbVolume;
 use serde_json::json;
 
 use crate::common::wait_until;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use eraft::client::{Error, ErrorCode, Store};
-use eraft::process::tls::{self, Files, Own};
+use eraft_client::{Error, ErrorCode, Store};
+use eraft_node::process::tls::{self, Files, Own};
 use tokio::runtime::Runtime;
 
 use crate::support::{

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use eraft::env::caller::Role;
-use eraft::process::tls::issue::{Pair, Subject, certificate};
+use eraft_env::caller::Role;
+use eraft_node::process::tls::issue::{Pair, Subject, certificate};
 
 use crate::admin::get;
 use crate::common::wait_for;

@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use eraft::proto::api::key_value_client::KeyValueClient;
-use eraft::proto::kv::kv_client::KvClient;
-use eraft::proto::{api, kv};
+use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_proto::kv::kv_client::KvClient;
+use eraft_proto::{api, kv};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -281,7 +281,10 @@ fn session_protocol_continues_a_traceparent_and_starts_traces() {
     run(eraft().args(["put", KEY, VALUE, "--cluster", &addresses(port, 1)])).printed("OK\n");
     let operation = Some(kv::request::Operation::Get(kv::Get { key: KEY.into(), stale: false }));
     let call = kv::Call {
-        hello: Some(kv::ClientHello { format_version: eraft::replica::FORMAT_VERSION, ..Default::default() }),
+        hello: Some(kv::ClientHello {
+            format_version: eraft_node::replica::FORMAT_VERSION,
+            ..Default::default()
+        }),
         request: Some(kv::Request { deadline_ms: 60_000, operation, ..Default::default() }),
     };
     harness.runtime.block_on(async {

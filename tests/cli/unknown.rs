@@ -2,9 +2,9 @@
 
 use std::pin::Pin;
 
-use eraft::env::frames::{Joiner, Splitter};
-use eraft::proto::kv::kv_server::{Kv, KvServer};
-use eraft::proto::kv::{self as pb, done, reply, request};
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_proto::kv::kv_server::{Kv, KvServer};
+use eraft_proto::kv::{self as pb, done, reply, request};
 use futures_util::{Stream, StreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use eraft::replica::{Identity, Service};
-use eraft::service::node::NodeError;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_node::replica::{Identity, Service};
+use eraft_node::service::node::NodeError;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Runtime};

@@ -10,11 +10,11 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use eraft::env::Env;
-use eraft::proto::admin::admin_client::AdminClient;
-use eraft::proto::admin::{Status, StatusRequest};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
 use eraft_launcher::{usage, without_settings};
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::{Status, StatusRequest};
 
 /// The longest wait for anything. It normally takes far less; the rest is for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -73,7 +73,7 @@ pub fn forget_peak(pid: u32) {
 
 /// The surroundings of a real node or client. They start a timer, so they are made inside a runtime.
 pub fn surroundings() -> Env {
-    eraft::process::surroundings("test").expect("randomness")
+    eraft_node::process::surroundings("test").expect("randomness")
 }
 
 /// Returns the first of `count` consecutive ports.

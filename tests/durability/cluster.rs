@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
-use eraft::client::{Client, ClientOptions};
-use eraft::history::Recorder;
-use eraft::proto::admin::Status;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::history::Recorder;
+use eraft_client::{Client, ClientOptions};
 use eraft_launcher::{Member, Process, Service, serve, without_settings};
+use eraft_proto::admin::Status;
 use rustix::process::Signal;
 use tempfile::TempDir;
 

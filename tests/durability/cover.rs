@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use eraft::storage::leveldb::wal::{BLOCK_BYTES, HEADER_BYTES, scan};
+use eraft_storage::leveldb::wal::{BLOCK_BYTES, HEADER_BYTES, scan};
 
 use super::ledger::tokens_in;
 use super::records::{Call, Record};

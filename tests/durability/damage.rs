@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use eraft::storage::leveldb::wal::{HEADER_BYTES, Verdict, scan};
+use eraft_storage::leveldb::wal::{HEADER_BYTES, Verdict, scan};
 
 use super::alone;
 use super::cluster::{Cluster, newest_log};

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use eraft::env::random::Draw;
+use eraft_env::random::Draw;
 
 use super::records::{Call, Record};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eraft::env::random::Draws;
+use eraft_env::random::Draws;
 
 use super::super::records::Script;
 use super::*;

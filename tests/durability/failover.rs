@@ -1,6 +1,6 @@
 //! Fast failover on real processes. The election timeout is an hour, so only evidence can start an election.
 
-use eraft::client::Outcome;
+use eraft_client::Outcome;
 
 use super::alone;
 use super::cluster::Cluster;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::history::Recorder;
+use eraft_client::history::Recorder;
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;

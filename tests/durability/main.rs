@@ -39,7 +39,7 @@ mod workload;
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 
-use eraft::env::random::Draws;
+use eraft_env::random::Draws;
 
 /// The seed of delays and cuts, unless the environment sets another one.
 const SEED: u64 = 20;

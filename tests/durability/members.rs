@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use eraft::history::Recorder;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_client::history::Recorder;
 use serde_json::Value;
 
 use super::cluster::Cluster;

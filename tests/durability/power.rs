@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eraft::env::random::Draw;
+use eraft_env::random::Draw;
 
 use super::acknowledged::acknowledgements;
 use super::cluster::Cluster;

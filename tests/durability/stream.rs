@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::client::{Client, Outcome};
-use eraft::proto::admin::Status;
+use eraft_client::{Client, Outcome};
+use eraft_proto::admin::Status;
 use tokio::task::JoinSet;
 
 use super::cluster::Cluster;

@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::client::Outcome;
-use eraft::history::Recorder;
 use eraft_checker::{Options, Verdict, check_jsonl};
+use eraft_client::Outcome;
+use eraft_client::history::Recorder;
 use eraft_launcher::Up;
 
 use super::alone;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use eraft::client::{Client, Outcome};
-use eraft::history::Recorder;
+use eraft_client::history::Recorder;
+use eraft_client::{Client, Outcome};
 use tokio::task::JoinHandle;
 
 use super::cluster::Cluster;

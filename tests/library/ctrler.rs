@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::common::{free_addresses, surroundings};
-use eraft::client::{Client, ClientOptions, ConfigCache, Found, Outcome, Which};
-use eraft::machine::ctrler::{Config, CtrlerMachine};
-use eraft::process::serve_in_memory;
-use eraft::proto::admin::StatusRequest;
-use eraft::proto::admin::admin_client::AdminClient;
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::{Group, GroupIds, Groups, Move};
-use eraft::types::{ConfigNum, GroupId, NodeId};
+use eraft_base::types::{ConfigNum, GroupId, NodeId};
+use eraft_client::{Client, ClientOptions, ConfigCache, Found, Outcome, Which};
+use eraft_machine::ctrler::{Config, CtrlerMachine};
+use eraft_node::process::serve_in_memory;
+use eraft_proto::admin::StatusRequest;
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{Group, GroupIds, Groups, Move};
 
 /// Starts three controllers, which run as long as the test does.
 async fn controllers() -> BTreeMap<NodeId, SocketAddr> {

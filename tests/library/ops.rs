@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::Outcome;
-use eraft::machine::kv::KvMachine;
-use eraft::ops::backup::{self, Restore, RestoreOptions, SaveOptions};
-use eraft::ops::import::{self, ImportOptions, Input};
-use eraft::ops::members::{self, ChangeOptions};
-use eraft::ops::{Cluster, Connection, ErrorKind, Event, Reporter, Stage, inspect};
-use eraft::process;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::Outcome;
+use eraft_machine::kv::KvMachine;
+use eraft_node::process;
+use eraft_ops::backup::{self, Restore, RestoreOptions, SaveOptions};
+use eraft_ops::import::{self, ImportOptions, Input};
+use eraft_ops::members::{self, ChangeOptions};
+use eraft_ops::{Cluster, Connection, ErrorKind, Event, Reporter, Stage, inspect};
 
 const KEYS: u64 = 300;
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair};
-use eraft::storage::leveldb::{LevelDbVolume, wal};
-use eraft::storage::{StorageError, Volume as _};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair};
+use eraft_storage::leveldb::{LevelDbVolume, wal};
+use eraft_storage::{StorageError, Volume as _};
 use tempfile::TempDir;
 
 /// The number of batches. They fill more than one block of the log, so that records cross a boundary.

@@ -7,9 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use eraft::machine::view::{Batch, KeyRange, PageLimit};
-use eraft::storage::leveldb::{LevelDbVolume, WRITE_BUFFER_BYTES};
-use eraft::storage::{StorageError, Store, Volume as _};
+use eraft_machine::view::{Batch, KeyRange, PageLimit};
+use eraft_storage::leveldb::{LevelDbVolume, WRITE_BUFFER_BYTES};
+use eraft_storage::{StorageError, Store, Volume as _};
 use tempfile::TempDir;
 
 /// Returns whether the calling test has its own process, and so may change process-wide state. If not, runs it in one.

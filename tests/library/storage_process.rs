@@ -7,9 +7,9 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair};
-use eraft::storage::Volume as _;
-use eraft::storage::leveldb::LevelDbVolume;
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair};
+use eraft_storage::Volume as _;
+use eraft_storage::leveldb::LevelDbVolume;
 use tempfile::TempDir;
 
 /// The variable with the directory that the child writes to.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::env::frames::{Joiner, Splitter};
-use eraft::proto::kv::kv_server::{Kv, KvServer};
-use eraft::proto::kv::{self as pb, RefusedReason, done, reply};
-use eraft::storage::memory::MemoryVolume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_proto::kv::kv_server::{Kv, KvServer};
+use eraft_proto::kv::{self as pb, RefusedReason, done, reply};
+use eraft_storage::memory::MemoryVolume;
 use futures_util::{Stream, StreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
@@ -109,7 +109,7 @@ fn a_client_goes_to_members_that_came_later_once_its_own_are_gone() {
 /// A node serves a bounded number of client streams. One more is refused, and no request on it is executed.
 #[test]
 fn a_stream_too_many_is_turned_away_before_anything_on_it_is_taken() {
-    let options = eraft::replica::Options { client_streams_max: 2, ..Default::default() };
+    let options = eraft_node::replica::Options { client_streams_max: 2, ..Default::default() };
     let volume = Watched::new(MemoryVolume::default(), Orders::default());
     let mut group = Group::new(1, options);
     group.start(1, &volume);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use eraft::client::Outcome;
-use eraft::replica::Options;
-use eraft::storage::memory::MemoryVolume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::Outcome;
+use eraft_node::replica::Options;
+use eraft_storage::memory::MemoryVolume;
 
 use super::common::{PATIENCE, free_addresses, wait_for, wait_until};
 use super::nodes::Group;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::client::{Client, ClientOptions};
-use eraft::machine::kv::KvMachine;
-use eraft::observe::NoObserver;
-use eraft::proto::admin::Status;
-use eraft::replica::{Options, Service};
-use eraft::service::node::{NodeError, NodeOptions, serve};
-use eraft::storage::Volume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions};
+use eraft_machine::kv::KvMachine;
+use eraft_node::observe::NoObserver;
+use eraft_node::replica::{Options, Service};
+use eraft_node::service::node::{NodeError, NodeOptions, serve};
+use eraft_proto::admin::Status;
+use eraft_storage::Volume;
 use tokio::runtime::Runtime;
 
 use super::common::in_process::{Nodes, identity};

@@ -1,8 +1,8 @@
 //! Checks the numbers in proto/README.md, from which clients in other languages are written, against the code.
 
-use eraft::machine::ctrler::shard_of;
-use eraft::proto::kv::RefusedReason;
-use eraft::replica::FORMAT_VERSION;
+use eraft_machine::ctrler::shard_of;
+use eraft_node::replica::FORMAT_VERSION;
+use eraft_proto::kv::RefusedReason;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const PAGE: &str = include_str!("../../proto/README.md");

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::client::{Client, Outcome};
-use eraft::replica::Options;
-use eraft::storage::memory::MemoryVolume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, Outcome};
+use eraft_node::replica::Options;
+use eraft_storage::memory::MemoryVolume;
 
 use super::common::wait_for;
 use super::nodes::Group;
@@ -31,7 +31,7 @@ fn eraft_b17_nothing_is_written_when_nobody_uses_it() {
         let statuses = statuses?;
         // A follower learns of the last commit only with the next heartbeat.
         let commit = statuses.iter().map(|status| status.commit).max()?;
-        let flushed = |status: &eraft::proto::admin::Status| status.durable_applied == commit;
+        let flushed = |status: &eraft_proto::admin::Status| status.durable_applied == commit;
         statuses.iter().all(flushed).then(|| (steps(), statuses[0].term))
     });
     let before = steps();
@@ -48,7 +48,7 @@ fn one_key() -> (Group, Watched, Client) {
     group.start(1, &volume);
     let client = group.client();
     assert_eq!(group.here.block_on(client.put("a".into(), "1".into())), Outcome::Ok(()));
-    let is_flushed = |status: &eraft::proto::admin::Status| status.durable_applied == status.commit;
+    let is_flushed = |status: &eraft_proto::admin::Status| status.durable_applied == status.commit;
     wait_for("it is flushed", || group.status(1).filter(is_flushed));
     (group, volume, client)
 }

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use eraft::client::Outcome;
-use eraft::storage::leveldb::LevelDbVolume;
-use eraft::storage::leveldb::wal::{HEADER_BYTES, scan};
+use eraft_client::Outcome;
+use eraft_storage::leveldb::LevelDbVolume;
+use eraft_storage::leveldb::wal::{HEADER_BYTES, scan};
 
 use super::common::wait_for;
 use super::nodes::{Group, short_log};

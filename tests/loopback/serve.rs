@@ -1,11 +1,11 @@
 //! Tests that three nodes of one process serve and agree.
 
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::machine::kv::KvMachine;
-use eraft::process::serve_in_memory;
-use eraft::proto::kv::kv_client::KvClient;
-use eraft::proto::kv::{self as pb, done, reply, request};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_machine::kv::KvMachine;
+use eraft_node::process::serve_in_memory;
+use eraft_proto::kv::kv_client::KvClient;
+use eraft_proto::kv::{self as pb, done, reply, request};
 use prost::Message as _;
 use tonic::Code;
 
@@ -44,7 +44,7 @@ async fn calls_by_themselves() {
     let get = request::Operation::Get(pb::Get { key: "a".into(), stale: false });
     let request = pb::Request { id: 7, deadline_ms: 5_000, operation: Some(get), ..Default::default() };
     let hello = |cluster_id: &str| pb::ClientHello {
-        format_version: eraft::replica::FORMAT_VERSION,
+        format_version: eraft_node::replica::FORMAT_VERSION,
         cluster_id: cluster_id.into(),
         party: 0,
         node: 0,

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::replica::Options;
-use eraft::storage::memory::MemoryVolume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_node::replica::Options;
+use eraft_storage::memory::MemoryVolume;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -88,7 +88,7 @@ fn a_client_leaves_a_connection_that_went_silent() {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutant_silent_connection_kept_asks_on_it_for_ever() {
-    use eraft::mutants::{MutantId, Mutants};
+    use eraft_base::mutants::{MutantId, Mutants};
     let (group, firewall, client) = guarded(|options| {
         options.mutants = Mutants::with(MutantId::AsyncSilentConnectionKept);
         options.deadline_ms = 4_000;

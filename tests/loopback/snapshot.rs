@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eraft::client::Outcome;
-use eraft::proto::admin::Status;
-use eraft::replica::Options;
-use eraft::storage::memory::MemoryVolume;
+use eraft_client::Outcome;
+use eraft_node::replica::Options;
+use eraft_proto::admin::Status;
+use eraft_storage::memory::MemoryVolume;
 
 use super::common::wait_for;
 use super::nodes::{Group, short_log};

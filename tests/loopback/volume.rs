@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft::storage::memory::MemoryVolume;
-use eraft::storage::{BoxFuture, StorageError, Store, Volume};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_storage::memory::MemoryVolume;
+use eraft_storage::{BoxFuture, StorageError, Store, Volume};
 
 /// The pace of a process's writes, and the step at which it ends.
 #[derive(Debug, Default)]

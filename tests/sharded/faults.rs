@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::Outcome;
-use eraft::types::{GroupId, ShardId};
+use eraft_base::types::{GroupId, ShardId};
+use eraft_client::Outcome;
 
 use super::cluster::{CTRLERS, Cluster, ExpectOk as _};
 use super::common::wait_for;
@@ -12,7 +12,7 @@ use super::load::Load;
 
 /// Returns a key of `shard`, in a cluster of ten shards.
 pub fn key_of(shard: u64) -> Bytes {
-    let of = |key: &String| eraft::machine::ctrler::shard_of(key.as_bytes(), 10) == ShardId(shard);
+    let of = |key: &String| eraft_machine::ctrler::shard_of(key.as_bytes(), 10) == ShardId(shard);
     (0..).map(|number| format!("key {number}")).find(of).expect("some key").into()
 }
 
@@ -42,7 +42,7 @@ fn eraft_b27_b33_a_source_that_is_gone_delays_its_own_shards_alone() {
     wait_for("the shard between the others has moved and is deleted where it was", || {
         let state_of = |group: u64| {
             let statuses = cluster.statuses(group);
-            let of = |status: &eraft::proto::admin::Status| {
+            let of = |status: &eraft_proto::admin::Status| {
                 status.shards.iter().find(|of| of.shard == second[0]).map(|of| of.state.clone())
             };
             statuses.iter().map(of).collect::<Vec<_>>()
@@ -138,7 +138,7 @@ fn a_group_that_left_and_was_forgotten_joins_again() {
         cluster.unpin(&client, 0);
     }
     wait_for("its configs are dropped", || {
-        let found = cluster.run(client.query(eraft::client::Which::Latest)).expect_ok();
+        let found = cluster.run(client.query(eraft_client::Which::Latest)).expect_ok();
         (found.oldest > left.next()).then_some(())
     });
     cluster.start_all(2);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::client::Outcome;
-use eraft::types::{GroupId, ShardId};
+use eraft_base::types::{GroupId, ShardId};
+use eraft_client::Outcome;
 
 use super::cluster::{CTRLERS, Cluster, ExpectOk as _};
 use super::common::wait_for;
@@ -72,7 +72,7 @@ fn eraft_b27_a_source_that_takes_connections_and_never_answers_delays_its_own_sh
     wait_for("the copies of what moved are gone", || {
         let held = |group| cluster.statuses(group).into_iter().flat_map(|status| status.shards);
         let is_over =
-            |of: &eraft::proto::admin::ShardStatus| !others.contains(&of.shard) || of.state == "Serving";
+            |of: &eraft_proto::admin::ShardStatus| !others.contains(&of.shard) || of.state == "Serving";
         (held(1).chain(held(2)).all(|of| is_over(&of))).then_some(())
     });
     // A group that got a shard back keeps serving it, because no group has pulled it. Another group waits for the data.

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions};
-use eraft::machine::ctrler::{SHARDS_DEFAULT, shard_of};
-use eraft::proto::admin::ShardStatus;
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::{Group, Groups, Move};
-use eraft::types::{GroupId, NodeId, ShardId};
+use eraft_base::types::{GroupId, NodeId, ShardId};
+use eraft_client::{Client, ClientOptions};
 use eraft_launcher::{Member, Process, Service, serve};
+use eraft_machine::ctrler::{SHARDS_DEFAULT, shard_of};
+use eraft_proto::admin::ShardStatus;
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{Group, Groups, Move};
 use tokio::task::JoinSet;
 
 use super::cluster::ExpectOk as _;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::client::{Client, Outcome};
+use eraft_client::{Client, Outcome};
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, ExpectOk as _};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::client::{Client, Outcome};
-use eraft::proto::admin::Status;
-use eraft::types::{GroupId, ShardId};
+use eraft_base::types::{GroupId, ShardId};
+use eraft_client::{Client, Outcome};
+use eraft_proto::admin::Status;
 
 use super::cluster::{Cluster, ExpectOk as _};
 use super::common::{PATIENCE, free_addresses, wait_for};
@@ -302,7 +302,7 @@ fn a_shard_does_not_arrive_faster_than_its_group_may_take_it_over() {
     let mut bytes = 0;
     // The keys of one shard, with 2.5 MiB of values.
     let fitting = (0..).map(|number: u64| format!("{key} {number}"));
-    let fitting = fitting.filter(|key| eraft::machine::ctrler::shard_of(key.as_bytes(), 10) == ShardId(3));
+    let fitting = fitting.filter(|key| eraft_machine::ctrler::shard_of(key.as_bytes(), 10) == ShardId(3));
     for key in fitting.take(40) {
         cluster.run(client.put(key.into(), vec![7; VALUE_BYTES as usize].into())).expect_ok();
         bytes += VALUE_BYTES;
@@ -318,7 +318,7 @@ fn a_shard_does_not_arrive_faster_than_its_group_may_take_it_over() {
     });
     let took = begun.elapsed();
     // The last chunk adds no waiting time.
-    let paid = bytes - eraft::machine::shardkv::CHUNK_LIMIT.bytes_max as u64 - VALUE_BYTES;
+    let paid = bytes - eraft_machine::shardkv::CHUNK_LIMIT.bytes_max as u64 - VALUE_BYTES;
     let least = Duration::from_secs_f64(paid as f64 / PULL_BYTES_PER_SECOND as f64);
     println!("{bytes} bytes took {took:?}, {least:?} at least");
     assert!(took >= least, "{bytes} bytes within {took:?}, {least:?} at least");

@@ -5,10 +5,10 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use eraft::client::{Bytes, Error, ErrorCode, Scan, Store, Watch, connect};
-use eraft::machine::kv::{KvLimits, KvMachine};
-use eraft::mutants::Mutants;
-use eraft::process::serve_in_memory;
+use eraft_base::mutants::Mutants;
+use eraft_client::{Bytes, Error, ErrorCode, Scan, Store, Watch, connect};
+use eraft_machine::kv::{KvLimits, KvMachine};
+use eraft_node::process::serve_in_memory;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt as _, Stream, TryStreamExt as _};
 use tokio::runtime::Runtime;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eraft::client::store::{Compare, Events, Op, PrefixWatch, Transaction};
-use eraft::client::{Bytes, Error, ErrorCode, Store};
-use eraft::machine::kv::KvMachine;
-use eraft::proto::txn::{Hold, step::Kind};
+use eraft_client::store::{Compare, Events, Op, PrefixWatch, Transaction};
+use eraft_client::{Bytes, Error, ErrorCode, Store};
+use eraft_machine::kv::KvMachine;
+use eraft_proto::txn::{Hold, step::Kind};
 use futures_util::TryStreamExt as _;
 use futures_util::future::{join_all, try_join_all};
 

@@ -6,14 +6,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::history::{Operation, Recorder};
-use eraft::machine::ctrler::{SHARDS_DEFAULT, shard_of};
-use eraft::machine::shardkv::CHUNK_LIMIT;
-use eraft::process::surroundings;
-use eraft::proto::ctrler::Move;
-use eraft::proto::ctrler::change::Change;
-use eraft::types::{NodeId, ShardId};
+use eraft_base::types::{NodeId, ShardId};
+use eraft_client::history::{Operation, Recorder};
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_machine::ctrler::{SHARDS_DEFAULT, shard_of};
+use eraft_machine::shardkv::CHUNK_LIMIT;
+use eraft_node::process::surroundings;
+use eraft_proto::ctrler::Move;
+use eraft_proto::ctrler::change::Change;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::history::Recorder;
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::history::Recorder;
 use eraft_sim::schedule::Plan;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

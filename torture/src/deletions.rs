@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use eraft::client::Store;
-use eraft::env::link::Link;
+use eraft_client::Store;
+use eraft_env::link::Link;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::places::Place;
 use futures_util::future::{join, join_all};

@@ -1,7 +1,7 @@
 //! Checks the client history for linearizability.
 
-use eraft_checker::report::{Evidence, Verdict as Linearizable};
 use eraft_checker::{AnyHistory, Format, Options, read_history};
+use eraft_checker::{Evidence, Verdict as Linearizable};
 use eraft_sim::outcome::{Verdict, Violation};
 use eraft_sim::scenario::places;
 

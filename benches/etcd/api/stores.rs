@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use eraft::proto::api;
+use eraft_proto::api;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::sync::Mutex;

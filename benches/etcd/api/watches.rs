@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::machine::kv::ETag;
-use eraft::proto::api::{WatchRequest, WatchResponse};
+use eraft_machine::kv::ETag;
+use eraft_proto::api::{WatchRequest, WatchResponse};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::store::{Compare, Op, Transaction};
-use eraft::client::{Client, ClientOptions};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::store::{Compare, Op, Transaction};
+use eraft_client::{Client, ClientOptions};
 
 use super::sharded::{KEYS, Sharded};
 use super::{Args, VALUE, compare, connect, failed, latency, rate};
@@ -16,7 +16,7 @@ const GUARDED_CLIENTS: usize = 64;
 pub async fn run(args: &Args) -> Result<(), String> {
     let cluster = Sharded::start(&args.nodes.eraft, args).await?;
     let options = ClientOptions::new((1..).map(NodeId).zip(cluster.controllers()).collect());
-    let env = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
+    let env = eraft_node::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
     let config = Client::sharded(options, env, None).config().await.into_result()?;
     let owner = |key: &Bytes| config.placement(config.shard_of(key)).and_then(|placement| placement.owner);
     let (first, second): (Vec<_>, Vec<_>) = (0..KEYS).map(key).partition(|it| owner(it) == owner(&key(0)));

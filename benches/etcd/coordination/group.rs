@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eraft::client::Store;
-use eraft::client::store::{Compare, Op, Transaction};
-use eraft::proto::api::{WatchPrefixRequest, WatchPrefixResponse};
+use eraft_client::Store;
+use eraft_client::store::{Compare, Op, Transaction};
+use eraft_proto::api::{WatchPrefixRequest, WatchPrefixResponse};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{sleep, sleep_until, timeout};

@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use eraft::client::{self, Store};
+use eraft_client::{self as client, Store};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::report::{median, quantile};

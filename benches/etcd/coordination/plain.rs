@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use eraft::client::Store;
+use eraft_client::Store;
 use futures_util::future::try_join_all;
 
 use super::sharded::{KEYS, Sharded};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use eraft::client::Store;
+use eraft_client::Store;
 use eraft_launcher::{Up, free_ports};
 use futures_util::future::try_join_all;
 use tempfile::TempDir;

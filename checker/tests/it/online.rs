@@ -1,6 +1,6 @@
 //! Tests of the online checker. It reports exactly the first impossible return, and a clone is an independent fork.
 
-use eraft_checker::generate::{Shape as Family, generate, generate_model};
+use eraft_checker::internal::generate::{Shape as Family, generate, generate_model};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
 use eraft_checker::models::list::{ListAppend, ListOp};
 use eraft_checker::models::register::{Register, RegisterOp, RegisterRet};
@@ -498,7 +498,7 @@ fn invalid_event_sequences_are_rejected() {
     online.invoke(1, get(), 5, None).unwrap();
     assert_eq!(
         online.invoke(1, get(), 6, None),
-        Err(eraft_checker::history::Misfit::StillOpen { process: 1, line: 5 })
+        Err(eraft_checker::Misfit::StillOpen { process: 1, line: 5 })
     );
     assert_eq!(online.open(1), Ok(&get()));
     online.ok(1, KvRet::Value(None), 7, None).unwrap();

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use eraft_checker::generate::{Shape, generate, generate_model};
-use eraft_checker::merge::{Merge, Merged};
+use eraft_checker::internal::generate::{Shape, generate, generate_model};
+use eraft_checker::internal::merge::{Merge, Merged};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
 use eraft_checker::{AnyHistory, Model, ModelKind, Operation, Options, Source, Verdict};
 use serde_json::{Value, json};

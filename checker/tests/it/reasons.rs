@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
-use eraft_checker::generate::{Shape, generate_model};
+use eraft_checker::internal::generate::{Shape, generate_model};
 use eraft_checker::{
     Evidence, ModelKind, OnlineOptions, Options, Report, Role, Verdict, check_jsonl, follow_jsonl,
 };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::Hash;
 
-use eraft_checker::generate::{Shape, generate_model};
+use eraft_checker::internal::generate::{Shape, generate_model};
 use eraft_checker::models::bank::{BankOp, BankRet};
 use eraft_checker::models::counter::CounterOp;
 use eraft_checker::models::kv::{KvOp, KvRet};

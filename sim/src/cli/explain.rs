@@ -156,7 +156,7 @@ fn write(
     writeln!(
         out,
         "{}: {} messages, {} operations, {} bytes",
-        eraft::untrusted::escaped(&html.to_string()),
+        eraft_base::untrusted::escaped(&html.to_string()),
         drawing.messages,
         drawing.operations,
         drawing.page.len()

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
 use eraft_sim_pure::counterexample::Replay;
 use eraft_sim_pure::diagnosis::{Diagnosis, report};
 use serde::Serialize;

@@ -183,7 +183,7 @@ impl<W: Write> Desk<'_, W> {
                 format!("eraft-sim: {} runs, {status}", state.summary().runs),
             )?;
         }
-        watch.bar.set_message(eraft::untrusted::escaped(&status).into_owned());
+        watch.bar.set_message(eraft_base::untrusted::escaped(&status).into_owned());
         Ok(())
     }
 

@@ -85,7 +85,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             .collect(),
         buggify: scenario::buggify_catalogue().map(|(id, about)| Entry { id, about }).collect(),
         invariants: oracles(),
-        mutants: eraft::mutants::CATALOGUE
+        mutants: eraft_base::mutants::CATALOGUE
             .iter()
             .map(|mutant| MutantEntry {
                 id: mutant.id,

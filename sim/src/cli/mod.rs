@@ -36,7 +36,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use eraft::untrusted;
+use eraft_base::untrusted;
 use eraft_sim_plan::invocation;
 use eraft_sim_schedulers::mutants::{check_layer, mutant};
 use eraft_sim_schedulers::versions::COMMIT;
@@ -177,7 +177,7 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "eraft-sim", &mut script);
-            out.write_all(eraft_checker::text::completion_script(&script).as_bytes())?;
+            out.write_all(eraft_checker::internal::text::completion_script(&script).as_bytes())?;
             0
         }
     };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use eraft::mutants::{Layer, Mutants};
+use eraft_base::mutants::{Layer, Mutants};
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scope::Scope;
 use eraft_sim_schedulers::saved::{Saved, WithArtifact};

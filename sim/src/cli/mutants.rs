@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use eraft::mutants::{CATALOGUE, Mutant};
+use eraft_base::mutants::{CATALOGUE, Mutant};
 
 use super::Failure;
 use super::output::{self, Output};

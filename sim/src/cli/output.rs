@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use eraft::untrusted::escaped;
+use eraft_base::untrusted::escaped;
 pub(super) use eraft_sim_schedulers::output::Output;
 pub(super) use eraft_testbed_core::output::{Stream, counts, facts, json, line, shortened, top_counts};
 

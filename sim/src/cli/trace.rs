@@ -5,7 +5,7 @@ use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use serde::Serialize;
 
 use super::{Failure, output};

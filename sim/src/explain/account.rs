@@ -386,7 +386,7 @@ fn synced_at(scene: &Scene, start: &Happening) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use eraft::types::{Index, NodeId};
+    use eraft_base::types::{Index, NodeId};
     use eraft_sim_pure::diagnosis::{Client, Key, Statement};
     use eraft_sim_pure::statement;
 
@@ -423,7 +423,8 @@ mod tests {
         scene.happened(6, "g100n2", "disk error", "has a disk error", 0, (0, 0));
         scene.happened(8, "g100n1", "truncated", "truncates its log", 0, (0, 0));
         scene.happened(9, "g100n1", "commit", "commits entry 3", 2, (3, 3));
-        let stated = statement!("{group}, {index}", group = eraft::types::GroupId(100), index = Index(3));
+        let stated =
+            statement!("{group}, {index}", group = eraft_base::types::GroupId(100), index = Index(3));
         assert_eq!(
             account(&scene, &stated),
             [

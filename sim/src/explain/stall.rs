@@ -192,7 +192,7 @@ fn last_node_event(scene: &Scene) -> Option<Stall> {
 
 #[cfg(test)]
 mod tests {
-    use eraft::types::ShardId;
+    use eraft_base::types::ShardId;
     use eraft_sim_pure::diagnosis::{Client, Statement};
 
     use super::*;

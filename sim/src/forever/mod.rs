@@ -11,7 +11,7 @@ mod state;
 use std::path::Path;
 use std::time::Duration;
 
-use eraft::env::random::Draws;
+use eraft_env::random::Draws;
 
 pub use page::page;
 pub use state::{Finding, Kept, State, StateError};

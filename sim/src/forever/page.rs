@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eraft_checker::html::{self, escape};
+use eraft_checker::internal::html::{self, escape};
 
 use super::state::{Finding, State};
 use super::{duration, state};

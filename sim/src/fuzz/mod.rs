@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use eraft::env::random::Draws;
+use eraft_env::random::Draws;
 use eraft_sim_pure::scope::Scope;
 use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};

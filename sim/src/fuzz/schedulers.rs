@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
 use eraft_sim_plan::invocation::program;
 use eraft_sim_pure::counterexample::Counterexample;
 use eraft_sim_pure::scheduler::Scheduler;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eraft::mutants::{Layer, Mutant, Mutants};
+use eraft_base::mutants::{Layer, Mutant, Mutants};
 use eraft_sim_schedulers::mutants::SHARDED_GROUPS;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use eraft::mutants::{CATALOGUE, Mutant};
+use eraft_base::mutants::{CATALOGUE, Mutant};
 use serde::{Deserialize, Serialize};
 
 use super::{Exam, ExamError, SIMULATION_SEEDS_MAX};

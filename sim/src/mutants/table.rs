@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use eraft::mutants::{CATALOGUE, Layer, Mutant, PRODUCTION_CATALOGUE};
+use eraft_base::mutants::{CATALOGUE, Layer, Mutant, PRODUCTION_CATALOGUE};
 use serde::{Deserialize, Serialize};
 
 use super::shrinking::{self, Shrinking};
@@ -111,7 +111,9 @@ impl Table {
     /// Reads the table from `path`; returns an empty one if there is no such file.
     pub fn read(path: &Path) -> Result<Self, TableError> {
         let named = |error: String| TableError(format!("{}: {error}", path.display()));
-        match std::fs::File::open(path).and_then(|file| eraft::untrusted::read_text(file, TABLE_BYTES_MAX)) {
+        match std::fs::File::open(path)
+            .and_then(|file| eraft_base::untrusted::read_text(file, TABLE_BYTES_MAX))
+        {
             Ok(text) => toml::from_str(&text).map_err(|error| named(error.to_string().replace('\n', " "))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(named(error.to_string())),

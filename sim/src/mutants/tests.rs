@@ -1,5 +1,5 @@
 use super::*;
-use eraft::mutants::CATALOGUE;
+use eraft_base::mutants::CATALOGUE;
 
 fn search(seeds: Option<u64>, oracle: &str) -> Search {
     let core_seconds = seeds.unwrap_or(500) as f64 / 10.0;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use eraft::client::Outcome;
-use eraft::history::{Operation, OperationResult};
-use eraft::types::{GroupId, NodeId, ShardId, Term};
+use eraft_base::types::{GroupId, NodeId, ShardId, Term};
+use eraft_client::Outcome;
+use eraft_client::history::{Operation, OperationResult};
 use eraft_sim_pure::diagnosis::Statement;
 use tokio::task::JoinHandle;
 

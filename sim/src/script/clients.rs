@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eraft::client::Outcome;
-use eraft::env::link::Party;
-use eraft::history::{Operation, OperationResult};
+use eraft_client::Outcome;
+use eraft_client::history::{Operation, OperationResult};
+use eraft_env::link::Party;
 use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value};
 use eraft_sim_pure::statement;
 use tokio::task::JoinHandle;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft::types::{NodeId, Term};
+use eraft_base::types::{NodeId, Term};
 use eraft_sim_pure::statement;
 
 use super::{Backend, Checked, Deadline, Interpreter};

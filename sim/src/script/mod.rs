@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::iter::once;
 use std::time::Duration;
 
-use eraft::types::{NodeId, Term};
+use eraft_base::types::{NodeId, Term};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use tokio::time::{Instant, sleep};

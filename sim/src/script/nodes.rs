@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Backend, Interpreter, StepResult};

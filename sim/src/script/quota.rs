@@ -1,7 +1,7 @@
 //! Steps for a group that is out of space. Such a group accepts only deletes until enough space has been freed.
 
-use eraft::client::{ErrorCode, Outcome};
-use eraft::history::{Operation, OperationResult};
+use eraft_client::history::{Operation, OperationResult};
+use eraft_client::{ErrorCode, Outcome};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eraft::types::GroupId;
+use eraft_base::types::GroupId;
 
 use super::Shrinker;
 use crate::runner::RunError;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use eraft::env::link::Party;
+use eraft_env::link::Party;
 
 use eraft_testbed_core::Case;
 
@@ -201,7 +201,7 @@ pub(super) fn renumber(plan: &mut Plan, client: usize, removed: &Range<usize>) {
 mod tests {
     use std::time::Duration;
 
-    use eraft::types::NodeId;
+    use eraft_base::types::NodeId;
 
     use super::*;
     use crate::scenario::Scenario;

@@ -1,6 +1,6 @@
 //! The offline page of a sweep, with its plots and tables.
 
-use eraft_checker::html::{self, escape};
+use eraft_checker::internal::html::{self, escape};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::plots::{Plot, Plots};

@@ -1,6 +1,6 @@
 //! Runs the faults that affect one particular message.
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 
 use crate::scenario::fault::Decision;
 use crate::scenario::places;

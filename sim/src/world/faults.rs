@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::env::timers::drift::TRUE_RATE_PPM;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_env::timers::drift::TRUE_RATE_PPM;
 
 use super::injection::{self, Condition, Counter, Fired, Injection};
 use crate::outcome::Hit;

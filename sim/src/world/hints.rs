@@ -10,10 +10,10 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use eraft::machine::kv::{ETag, unconditional};
-use eraft::proto::kv::mutation::Operation;
-use eraft::proto::kv::{Append, Cas, Delete, Mutation, Put};
-use eraft::types::Index;
+use eraft_base::types::Index;
+use eraft_machine::kv::{ETag, unconditional};
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::{Append, Cas, Delete, Mutation, Put};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn resolve_matches_gateway_writes_to_their_operations() {
-        use eraft::proto::kv::{Tags, Write, WriteKind};
+        use eraft_proto::kv::{Tags, Write, WriteKind};
         let history = [
             r#"{"format":"eraft-history","version":1,"model":"kv"}"#,
             r#"{"process":0,"type":"invoke","f":"append","key":"k","value":"1"}"#,

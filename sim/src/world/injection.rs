@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::BoxFuture;
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
-use eraft::env::timers::Clock;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::BoxFuture;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
+use eraft_env::timers::Clock;
 
 use crate::disk::{DiskCounters, Failure};
 use crate::net::{LinkConfig, NetCounters, Partition};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eraft_checker::report::{Evidence, Report, Role, Verdict as Linearizable};
+use eraft_checker::{Evidence, Report, Role, Verdict as Linearizable};
 use eraft_sim_pure::diagnosis::{Client, Key, Statement, Value, Violation};
 use eraft_sim_pure::statement;
 
@@ -454,7 +454,7 @@ mod tests {
             &format!(r#"{{"process":1,"type":"invoke","f":"get","key":"k1","time":{read_ns}}}"#),
             &format!(r#"{{"process":1,"type":"ok","f":"get","value":null,"time":{read_ns}}}"#),
         ];
-        let kept = eraft::types::Index(1);
+        let kept = eraft_base::types::Index(1);
         let mut loss =
             Loss::new(places::Place::Alone, kept, Duration::from_nanos(since_ns), Duration::from_nanos(20));
         loss.keys.insert(key.into());

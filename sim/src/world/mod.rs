@@ -20,9 +20,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use eraft::history;
-use eraft::mutants::{MutantId, Mutants};
 use eraft_base::limits::Lowered;
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::history;
 pub use eraft_sim_cluster::world::{Outstanding, World};
 use eraft_sim_cluster::world::{Setup, lock};
 use eraft_sim_operators::{Admin, Operators, backup_directory};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eraft::env::buggify::Point;
-use eraft::env::link::Party;
-use eraft::raft::Membership;
-use eraft::types::{Index, NodeId};
+use eraft_base::types::{Index, NodeId};
+use eraft_env::buggify::Point;
+use eraft_env::link::Party;
+use eraft_raft::Membership;
 use eraft_sim_pure::assumptions::Quorums;
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::exemptions::Exemption;

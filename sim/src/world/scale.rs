@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::client::store::{Op, Transaction};
-use eraft::client::{Client, ClientOptions, Env, Store};
-use eraft::env::link::{Channel, Party, Route};
-use eraft::machine::session::SESSION_PREFIX;
-use eraft::machine::shardkv::data_of_key;
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_client::store::{Op, Transaction};
+use eraft_client::{Client, ClientOptions, Env, Store};
+use eraft_env::link::{Channel, Party, Route};
+use eraft_machine::session::SESSION_PREFIX;
+use eraft_machine::shardkv::data_of_key;
 use eraft_sim_cluster::world::{Setup, World, lock};
 use eraft_sim_operators::Operators;
 use madsim::runtime::Runtime;

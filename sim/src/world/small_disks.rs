@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eraft::proto::shardkv::Tenure;
-use eraft::proto::shardkv::tenure::Stage;
-use eraft::replica::disk_margin;
-use eraft::types::{ConfigNum, GroupId, Index, NodeId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, Index, NodeId, ShardId};
+use eraft_node::replica::disk_margin;
+use eraft_proto::shardkv::Tenure;
+use eraft_proto::shardkv::tenure::Stage;
 use eraft_sim_cluster::world::{World, lock};
 use eraft_sim_pure::diagnosis::{Statement, Violation};
 use eraft_sim_pure::statement;

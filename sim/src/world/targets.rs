@@ -1,8 +1,8 @@
 //! Resolves a fault's target to nodes or clients when the fault fires.
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
 
 use crate::net::Partition;
 use crate::scenario::{Present, Shape, Target};

@@ -1,7 +1,7 @@
 //! The exam of the core's scheduler: healthy code passes, each planted bug of the core is found by the invariant
 //! that it breaks, and by the invariant that its consequence breaks if only that one judges.
 
-use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
+use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::core::{CoreReport, Options, Verdict, run, run_within};
 use eraft_sim_pure::counterexample::{Counterexample, Replay};
 use eraft_sim_pure::scope::Scope;

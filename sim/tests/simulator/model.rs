@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
+use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::model::commit::Flaw;
 use eraft_sim::model::{Brake, Options, Report, run, specs};
 use eraft_sim::outcome::Verdict;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eraft::mutants::CATALOGUE;
+use eraft_base::mutants::CATALOGUE;
 use eraft_sim::mutants::{Row, Stage, Table};
 
 fn table() -> Table {

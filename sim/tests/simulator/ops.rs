@@ -6,18 +6,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::Env;
-use eraft::env::random::Draws;
-use eraft::machine::kv::KvMachine;
-use eraft::observe::NoObserver;
-use eraft::replica::{Identity, Service};
-use eraft::service::node::{NodeOptions, serve};
-use eraft::storage::memory::MemoryVolume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
+use eraft_env::random::Draws;
+use eraft_machine::kv::KvMachine;
+use eraft_node::observe::NoObserver;
+use eraft_node::replica::{Identity, Service};
+use eraft_node::service::node::{NodeOptions, serve};
 use eraft_ops::loader::Loader;
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{Cluster, Connection, Reporter, inspect};
 use eraft_sim::net::{NetConfig, SimNet, madsim_config};
+use eraft_storage::memory::MemoryVolume;
 use madsim::runtime::{Handle, Runtime};
 
 const SEED: u64 = 1;

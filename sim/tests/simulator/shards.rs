@@ -1,7 +1,7 @@
 //! The exam of the scheduler over the machines of the sharded store: healthy code passes, and each planted bug of the
 //! controllers and of migration is found, by the oracle that is named here.
 
-use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
+use eraft_base::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::core::{CoreViolation, Options, Verdict};
 use eraft_sim::shards::{ShardsReport, run};
 use eraft_sim_pure::counterexample::Counterexample;

@@ -12,12 +12,12 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::Output;
-use crate::env::caller::Role;
-use crate::env::permissions::{ALL_KEYS, Permissions, Rule};
-use crate::process::tls::is_encrypted;
-use crate::process::tls::issue::{Pair, Subject, authority, certificate, limited_certificate};
-use crate::replica::Service;
-use crate::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_env::caller::Role;
+use eraft_env::permissions::{ALL_KEYS, Permissions, Rule};
+use eraft_node::process::tls::is_encrypted;
+use eraft_node::process::tls::issue::{Pair, Subject, authority, certificate, limited_certificate};
+use eraft_node::replica::Service;
 
 /// The base name of the CA's files.
 const CA: &str = "ca";
@@ -199,7 +199,7 @@ impl Place {
         const PEM_BYTES_MAX: usize = 16 << 20;
         let read = |path: PathBuf| {
             let text =
-                fs::File::open(&path).and_then(|file| crate::untrusted::read_text(file, PEM_BYTES_MAX));
+                fs::File::open(&path).and_then(|file| eraft_base::untrusted::read_text(file, PEM_BYTES_MAX));
             text.map_err(|error| {
                 let out = self.out.display();
                 Failure::usage(format!(

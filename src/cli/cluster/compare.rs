@@ -15,14 +15,14 @@ use crate::cli::common::failure::{Code, Failure, is_refusal};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, TargetArgs};
 use crate::cli::common::values::Cluster;
-use crate::env::names::one_dialable;
-use crate::ops::Reporter;
-use crate::ops::members::{Group, LOOK_EVERY, names};
-use crate::proto::admin::admin_client::AdminClient;
-use crate::proto::admin::compare_reply::Outcome;
-use crate::proto::admin::{CompareRequest, Compared, Status};
-use crate::proto::status::MemberRole;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::names::one_dialable;
+use eraft_ops::Reporter;
+use eraft_ops::members::{Group, LOOK_EVERY, names};
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::compare_reply::Outcome;
+use eraft_proto::admin::{CompareRequest, Compared, Status};
+use eraft_proto::status::MemberRole;
 
 /// If a node has applied the entry but reports no hash within this time, it never will: it runs an older version, or it
 /// received a snapshot instead.

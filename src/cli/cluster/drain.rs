@@ -6,9 +6,9 @@ use crate::cli::cluster::group::GroupArgs;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
-use crate::ops::Connection;
-use crate::ops::members::{drain, undrain};
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_ops::Connection;
+use eraft_ops::members::{drain, undrain};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Drain {

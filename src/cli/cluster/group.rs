@@ -9,9 +9,9 @@ use crate::cli::common::client::Reach;
 use crate::cli::common::failure::{Code, Failure, outcome};
 use crate::cli::common::target::{Fallback, Target, TargetArgs};
 use crate::cli::common::values::{Cluster, group_id};
-use crate::client::{Client, Which};
-use crate::ops::Connection;
-use crate::types::GroupId;
+use eraft_base::types::GroupId;
+use eraft_client::{Client, Which};
+use eraft_ops::Connection;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GroupArgs {

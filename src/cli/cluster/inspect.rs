@@ -1,4 +1,4 @@
-//! `inspect`: arguments and output. [`crate::ops::inspect`] runs the checks.
+//! `inspect`: arguments and output. [`eraft_ops::inspect`] runs the checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, TargetArgs};
 use crate::cli::common::values::duration;
-use crate::env::Env;
-use crate::env::names::{one_dialable, written};
-use crate::ops::inspect::{Finding, Inspection, Verdict, data_lost, inspect, outsider};
-use crate::ops::rpc::{ANSWER_MAX, ask};
-use crate::ops::status::ClusterStatus;
+use eraft_env::Env;
+use eraft_env::names::{one_dialable, written};
+use eraft_ops::inspect::{Finding, Inspection, Verdict, data_lost, inspect, outsider};
+use eraft_ops::rpc::{ANSWER_MAX, ask};
+use eraft_ops::status::ClusterStatus;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Inspect {

@@ -10,7 +10,7 @@ use crate::cli::common::failure::Failure;
 use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::positive_ms;
-use crate::proto::admin::{LogLevelReply, LogLevelRequest};
+use eraft_proto::admin::{LogLevelReply, LogLevelRequest};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Log {

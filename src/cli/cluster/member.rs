@@ -10,8 +10,8 @@ use crate::cli::common::failure::Failure;
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, Target};
 use crate::cli::common::values::Cluster;
-use crate::ops::members::{bootstrap_without, confirm, transfer_leadership};
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_ops::members::{bootstrap_without, confirm, transfer_leadership};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Member {

@@ -1,4 +1,4 @@
-//! `member list`, `add`, `promote`, `remove` and `replace`: arguments and output. [`crate::ops::members`] does the work.
+//! `member list`, `add`, `promote`, `remove` and `replace`: arguments and output. [`eraft_ops::members`] does the work.
 
 use serde_json::json;
 
@@ -8,10 +8,10 @@ use crate::cli::common::operations::reporter;
 use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::Cluster;
-use crate::ops::members::{self, ChangeOptions, Changed, ControllerUpdate, names};
-use crate::ops::status::behind;
-use crate::proto::admin::MemberStatus;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_ops::members::{self, ChangeOptions, Changed, ControllerUpdate, names};
+use eraft_ops::status::behind;
+use eraft_proto::admin::MemberStatus;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct List {

@@ -8,9 +8,9 @@ use crate::cli::common::client::Reach;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::target::{Fallback, TargetArgs};
 use crate::cli::common::values::Cluster;
-use crate::env::Env;
-use crate::ops::rpc::{self, Answer};
-pub(crate) use crate::ops::rpc::{accepted, ask_each, dial};
+use eraft_env::Env;
+use eraft_ops::rpc::{self, Answer};
+pub(crate) use eraft_ops::rpc::{accepted, ask_each, dial};
 
 const NODE: &str = "node";
 

@@ -11,8 +11,8 @@ use crate::cli::common::client::Reach;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::output::Output;
 use crate::cli::common::values::Cluster;
-use crate::process::profile::{Heap, SECONDS_MAX, top};
-use crate::proto::admin::ProfileRequest;
+use eraft_node::process::profile::{Heap, SECONDS_MAX, top};
+use eraft_proto::admin::ProfileRequest;
 
 /// The most functions that are listed.
 const FUNCTIONS_MAX: usize = 15;

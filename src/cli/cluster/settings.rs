@@ -13,9 +13,9 @@ use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::tls::TlsArgs;
 use crate::cli::common::values::Cluster;
-use crate::env::Env;
-use crate::ops::rpc::Answer;
-use crate::proto::admin::{Setting, SettingsReply, SettingsRequest};
+use eraft_env::Env;
+use eraft_ops::rpc::Answer;
+use eraft_proto::admin::{Setting, SettingsReply, SettingsRequest};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Set {

@@ -1,11 +1,11 @@
-//! `upgrade finish`: arguments and output. [`crate::ops::upgrade`] finishes the upgrade.
+//! `upgrade finish`: arguments and output. [`eraft_ops::upgrade`] finishes the upgrade.
 
 use crate::cli::common::client::Reach;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::operations::reporter;
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, TargetArgs};
-use crate::ops::upgrade::finish;
+use eraft_ops::upgrade::finish;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Upgrade {

@@ -10,15 +10,15 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::target::{Fallback, Target, TargetArgs};
 use crate::cli::common::tls::TlsArgs;
 use crate::cli::common::values::{Cluster, duration};
-use crate::client::{Client, ClientOptions, Endpoints};
-use crate::env::Env;
-use crate::env::trace::TraceId;
-use crate::history::Recorder;
-use crate::ops::{Connection, client_options};
-use crate::process;
-use crate::process::shutdown::Signals;
-use crate::storage::leveldb::private;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::history::Recorder;
+use eraft_client::{Client, ClientOptions, Endpoints};
+use eraft_env::Env;
+use eraft_env::trace::TraceId;
+use eraft_node::process;
+use eraft_node::process::shutdown::Signals;
+use eraft_ops::{Connection, client_options};
+use eraft_storage::leveldb::private;
 
 /// The flags for reaching the cluster.
 #[derive(Clone, Debug, clap::Args)]

@@ -10,13 +10,13 @@ use rustix::process::geteuid;
 
 use crate::cli::Cli;
 use crate::cli::common::output::command_line;
-use crate::client::Outcome;
-pub(crate) use crate::ops::rpc::is_refusal;
-use crate::process::secrets::without_secrets;
-use crate::process::stderr::last_words;
-use crate::replica::ReplicaError;
-use crate::service::node::NodeError;
-use crate::storage::StorageError;
+use eraft_client::Outcome;
+use eraft_node::process::secrets::without_secrets;
+use eraft_node::process::stderr::last_words;
+use eraft_node::replica::ReplicaError;
+use eraft_node::service::node::NodeError;
+pub(crate) use eraft_ops::rpc::is_refusal;
+use eraft_storage::StorageError;
 
 /// The exit codes, which are the same for every command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Failure {
             // Only usage errors quote settings.
             let message =
                 if self.code == Code::Usage { without_secrets(&self.message) } else { self.message.clone() };
-            last_words(&crate::untrusted::message(&format!("{message}{}", self.variables())));
+            last_words(&eraft_base::untrusted::message(&format!("{message}{}", self.variables())));
         }
         ExitCode::from(self.code as u8)
     }
@@ -199,7 +199,7 @@ fn variable_of(flag: &str) -> Option<String> {
 /// Converts an operation's outcome to a result. `what` names the operation, and `look` tells the user how to find out
 /// whether it was executed.
 pub(crate) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<T, Failure> {
-    Ok(crate::ops::outcome(what, outcome, look)?)
+    Ok(eraft_ops::outcome(what, outcome, look)?)
 }
 
 /// Explains why a node exited, in terms of its command-line flags.
@@ -270,8 +270,8 @@ fn advice(reason: &ReplicaError, directory: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Refused;
-    use crate::machine::view::ViewError;
+    use eraft_client::Refused;
+    use eraft_machine::view::ViewError;
 
     #[test]
     fn files_of_another_user_are_told_with_the_cure() {

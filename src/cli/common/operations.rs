@@ -1,4 +1,4 @@
-//! Adapts [`crate::ops`] to the command line: errors become exit codes, and events go to standard error.
+//! Adapts [`eraft_ops`] to the command line: errors become exit codes, and events go to standard error.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::note;
-use crate::ops::{Error, ErrorKind, Event, Progress, Reporter, Stage};
+use eraft_ops::{Error, ErrorKind, Event, Progress, Reporter, Stage};
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {

@@ -7,8 +7,8 @@ use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use crate::cli::common::failure::{Code, Failure};
-pub(crate) use crate::ops::text::command_line;
-use crate::untrusted::{escaped, escaped_lines};
+use eraft_base::untrusted::{escaped, escaped_lines};
+pub(crate) use eraft_ops::text::command_line;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -17,9 +17,9 @@ use crate::cli::common::client::Reach;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::note;
 use crate::cli::common::values::Cluster;
-use crate::client::{Endpoints, Topology};
-use crate::env::names::written;
-use crate::ops::rpc::ANSWER_MAX;
+use eraft_client::{Endpoints, Topology};
+use eraft_env::names::written;
+use eraft_ops::rpc::ANSWER_MAX;
 
 const ENDPOINTS: &str = "endpoints";
 const CTRLERS: &str = "ctrlers";
@@ -231,7 +231,7 @@ async fn check_same_cluster(
         return Ok(());
     }
     let (name, around) = (variable(name), reach.surroundings()?);
-    let unverified = |error: crate::client::Error| {
+    let unverified = |error: eraft_client::Error| {
         let code = if error.is_retryable() { Code::Unavailable } else { Code::Refused };
         let cause = error.message();
         Failure::new(

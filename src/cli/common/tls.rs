@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::cli::common::failure::Failure;
-use crate::env::link::Link;
-use crate::process::tls::{self, Exposure, Files, NodeCredentials, Own, Policy};
+use eraft_env::link::Link;
+use eraft_node::process::tls::{self, Exposure, Files, NodeCredentials, Own, Policy};
 
 /// The TLS flags of client commands.
 #[derive(Clone, Debug, Default, clap::Args)]

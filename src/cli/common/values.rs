@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cli::common::failure::{Code, Failure};
-use crate::machine::kv::VALUE_BYTES_CEILING;
-pub(crate) use crate::ops::Cluster;
-pub(crate) use crate::ops::text::{byte_count, on_a_line, parse_hex, shown, to_hex};
-use crate::types::GroupId;
-use crate::untrusted;
+use eraft_base::types::GroupId;
+use eraft_base::untrusted;
+use eraft_machine::kv::VALUE_BYTES_CEILING;
+pub(crate) use eraft_ops::Cluster;
+pub(crate) use eraft_ops::text::{byte_count, on_a_line, parse_hex, shown, to_hex};
 
 /// Parses a duration such as `10s`, `300ms` or `1m 30s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

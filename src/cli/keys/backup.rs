@@ -1,4 +1,4 @@
-//! The `backup` commands: arguments and output. [`crate::ops::backup`] does the work.
+//! The `backup` commands: arguments and output. [`eraft_ops::backup`] does the work.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::cli::common::output::{Output, command_line, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{argument, duration, shown};
 use crate::cli::keys::deadlines::DeadlineArgs;
-use crate::ops::Error;
-use crate::ops::backup::{
+use eraft_base::types::ShardId;
+use eraft_ops::Error;
+use eraft_ops::backup::{
     self, Listing, PruneOptions, Pruned, RestoreError, RestoreOptions, Restored, SaveOptions, Saved, Verified,
 };
-use crate::ops::loader::Deadlines;
-use crate::types::ShardId;
+use eraft_ops::loader::Deadlines;
 
 const HEADER: [&str; 7] = ["FILE", "KIND", "SAVED", "KEYS", "CHANGED", "SIZE", "CLUSTER"];
 

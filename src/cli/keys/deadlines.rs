@@ -1,7 +1,7 @@
 //! The flags with which `import` and `backup restore` change the expiry of keys, and the deadlines that other commands print.
 
-use crate::env::timers::Clock;
-use crate::ops::loader::Deadlines;
+use eraft_env::timers::Clock;
+use eraft_ops::loader::Deadlines;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct DeadlineArgs {

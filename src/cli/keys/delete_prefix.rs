@@ -14,8 +14,8 @@ use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{argument, shown};
 use crate::cli::keys::items::failed;
 use crate::cli::keys::single::{Text, print};
-use crate::client::Store;
-use crate::client::store::DeletionCounts;
+use eraft_client::Store;
+use eraft_client::store::DeletionCounts;
 
 /// The time between two progress messages.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);

@@ -10,9 +10,9 @@ use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::argument;
 use crate::cli::keys::deadlines::expires_at_ms;
-use crate::env::timers::Clock;
-use crate::ops::import::Line;
-use crate::proto::txn::Item;
+use eraft_env::timers::Clock;
+use eraft_ops::import::Line;
+use eraft_proto::txn::Item;
 
 /// The maximum number of pairs per request.
 const PAGE_PAIRS_MAX: usize = 1 << 10;

@@ -1,4 +1,4 @@
-//! `import`: arguments and output. [`crate::ops::import`] does the work.
+//! `import`: arguments and output. [`eraft_ops::import`] does the work.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use crate::cli::common::operations::reporter;
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::keys::deadlines::DeadlineArgs;
-use crate::ops::import::{self, Format, ImportOptions, Imported, Input};
+use eraft_ops::import::{self, Format, ImportOptions, Imported, Input};
 
 /// The format of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

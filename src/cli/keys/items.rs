@@ -9,9 +9,9 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{duration, on_a_line, to_hex};
 use crate::cli::keys::single::Text;
-use crate::client::store::{Item, LeaseId};
-use crate::client::{Error, Store};
-use crate::machine::txn::check_ttl;
+use eraft_client::store::{Item, LeaseId};
+use eraft_client::{Error, Store};
+use eraft_machine::txn::check_ttl;
 use eraft_ops::advice_if_unavailable;
 
 /// The advice after a write of unknown outcome that had no idempotency key.

@@ -10,8 +10,8 @@ use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
 use crate::cli::keys::items::{failed, lease_id, ttl};
 use crate::cli::keys::single::print;
-use crate::client::Store;
-use crate::client::store::LeaseId;
+use eraft_client::Store;
+use eraft_client::store::LeaseId;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Lease {

@@ -10,10 +10,10 @@ use crate::cli::common::target::Fallback;
 use crate::cli::common::values::argument;
 use crate::cli::keys::deadlines::expires_at_ms;
 use crate::cli::keys::items::{column, failed, json_bytes, json_item};
-use crate::client::store::{CallOptions, Item};
-use crate::client::{Error, Store};
-use crate::env::timers::Clock;
-use crate::proto::txn::{self as pb, Form};
+use eraft_client::store::{CallOptions, Item};
+use eraft_client::{Error, Store};
+use eraft_env::timers::Clock;
+use eraft_proto::txn::{self as pb, Form};
 
 /// The most pairs in one request.
 const PAGE_PAIRS_MAX: u64 = 256;

@@ -14,10 +14,10 @@ use crate::cli::common::values::{ValueSource, argument, shown, to_hex};
 use crate::cli::keys::items::{
     UNSAFE_TO_RETRY, column, failed, json_bytes, json_item, lease_id, ttl, unknown,
 };
-use crate::client::store::{Committed, Compare, LeaseId, Op, Transaction};
-use crate::client::{Outcome, Store};
-use crate::errors::for_display;
-use crate::history::{Operation, OperationResult};
+use eraft_base::errors::for_display;
+use eraft_client::history::{Operation, OperationResult};
+use eraft_client::store::{Committed, Compare, LeaseId, Op, Transaction};
+use eraft_client::{Outcome, Store};
 
 /// Arguments shared by all single-key commands.
 #[derive(Clone, Debug, clap::Args)]

@@ -13,7 +13,7 @@ use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{argument, shown};
 use crate::cli::keys::items::{column, failed, json_bytes, json_item, lease_id, ttl};
-use crate::client::store::{Committed, Compare, Item, Op, Transaction};
+use eraft_client::store::{Committed, Compare, Item, Op, Transaction};
 
 const COMPARISONS: [&str; 5] = ["version", "created", "value", "exists", "missing"];
 const OPERATIONS: [&str; 4] = ["get", "put", "append", "delete"];
@@ -201,7 +201,7 @@ impl Txn {
             }
             None => (parsed.transaction(), crate::cli::keys::items::UNSAFE_TO_RETRY),
         };
-        let transact = async |store: &crate::client::Store| {
+        let transact = async |store: &eraft_client::Store| {
             store.transact(transaction).await.map_err(|error| failed("txn", &error, retry))
         };
         let Committed { succeeded, results, .. } =

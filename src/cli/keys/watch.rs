@@ -12,9 +12,9 @@ use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::argument;
 use crate::cli::keys::items::{column, failed, json_bytes};
-use crate::client::Store;
-use crate::client::store::{Cursor, Event, Events};
-use crate::errors::ErrorCode;
+use eraft_base::errors::ErrorCode;
+use eraft_client::Store;
+use eraft_client::store::{Cursor, Event, Events};
 
 /// The delay before an interrupted watch is resumed.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -1,9 +1,9 @@
 //! The flags of the HTTP and typed gRPC APIs.
 
 use crate::cli::common::values::byte_count;
-use crate::machine::kv::KvLimits;
-use crate::service::gateway::GatewayOptions;
-use crate::service::gateway::http::allowed_host;
+use eraft_machine::kv::KvLimits;
+use eraft_node::service::gateway::GatewayOptions;
+use eraft_node::service::gateway::http::allowed_host;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ApiArgs {

@@ -23,11 +23,11 @@ use crate::cli::common::tls::{CONSENTS, TlsArgs};
 use crate::cli::common::values::Cluster;
 use crate::cli::node::live::{check_relations, is_at_once};
 use crate::cli::{Cli, LOSS_FLAGS, with_environment, with_variable};
-use crate::process::logging::{self, LEVELS, PARTS};
-use crate::process::secrets::without_secrets;
-use crate::proto::admin;
-use crate::types::NodeId;
-use crate::untrusted::{self, excerpt};
+use eraft_base::types::NodeId;
+use eraft_base::untrusted::{self, excerpt};
+use eraft_node::process::logging::{self, LEVELS, PARTS};
+use eraft_node::process::secrets::without_secrets;
+use eraft_proto::admin;
 
 /// The flag that names the file. The file itself cannot set it.
 const CONFIG: &str = "config";

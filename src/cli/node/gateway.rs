@@ -14,14 +14,14 @@ use crate::cli::common::values::duration;
 use crate::cli::node::api::{ApiArgs, ForwardedLimits};
 use crate::cli::node::listening::listen_address;
 use crate::cli::node::telemetry::TracingArgs;
-use crate::client::{ClientOptions, Discovered, Endpoints, Topology};
-use crate::env::Env;
-use crate::process::admin::Metrics;
-use crate::process::tls::{Refused, Server};
-use crate::process::{supervisor, surroundings};
-use crate::service::RateLimiter;
-use crate::service::gateway::Gateway;
-use crate::service::standalone::GatewayServer;
+use eraft_client::{ClientOptions, Discovered, Endpoints, Topology};
+use eraft_env::Env;
+use eraft_node::process::admin::Metrics;
+use eraft_node::process::tls::{Refused, Server};
+use eraft_node::process::{supervisor, surroundings};
+use eraft_node::service::RateLimiter;
+use eraft_node::service::gateway::Gateway;
+use eraft_node::service::standalone::GatewayServer;
 
 /// The name in the certificate that `eraft cert node gateway` issues.
 pub(crate) const CERTIFICATE_NAME: &str = "gateway";

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::cli::common::values::{byte_count, duration};
-use crate::process::NodeBuilder;
-use crate::process::room::Reserve;
-use crate::service::Served;
+use eraft_node::process::NodeBuilder;
+use eraft_node::process::room::Reserve;
+use eraft_node::service::Served;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Guards {

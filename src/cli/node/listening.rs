@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
-use crate::env::names::{name_of, written};
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::names::{name_of, written};
 
 /// Parses the address to listen on. If a name has several addresses, the first one is used.
 pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {

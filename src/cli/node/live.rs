@@ -9,13 +9,13 @@ use std::time::Duration;
 use crate::cli::common::failure::{Failure, nearest};
 use crate::cli::common::values::{byte_count, duration, positive_ms, range_ms};
 use crate::cli::node::config::{self, Setting};
-use crate::env::BoxFuture;
-use crate::process::Drain;
-use crate::process::logging::{self, SlowAfter};
-use crate::process::profile;
-use crate::proto::admin;
-use crate::replica::{Options, Tuning};
-use crate::service::Controls;
+use eraft_env::BoxFuture;
+use eraft_node::process::Drain;
+use eraft_node::process::logging::{self, SlowAfter};
+use eraft_node::process::profile;
+use eraft_node::replica::{Options, Tuning};
+use eraft_node::service::Controls;
+use eraft_proto::admin;
 
 /// The target of the log lines about settings.
 const TARGET: &str = "eraft::settings";

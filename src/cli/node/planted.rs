@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cli::common::failure::Failure;
-use crate::mutants::Mutants;
-use crate::types::NodeId;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::NodeId;
 
 /// Whether this process reads `ERAFT_MUTANT`.
 #[cfg(feature = "mutants")]
@@ -30,7 +30,8 @@ pub(crate) fn planted(id: Option<NodeId>) -> Result<Mutants, Failure> {
         return Ok(Mutants::of_process());
     };
     let mutant = name.to_string_lossy().parse();
-    let mutant = mutant.map_err(|error: crate::mutants::UnknownMutant| Failure::usage(error.to_string()))?;
+    let mutant =
+        mutant.map_err(|error: eraft_base::mutants::UnknownMutant| Failure::usage(error.to_string()))?;
     Ok(Mutants::with(mutant).in_process(id.unwrap_or_default().0))
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::values::{byte_count, duration};
 use crate::cli::node::telemetry::TracingArgs;
-use crate::process::logging::{FileOptions, LogFile};
-use crate::storage::leveldb::{Compression, Sizes};
+use eraft_node::process::logging::{FileOptions, LogFile};
+use eraft_storage::leveldb::{Compression, Sizes};
 
 /// Logging and tracing flags.
 #[derive(Clone, Debug, clap::Args)]

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use crate::cli::common::values::Cluster;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
 
 const ID: &str = "id";
 const CLUSTER: &str = "cluster";

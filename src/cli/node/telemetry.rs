@@ -1,7 +1,7 @@
 //! Flags for exporting traces.
 
 use crate::cli::common::failure::{Code, Failure};
-use crate::process::telemetry::{self, Endpoint, StartError};
+use eraft_node::process::telemetry::{self, Endpoint, StartError};
 
 /// Distributed tracing flags.
 #[derive(Clone, Debug, clap::Args)]

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::common::failure::{Code, Failure, from_directory};
 use crate::cli::common::output::Output;
 use crate::cli::offline::recover::failure;
-use crate::ops::recovery;
+use eraft_ops::recovery;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CloneArgs {

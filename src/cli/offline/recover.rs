@@ -1,4 +1,4 @@
-//! `data recover` and `data unfence`: arguments and output. [`crate::ops::recovery`] does the work.
+//! `data recover` and `data unfence`: arguments and output. [`eraft_ops::recovery`] does the work.
 
 use std::path::{Path, PathBuf};
 
@@ -9,8 +9,8 @@ use crate::cli::common::failure::{Code, Failure, from_directory};
 use crate::cli::common::operations::reporter;
 use crate::cli::common::output::Output;
 use crate::cli::common::tls::TlsArgs;
-use crate::env::Env;
-use crate::ops::recovery::{
+use eraft_env::Env;
+use eraft_ops::recovery::{
     self, EPOCH_MAX, RecoverOptions, Recovered, RecoveryError, Survivor, UnfenceOptions,
 };
 
@@ -74,7 +74,7 @@ impl Recover {
                 .json(&json!({ "cluster_id": cluster_id, "last": last.index.0, "recovery_epoch": epoch }));
         }
         let (number, address) = (id.0, address.as_deref().unwrap_or("HOST:PORT"));
-        let flags = match cluster_id.starts_with(crate::proto::fencing::ETCD_CLUSTER_PREFIX) {
+        let flags = match cluster_id.starts_with(eraft_proto::fencing::ETCD_CLUSTER_PREFIX) {
             true => "its original flags".to_owned(),
             false => format!("--id {number} --cluster {number}={address} --cluster-id {cluster_id}"),
         };

@@ -1,4 +1,4 @@
-//! `data salvage`: arguments and output. [`crate::replica::salvage`] does the work.
+//! `data salvage`: arguments and output. [`eraft_node::replica::salvage`] does the work.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,10 @@ use crate::cli::common::failure::{Code, Failure, from_directory};
 use crate::cli::common::output::Output;
 use crate::cli::keys::single::{Text, print};
 use crate::cli::offline::recover::failure;
-use crate::ops::recovery;
-use crate::proto::fencing::ETCD_CLUSTER_PREFIX;
-use crate::replica::salvage::{SalvageError, salvage};
-use crate::service::node::read_identity;
+use eraft_node::replica::salvage::{SalvageError, salvage};
+use eraft_node::service::node::read_identity;
+use eraft_ops::recovery;
+use eraft_proto::fencing::ETCD_CLUSTER_PREFIX;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Salvage {

@@ -47,7 +47,7 @@ pub(super) fn file(folder: &Path, name: &str) -> PathBuf {
 /// The result in `file`, if it is there and belongs to `made`.
 pub(super) fn read<T: DeserializeOwned>(file: &Path, made: &Made) -> Option<T> {
     // A result is a few KB. An oversized file is ignored like any other unreadable one.
-    let bytes = eraft::untrusted::read(fs::File::open(file).ok()?, 16 << 20).ok()?;
+    let bytes = eraft_base::untrusted::read(fs::File::open(file).ok()?, 16 << 20).ok()?;
     let kept: Kept<T> = serde_json::from_slice(&bytes).ok()?;
     (kept.of == *made).then_some(kept.seen)
 }

@@ -14,8 +14,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use eraft::mutants::MutantId;
-use eraft::untrusted;
+use eraft_base::mutants::MutantId;
+use eraft_base::untrusted;
 use eraft_sim::failure::Failure;
 
 /// The time for tasks to end after a command.
@@ -69,7 +69,7 @@ pub fn main() -> ExitCode {
         }
     };
     let result = runtime.block_on(async {
-        let signals = eraft::process::shutdown::Signals::catch()
+        let signals = eraft_node::process::shutdown::Signals::catch()
             .map_err(|error| Failure::internal(format!("cannot install signal handlers: {error}")))?;
         let command = async {
             match cli.command {

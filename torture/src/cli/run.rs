@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use eraft::mutants::MutantId;
+use eraft_base::mutants::MutantId;
 use eraft_sim::artifact::shell_word;
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::{Verdict, Violation};
@@ -153,7 +153,7 @@ impl Summary {
         let mut out = std::io::stdout().lock();
         for (name, value) in facts {
             // A closed pipe is not an error.
-            let _ = writeln!(out, "{name:<13}  {}", eraft::untrusted::escaped(&value));
+            let _ = writeln!(out, "{name:<13}  {}", eraft_base::untrusted::escaped(&value));
         }
     }
 }

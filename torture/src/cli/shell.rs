@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use eraft::untrusted;
+use eraft_base::untrusted;
 use eraft_sim::scenario::Scenario;
 use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::Plan;

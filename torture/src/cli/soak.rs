@@ -12,7 +12,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
-use eraft::untrusted::escaped;
+use eraft_base::untrusted::escaped;
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::Verdict;
 use futures_util::StreamExt as _;

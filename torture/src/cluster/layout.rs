@@ -6,7 +6,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_launcher::free_ports;
 use eraft_sim::scenario::Cluster;
 use eraft_sim::scenario::places::{self, Place};

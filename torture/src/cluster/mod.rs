@@ -12,9 +12,9 @@ use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::mutants::Mutants;
-use eraft::types::NodeId;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
 use eraft_launcher::{Member, Service, serve};
 use eraft_sim::scenario::places::Place;
 use tokio::time::{Instant, sleep};

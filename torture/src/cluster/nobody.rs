@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
-use eraft::types::GroupId;
+use eraft_base::types::GroupId;
 use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
 
 /// The number of nodes of such a group.

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use eraft::env::BoxFuture;
-use eraft::proto::admin::admin_client::AdminClient;
-use eraft::proto::admin::{Status, StatusRequest};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::BoxFuture;
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::{Status, StatusRequest};
 use eraft_sim::scenario::places::{self, Place};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::PoisonError;
 
-use eraft::env::BoxFuture;
-use eraft::env::link::Party;
-use eraft::env::wire::{BoxWire, Secure};
+use eraft_env::BoxFuture;
+use eraft_env::link::Party;
+use eraft_env::wire::{BoxWire, Secure};
 use tokio::net::TcpStream;
 
 use super::Net;
@@ -52,9 +52,9 @@ impl Secure for Named {
 mod tests {
     use std::sync::Arc;
 
-    use eraft::client::{Client, ClientOptions};
-    use eraft::env::Env;
-    use eraft::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_client::{Client, ClientOptions};
+    use eraft_env::Env;
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
@@ -67,7 +67,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         net.serve(NodeId(1), listener, node.local_addr().unwrap()).unwrap();
-        let around = eraft::process::surroundings("test").unwrap();
+        let around = eraft_node::process::surroundings("test").unwrap();
         let around = Env { link: net.link_of(Party::Client(7), is_direct), ..around };
         let client = Client::new(ClientOptions::new([(NodeId(1), address)].into()), around, None);
         let asking = tokio::spawn(async move { client.get("key".into()).await });

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
 use eraft_sim::partition::{Parties, Partition};
 use eraft_sim::scenario::Direction;
 use tokio::sync::watch;
@@ -171,8 +171,8 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use eraft::env::random::Draws;
-    use eraft::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_env::random::Draws;
 
     fn node(id: u64) -> Party {
         Party::Node(NodeId(id))

@@ -15,9 +15,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use eraft::env::link::{Link, Party};
-use eraft::env::random::Draws;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::{Link, Party};
+use eraft_env::random::Draws;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

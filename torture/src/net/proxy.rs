@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use eraft::env::link::Party;
+use eraft_env::link::Party;
 use futures_util::future::{Either, join, select, try_join};
 use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -173,8 +173,8 @@ impl Carrier<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use eraft::env::link::Party;
-    use eraft::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_env::link::Party;
     use eraft_sim::partition::Partition;
 
     use super::*;

@@ -6,9 +6,9 @@ mod foreign;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use eraft::env::link::Party;
-use eraft::proto::admin::Status;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_proto::admin::Status;
 use eraft_sim::partition::Partition;
 use eraft_sim::scenario::places::{self, Place};
 use futures_util::future::join_all;

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use eraft::env::random::Draw;
+use eraft_env::random::Draw;
 
 use super::{Control, Count};
 

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use eraft::client::{Client, ClientOptions, Outcome};
-use eraft::env::Env;
-use eraft::env::link::Party;
+use eraft_client::{Client, ClientOptions, Outcome};
+use eraft_env::Env;
+use eraft_env::link::Party;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::{Memory, Operation, OperationKind};
@@ -78,7 +78,7 @@ impl World {
     /// A client that is known to the network by its number, and whose operations are recorded.
     pub(super) fn client(&self, options: ClientOptions) -> Result<Client, String> {
         let link = self.net.link_of(Party::Client(options.number), self.is_direct(options.number));
-        let around = eraft::process::surroundings("torture").map_err(|error| error.to_string())?;
+        let around = eraft_node::process::surroundings("torture").map_err(|error| error.to_string())?;
         let (around, history) = (Env { link, ..around }, Some(self.history.clone()));
         Ok(match self.plan.configuration.cluster.groups {
             0 => Client::new(options, around, history),
@@ -134,7 +134,7 @@ impl World {
         if self.plan.configuration.workload.clients == 0 {
             return Ok(());
         }
-        let around = eraft::process::surroundings("sweep").map_err(|error| error.to_string())?;
+        let around = eraft_node::process::surroundings("sweep").map_err(|error| error.to_string())?;
         let around = Env { link: self.net.link_of(STRANGER, true), ..around };
         let options = self.client_options(0, self.plan.configuration.phases.acknowledge_ms);
         let client = match self.plan.configuration.cluster.groups {

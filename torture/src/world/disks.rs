@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
 use eraft_sim::scenario::places::nodes;
 use eraft_sim::scenario::{Action, RotStore};
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
 use eraft_sim::outcome::Hit;
 use eraft_sim::scenario::{Action, places};
 use eraft_sim::schedule::FaultEvent;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::proto::admin::Status;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_proto::admin::Status;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::partition::Partition;
 use eraft_sim::scenario::places::{self, Place};

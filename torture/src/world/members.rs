@@ -1,8 +1,8 @@
 //! Changes the membership of a running group with the real CLI commands, by adding a spare node, replacing a
 //! member or removing one.
 
-use eraft::env::random::Draw;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::random::Draw;
 use eraft_sim::scenario::FaultKind;
 use eraft_sim::scenario::places::Place;
 

@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use eraft::env::random::Draws;
-use eraft::history::Recorder;
+use eraft_client::history::Recorder;
+use eraft_env::random::Draws;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::scenario::FaultKind;
 use eraft_sim::schedule::Plan;
@@ -269,7 +269,7 @@ impl World {
 
     /// Writes something down in the history, for its readers.
     fn note(&self, text: &str) {
-        self.history.note(text, eraft::env::timers::Clock::default().wall_ns());
+        self.history.note(text, eraft_env::timers::Clock::default().wall_ns());
     }
 
     /// Ends the run with a violation; the first one counts.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
-use eraft::machine::ctrler::SHARDS_DEFAULT;
-use eraft::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
+use eraft_machine::ctrler::SHARDS_DEFAULT;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::scenario::places::{self, Place};
 use eraft_sim::scenario::{Command, CommandKind, FaultKind};

@@ -1,8 +1,8 @@
 //! Selects a fault's targets when it fires, using the same rules as the simulator.
 
-use eraft::env::link::Party;
-use eraft::env::random::Draw;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
 use eraft_sim::partition::Partition;
 use eraft_sim::scenario::{Present, Shape, Target};
 use futures_util::future::join_all;

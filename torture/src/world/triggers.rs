@@ -7,8 +7,8 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::proto::admin::Status;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_proto::admin::Status;
 use eraft_sim::scenario::Trigger;
 use eraft_sim::scenario::places::Place;
 use tokio::time::{Instant, sleep};
@@ -163,7 +163,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use eraft::proto::admin::ShardStatus;
+    use eraft_proto::admin::ShardStatus;
 
     #[test]
     fn a_line_of_the_log_tells_what_happened() {

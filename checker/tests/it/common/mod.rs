@@ -7,7 +7,7 @@ pub mod oracle;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use eraft_checker::check::{Engine, check_by};
+use eraft_checker::internal::{Engine, check_by};
 use eraft_checker::models::kv::{KvOp, KvRet};
 use eraft_checker::{History, Model, Options, Value, Verdict};
 use stateright::semantics::SequentialSpec;

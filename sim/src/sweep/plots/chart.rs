@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use eraft_checker::html::escape;
+use eraft_checker::internal::html::escape;
 
 use crate::sweep::statistics::rounded;
 
@@ -31,12 +31,12 @@ const LOGARITHMIC_FROM: f64 = 40.0;
 
 /// Escapes `raw` for XML, which has no way to write control characters, U+FFFE or U+FFFF.
 fn text(raw: &str) -> String {
-    let printable = eraft::untrusted::escaped(raw);
+    let printable = eraft_base::untrusted::escaped(raw);
     escape(&printable.replace('\u{fffe}', "\\u{fffe}").replace('\u{ffff}', "\\u{ffff}"))
 }
 
 fn width_of(raw: &str) -> f64 {
-    CHARACTER_WIDTH * eraft::untrusted::escaped(raw).chars().count() as f64
+    CHARACTER_WIDTH * eraft_base::untrusted::escaped(raw).chars().count() as f64
 }
 
 pub(super) fn color(series: usize) -> &'static str {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft::proto::raft::HardState;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_proto::raft::HardState;
 use eraft_sim_pure::statement;
 use prost::Message as _;
 
@@ -80,7 +80,7 @@ fn compacted_entries(log: &BTreeMap<Bytes, Bytes>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use eraft::proto::raft::Position;
+    use eraft_proto::raft::Position;
 
     use super::*;
 

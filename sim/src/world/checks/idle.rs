@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eraft::env::link::{Channel, Party, Route};
-use eraft::machine::DRIVER_PREFIX;
-use eraft::machine::session::SESSION_PREFIX;
-use eraft::proto::kv::Session;
-use eraft::replica::Options;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::{Channel, Party, Route};
+use eraft_machine::DRIVER_PREFIX;
+use eraft_machine::session::SESSION_PREFIX;
+use eraft_node::replica::Options;
+use eraft_proto::kv::Session;
 use eraft_sim_pure::allowances::Allowance;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;

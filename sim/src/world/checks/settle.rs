@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eraft::machine::ctrler::Config;
-use eraft::proto::shardkv::Tenure;
-use eraft::proto::shardkv::tenure::{Next, Stage};
-use eraft::types::{ConfigNum, GroupId, NodeId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
+use eraft_machine::ctrler::Config;
+use eraft_proto::shardkv::Tenure;
+use eraft_proto::shardkv::tenure::{Next, Stage};
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use madsim::time::sleep;

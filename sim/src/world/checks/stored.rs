@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft::machine::{DRIVER_PREFIX, StateDigest};
-use eraft::proto::raft::AppliedState;
-use eraft::replica::APPLIED_KEY;
-use eraft::types::Index;
+use eraft_base::types::Index;
+use eraft_machine::{DRIVER_PREFIX, StateDigest};
+use eraft_node::replica::APPLIED_KEY;
+use eraft_proto::raft::AppliedState;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use prost::Message as _;

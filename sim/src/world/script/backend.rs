@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eraft::client::{Client, Outcome};
-use eraft::history::{Operation, OperationResult};
-use eraft::types::{GroupId, NodeId, ShardId};
+use eraft_base::types::{GroupId, NodeId, ShardId};
+use eraft_client::history::{Operation, OperationResult};
+use eraft_client::{Client, Outcome};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 

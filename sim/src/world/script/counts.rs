@@ -1,6 +1,6 @@
 //! Script counters, and assertions about sizes.
 
-use eraft::types::Index;
+use eraft_base::types::Index;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 

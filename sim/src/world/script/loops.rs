@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use madsim::time::sleep;
 
 use super::probe::Probe;

@@ -17,7 +17,7 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::random::Draws;
+use eraft_env::random::Draws;
 use eraft_sim_pure::diagnosis::Client;
 use eraft_sim_pure::statement;
 use futures_util::future::{Either, select};

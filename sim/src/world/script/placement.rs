@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::machine::ctrler::Config;
-use eraft::types::{ConfigNum, GroupId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_machine::ctrler::Config;
 use eraft_sim_pure::diagnosis::Statement;
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::env::timers::Moment;
-use eraft::machine::kv::{KvAnswer, KvQuery, KvReply};
-use eraft::proto::kv::{
+use eraft_base::types::{Index, NodeId};
+use eraft_env::timers::Moment;
+use eraft_machine::kv::{KvAnswer, KvQuery, KvReply};
+use eraft_node::replica::Decision;
+use eraft_proto::kv::{
     Append, ClientId, Command, Execute, Mutation, OpenSession, command, mutation, mutation_result,
 };
-use eraft::replica::Decision;
-use eraft::types::{Index, NodeId};
 use eraft_sim_pure::diagnosis::{Statement, Value};
 use eraft_sim_pure::statement;
 use futures_util::future::join_all;

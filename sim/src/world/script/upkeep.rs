@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eraft::client::Outcome;
-use eraft::history::{Operation, OperationResult};
-use eraft::types::{Index, NodeId};
+use eraft_base::types::{Index, NodeId};
+use eraft_client::Outcome;
+use eraft_client::history::{Operation, OperationResult};
 use eraft_sim_pure::statement;
 use madsim::time::{Instant, sleep};
 

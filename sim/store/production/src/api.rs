@@ -8,9 +8,9 @@ mod rest;
 
 use std::time::Duration;
 
-use eraft::mutants::Mutants;
-use eraft::process::logging::LogFormat;
-use eraft::process::telemetry;
+use eraft_base::mutants::Mutants;
+use eraft_node::process::logging::LogFormat;
+use eraft_node::process::telemetry;
 use eraft_testbed::{Call, Client, Error, Node, RequestId, Rng, Sim, Test, Workload, oracles};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -6,7 +6,7 @@ use std::io::{Seek, SeekFrom, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eraft::machine::kv::KvMachine;
+use eraft_machine::kv::KvMachine;
 use eraft_testbed::workloads::ListOp;
 use eraft_testbed::{Error, reachable, sometimes};
 use futures_util::future::{join_all, try_join_all};
@@ -151,7 +151,7 @@ pub async fn check(operator: &Operator) {
 
 /// Restores into a new cluster, and returns the elements of its lists.
 async fn restore() -> Result<BTreeSet<(u64, u64)>, Error> {
-    let nodes = eraft::process::serve_in_memory(KvMachine::default(), 1).await?;
+    let nodes = eraft_node::process::serve_in_memory(KvMachine::default(), 1).await?;
     let address = nodes.values().next().ok_or("no node")?;
     command::run(&format!("backup restore {DIRECTORY} --endpoints {address}")).await?;
     let exported = imports::parse_export(&command::run(&format!("export --endpoints {address}")).await?);

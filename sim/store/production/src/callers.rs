@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use eraft::client::{self, Store};
-use eraft::env::caller::Role;
-use eraft::env::link::Link;
-use eraft::env::names::one_dialable;
+use eraft_client::{self as client, Store};
+use eraft_env::caller::Role;
+use eraft_env::link::Link;
+use eraft_env::names::one_dialable;
 use eraft_testbed::{Client, Error, Rejected, Workload};
 use tokio::sync::OnceCell;
 use tonic::transport::Channel;

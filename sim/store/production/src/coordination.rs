@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use eraft::client::store::{Cursor, Op, Transaction};
-use eraft::client::{self, Bytes, ErrorCode, Store};
+use eraft_client::store::{Cursor, Op, Transaction};
+use eraft_client::{self as client, Bytes, ErrorCode, Store};
 use eraft_testbed::{always, reachable, sometimes};
 use tokio::time::{Instant, sleep};
 

@@ -11,8 +11,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use eraft::client::Store;
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_client::Store;
 use eraft_testbed::workloads::Lists;
 use eraft_testbed::{Call, Client, Error, Node, NodeId, Script, Sim, Test, always};
 use futures_util::future::join_all;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use eraft::client::{self, Store};
-use eraft::proto::api::key_value_client::KeyValueClient;
-use eraft::proto::api::{AppendRequest, GetRequest};
+use eraft_client::{self as client, Store};
+use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_proto::api::{AppendRequest, GetRequest};
 use eraft_testbed::workloads::{ListOp, Lists};
 use eraft_testbed::{Call, Client, Error, reachable};
 use tonic::transport::Channel;

@@ -60,7 +60,7 @@ mod transactions;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard};
 
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
 use eraft_testbed::{NodeId, Test};
 
 const PORT: u16 = 5001;

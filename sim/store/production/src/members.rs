@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft::env::caller::Role;
-use eraft::machine::kv::KvMachine;
-use eraft::mutants::Mutants;
-use eraft::process::tls::Files;
-use eraft::process::{NodeBuilder, RunningNode};
-use eraft::proto::admin::ChangeRequest;
-use eraft::proto::admin::admin_client::AdminClient;
-use eraft::storage::leveldb::{Compression, Sizes};
+use eraft_base::mutants::Mutants;
+use eraft_env::caller::Role;
+use eraft_machine::kv::KvMachine;
+use eraft_node::process::tls::Files;
+use eraft_node::process::{NodeBuilder, RunningNode};
+use eraft_proto::admin::ChangeRequest;
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_storage::leveldb::{Compression, Sizes};
 use eraft_testbed::{Error, Node, NodeId, Sim, Test, oracles, reachable, sometimes};
 
 use crate::operator::{self, Operator};
@@ -115,7 +115,7 @@ async fn serve(node: &Node) -> Result<(), Error> {
     let has_task = |task| lock(&TASKS).remove(&(id, task));
     loop {
         let running =
-            start(node, eraft::ops::DEFAULT_CLUSTER_ID, certificate(node, id)?, |builder| match id {
+            start(node, eraft_ops::DEFAULT_CLUSTER_ID, certificate(node, id)?, |builder| match id {
                 JOINER => builder.join(&members),
                 _ => builder.member(id, &members),
             })

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use eraft::client::Store;
-use eraft::env::caller::Role;
+use eraft_client::Store;
+use eraft_env::caller::Role;
 use eraft_testbed::{Error, Node, NodeId};
 
 use crate::command::{self, Failed};

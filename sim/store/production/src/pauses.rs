@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
 use eraft_testbed::{Call, Client, Error, Node, RequestId, Rng, Script, Sim, Test, Workload};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

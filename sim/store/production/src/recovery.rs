@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft::client::Store;
-use eraft::env::Env;
-use eraft::env::names::one_dialable;
-use eraft::mutants::Mutants;
-use eraft::ops::rpc;
-use eraft::proto::admin::Status;
+use eraft_base::mutants::Mutants;
+use eraft_client::Store;
+use eraft_env::Env;
+use eraft_env::names::one_dialable;
+use eraft_ops::rpc;
+use eraft_proto::admin::Status;
 use eraft_testbed::{
     Call, Client, Error, Node, NodeId, RequestId, Rng, Sim, Test, Workload, always, oracles, reachable,
     sometimes,

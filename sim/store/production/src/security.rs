@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use eraft::env::Env;
-use eraft::env::caller::Role;
-use eraft::env::link::Link;
-use eraft::process::tls::issue::{self, Pair, Subject};
-use eraft::process::tls::{self, Files, Own};
+use eraft_env::Env;
+use eraft_env::caller::Role;
+use eraft_env::link::Link;
+use eraft_node::process::tls::issue::{self, Pair, Subject};
+use eraft_node::process::tls::{self, Files, Own};
 use eraft_testbed::{Error, Node};
 
 /// The name and the values of the setting that enables TLS. Handshakes make a run several times as expensive.

@@ -1,12 +1,12 @@
 //! Starts the parts of eraft and LevelDB that exist once per process, on a host that never fails.
 
-use eraft::mutants::Mutants;
-use eraft::process::logging::{self, FileOptions, LogFile, LogFormat};
+use eraft_base::mutants::Mutants;
+use eraft_node::process::logging::{self, FileOptions, LogFile, LogFormat};
 use eraft_testbed::Error;
 
 pub async fn process(mutants: Mutants) -> Result<(), Error> {
     mutants.activate_in_process();
-    eraft::storage::leveldb::use_small_value_files();
+    eraft_storage::leveldb::use_small_value_files();
     start_compaction_thread()
 }
 

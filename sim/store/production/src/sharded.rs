@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eraft::env::caller::Role;
-use eraft::mutants::Mutants;
-use eraft::process::logging::LogFormat;
+use eraft_base::mutants::Mutants;
+use eraft_env::caller::Role;
+use eraft_node::process::logging::LogFormat;
 use eraft_testbed::{Error, Node, NodeId, Sim, Test, oracles, reachable};
 
 use crate::operator::{self, Operator};

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft::client::store::{Op, Transaction};
-use eraft::client::{self, Store};
-use eraft::proto::api::coordination_client::CoordinationClient;
-use eraft::proto::api::{Operation, TransactRequest, operation::Kind};
+use eraft_client::store::{Op, Transaction};
+use eraft_client::{self as client, Store};
+use eraft_proto::api::coordination_client::CoordinationClient;
+use eraft_proto::api::{Operation, TransactRequest, operation::Kind};
 use eraft_testbed::checker::transactions::MicroOp;
 use eraft_testbed::workloads::{ListOp, Transactions};
 use eraft_testbed::{Call, Client, Error, always, reachable};

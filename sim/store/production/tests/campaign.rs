@@ -6,7 +6,7 @@ mod promise;
 use std::path::Path;
 use std::process::Command;
 
-use eraft::mutants::PRODUCTION_CATALOGUE;
+use eraft_base::mutants::PRODUCTION_CATALOGUE;
 
 #[test]
 #[ignore = "slow"]

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 
-use eraft_checker::text::escaped;
+use eraft_checker::internal::text::escaped;
 use serde::Serialize;
 
 use crate::failure::Failure;

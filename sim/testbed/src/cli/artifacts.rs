@@ -119,9 +119,10 @@ pub(super) fn print_run_with(
         output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;
     }
     match &outcome.violation {
-        Some(found) => {
-            output::line(out, format!("{}: {}", found.oracle, eraft_checker::text::message(&found.message)))
-        }
+        Some(found) => output::line(
+            out,
+            format!("{}: {}", found.oracle, eraft_checker::internal::text::message(&found.message)),
+        ),
         None => output::line(out, "the run passes"),
     }
 }
@@ -192,7 +193,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     if !arguments.in_process
         && let Some(advice) = crash_advice::of_run(test, &artifact.case, &outcome)?
     {
-        output::line(out, eraft_checker::text::message(&advice))?;
+        output::line(out, eraft_checker::internal::text::message(&advice))?;
     }
     let events = &outcome.events;
     let difference = artifact.events.recorded().difference(&events.recorded());
@@ -235,13 +236,13 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
             out,
             format!(
                 "note: release {} recorded this artifact, and release {} may run its plan differently",
-                eraft_checker::text::escaped(release),
+                eraft_checker::internal::text::escaped(release),
                 stored::RELEASE
             ),
         )?;
     }
     for difference in artifact.environment.iter().flat_map(|it| it.differences(&outcome.files)) {
-        output::line(out, format!("note: {}", eraft_checker::text::message(&difference)))?;
+        output::line(out, format!("note: {}", eraft_checker::internal::text::message(&difference)))?;
     }
     if outcome.violation.is_some() && artifact.environment.is_some_and(|it| it.has_recorded_images()) {
         output::line(
@@ -342,7 +343,7 @@ pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write)
     };
     let outcome = test.execute(&artifact.case, &Attachment::Timeline { again, advice: advice.clone() })?;
     print_run(out, &artifact.case.plan, &outcome)?;
-    advice.iter().try_for_each(|advice| output::line(out, eraft_checker::text::message(advice)))?;
+    advice.iter().try_for_each(|advice| output::line(out, eraft_checker::internal::text::message(advice)))?;
     if outcome.attachment.is_empty() {
         return Err(Failure::usage(
             "the process of the run died, so there is no timeline; `replay` shows its output",

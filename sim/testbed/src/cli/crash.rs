@@ -232,7 +232,10 @@ impl Arguments {
             ("mounting read-only".to_owned(), mounts),
         ] {
             if !names.is_empty() {
-                output::line(out, eraft_checker::text::message(&format!("{action}: {}", names.join(", "))))?;
+                output::line(
+                    out,
+                    eraft_checker::internal::text::message(&format!("{action}: {}", names.join(", "))),
+                )?;
             }
         }
         Ok(())

@@ -38,7 +38,7 @@ fn trial(name: String, command: impl FnOnce(&mut Vec<u8>) -> Result<u8, Failure>
         match command(&mut out) {
             Ok(0) => Ok(()),
             Ok(_) => Err(Failed::from(String::from_utf8_lossy(&out))),
-            Err(failure) => Err(Failed::from(eraft_checker::text::message(&failure.message))),
+            Err(failure) => Err(Failed::from(eraft_checker::internal::text::message(&failure.message))),
         }
     })
 }

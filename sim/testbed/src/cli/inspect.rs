@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use eraft_checker::text;
+use eraft_checker::internal::text;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output;
 use eraft_testbed_core::plural::count;

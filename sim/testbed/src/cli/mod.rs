@@ -40,7 +40,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use eraft_checker::text;
+use eraft_checker::internal::text;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 

@@ -49,7 +49,7 @@ impl Occurrences {
             let counts = move |runs: u64| id.entry().scope == Scope::Run || all_runs == Some(runs);
             texts.iter().filter(move |(_, (runs, _))| counts(*runs)).map(|(text, (runs, seed))| {
                 let extent = format!("{}, first seed {seed}", count(*runs, "run"));
-                (id.with(eraft_checker::text::message(text)), extent)
+                (id.with(eraft_checker::internal::text::message(text)), extent)
             })
         })
     }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use eraft_checker::recorder::cargo_test_profile;
+use eraft_checker::internal::cargo_test_profile;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::files::{file_word, shell_word};
 

@@ -161,7 +161,8 @@ impl Completion {
         // The generator panics if it cannot write.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut parser(), "eraft-testbed", &mut script);
-        Stream(std::io::stdout()).write_all(eraft_checker::text::completion_script(&script).as_bytes())?;
+        Stream(std::io::stdout())
+            .write_all(eraft_checker::internal::text::completion_script(&script).as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
 }

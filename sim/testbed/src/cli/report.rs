@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eraft_checker::{html, text};
+use eraft_checker::internal::{html, text};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
 use eraft_testbed_core::{files, timeline};

@@ -366,20 +366,20 @@ impl<'a, W: Write> Sweep<'a, W> {
         if let Some(shrunk) = outcome.violation.filter(|it| it.message != failed.violation.message) {
             output::line(
                 self.out,
-                format!("  after shrinking: {}", eraft_checker::text::message(&shrunk.message)),
+                format!("  after shrinking: {}", eraft_checker::internal::text::message(&shrunk.message)),
             )?;
             failed.violation.message = shrunk.message;
         }
         failed.commands.iter().try_for_each(|command| output::line(self.out, format!("  {command}")))?;
         output::line(self.out, "what happened:")?;
         story.iter().try_for_each(|line| {
-            output::line(self.out, format!("  {}", eraft_checker::text::message(line)))
+            output::line(self.out, format!("  {}", eraft_checker::internal::text::message(line)))
         })?;
         let mut exhibit =
             Exhibit::new(&artifact, &path, story, Some(vec![self.options.kind.id().to_owned()]));
         exhibit.fingerprint.clone_from(&failed.violation.fingerprint);
         if let Some(advice) = advice {
-            output::line(self.out, eraft_checker::text::message(&advice))?;
+            output::line(self.out, eraft_checker::internal::text::message(&advice))?;
             failed.violation.message += &format!("; {advice}");
             exhibit.message.clone_from(&failed.violation.message);
             exhibit.advice = Some(advice);

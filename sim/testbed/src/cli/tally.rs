@@ -126,7 +126,7 @@ impl Failed {
     pub fn print(&self, test: &str, out: &mut impl Write) -> Result<(), Failure> {
         let Self { seed, verdict, violation: Violation { oracle, message, .. }, commands, .. } = self;
         let origin = if self.corpus_id.is_some() { " from the corpus" } else { "" };
-        let message = eraft_checker::text::message(message);
+        let message = eraft_checker::internal::text::message(message);
         output::line(out, format!("{test}, seed {seed}{origin}: {}: {oracle}: {message}", verdict.word()))?;
         commands.iter().try_for_each(|command| output::line(out, format!("  {command}")))
     }
@@ -146,7 +146,7 @@ pub(super) fn conclude(
     let incomplete = tallies.iter().any(is_incomplete).then_some(Verdict::Undecided);
     let shortfall = tallies.iter().find_map(|tally| tally.shortfall(fails_unreached));
     if let Some(text) = &shortfall {
-        let _ = writeln!(std::io::stderr(), "{}", eraft_checker::text::message(text));
+        let _ = writeln!(std::io::stderr(), "{}", eraft_checker::internal::text::message(text));
     }
     let missed = shortfall.map(|_| Verdict::Fail);
     let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
@@ -542,7 +542,7 @@ impl Tally {
             ));
         }
         for program in self.uncopyable.iter().filter(|_| self.from_snapshots == 0 && self.checked.is_none()) {
-            let program = eraft_checker::text::message(program);
+            let program = eraft_checker::internal::text::message(program);
             facts.push((
                 "snapshots",
                 format!(

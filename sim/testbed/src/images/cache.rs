@@ -94,8 +94,11 @@ impl Cache {
             return Ok(image);
         }
         if io::stderr().is_terminal() {
-            let _ =
-                writeln!(io::stderr(), "unpacking an image from {}", eraft_checker::text::escaped(source));
+            let _ = writeln!(
+                io::stderr(),
+                "unpacking an image from {}",
+                eraft_checker::internal::text::escaped(source)
+            );
         }
         let (partial, complete) = (self.0.join("partial"), self.0.join(image.id.hex()));
         remove(&partial).and_then(|()| fs::create_dir(&partial)).map_err(failed)?;

@@ -1,6 +1,6 @@
 //! Passes what programs state to the oracles, the timeline and the search.
 
-use eraft_checker::text;
+use eraft_checker::internal::text;
 use eraft_testbed_os::kernel::Host;
 
 use super::run::Run;

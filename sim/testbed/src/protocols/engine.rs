@@ -462,7 +462,11 @@ impl<P: Protocol> Engine<'_, P> {
             }
             Input::Message(envelope) => {
                 let text = || {
-                    format!("from {}: {}", plan.name(sender), eraft_checker::text::message(&envelope.text))
+                    format!(
+                        "from {}: {}",
+                        plan.name(sender),
+                        eraft_checker::internal::text::message(&envelope.text)
+                    )
                 };
                 self.observer.record_as(node.id, "receive", &envelope.sent.to_be_bytes(), text);
                 process.receive(sender, envelope.message);

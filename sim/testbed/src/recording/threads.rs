@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use eraft_checker::text::message;
+use eraft_checker::internal::text::message;
 use eraft_testbed_core::timeline::Scene;
 
 use crate::plan::NodeId;

@@ -65,7 +65,7 @@ impl Levels {
 
     /// The line that shows `warning` outside a summary, unless its level hides it.
     pub fn line(&self, Warning { id, text }: &Warning, has_details: bool) -> Option<String> {
-        let (level, text) = (self.of(*id), eraft_checker::text::message(text));
+        let (level, text) = (self.of(*id), eraft_checker::internal::text::message(text));
         level.is_shown(has_details).then(|| format!("{}: {text}{}", id.word(level), id.tag()))
     }
 }

@@ -8,11 +8,11 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::machine::view::Batch;
-use eraft::storage::suite::{self, End, Harness};
-use eraft::storage::{StorageError, Store, Volume};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_machine::view::Batch;
 use eraft_sim::disk::{DiskConfig, DiskSim, Failure, SimVolume};
+use eraft_storage::suite::{self, End, Harness};
+use eraft_storage::{StorageError, Store, Volume};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::time::TimeHandle;
 

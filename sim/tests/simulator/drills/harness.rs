@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::env::random::{Draw, Draws};
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_env::random::{Draw, Draws};
 use eraft_sim::net::madsim_config;
 pub use eraft_sim_cluster::world::lock;
 use eraft_testbed_core::seeds::Seeds;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use eraft::env::link::{Channel, Hook};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::{Channel, Hook};
 use eraft_sim::net::{IN_FLIGHT_FRAMES_MAX, Partition, SimNet};
 use futures_util::StreamExt;
 use madsim::time::{sleep, timeout};

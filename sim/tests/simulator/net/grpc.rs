@@ -3,10 +3,10 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use eraft::env::link::{Channel, Frames, Hook};
-use eraft::proto::raft::Frame;
-use eraft::proto::raft::raft_client::RaftClient;
-use eraft::proto::raft::raft_server::{Raft, RaftServer};
+use eraft_env::link::{Channel, Frames, Hook};
+use eraft_proto::raft::Frame;
+use eraft_proto::raft::raft_client::RaftClient;
+use eraft_proto::raft::raft_server::{Raft, RaftServer};
 use eraft_sim::net::SimNet;
 use futures_util::{StreamExt, future, stream};
 use madsim::runtime::Handle;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eraft::env::link::{Channel, Hook, Route};
+use eraft_env::link::{Channel, Hook, Route};
 use eraft_sim::net::{MessageEvent, Outcome, Partition, SimNet};
 use eraft_sim::timing::Spread;
 use futures_util::{StreamExt, future, stream};

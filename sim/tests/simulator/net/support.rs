@@ -4,8 +4,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::env::link::{Channel, Frames, Hook, Party, Route};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::link::{Channel, Frames, Hook, Party, Route};
 use eraft_sim::net::{LinkConfig, NetConfig, NoticeConfig, SimNet, madsim_config};
 use eraft_sim::timing::Spread;
 use futures_util::{StreamExt, stream};

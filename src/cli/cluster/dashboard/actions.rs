@@ -10,16 +10,16 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::note;
 use crate::cli::common::target::Target;
 use crate::cli::common::values::to_hex;
-use crate::client::Client;
-use crate::env::Env;
-use crate::ops::Connection;
-use crate::ops::inspect::cluster_of;
-use crate::ops::members::transfer_leadership;
-use crate::ops::space::warnings_about;
-use crate::ops::status::gather;
-use crate::proto::ctrler::Move;
-use crate::proto::ctrler::change::Change;
-use crate::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_client::Client;
+use eraft_env::Env;
+use eraft_ops::Connection;
+use eraft_ops::inspect::cluster_of;
+use eraft_ops::members::transfer_leadership;
+use eraft_ops::space::warnings_about;
+use eraft_ops::status::gather;
+use eraft_proto::ctrler::Move;
+use eraft_proto::ctrler::change::Change;
 
 /// A change that a page asks for.
 #[derive(Clone, Copy, Debug, Deserialize)]

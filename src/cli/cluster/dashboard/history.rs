@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::client::{Client, Found, Outcome, Which};
-use crate::env::timers::Moment;
-use crate::machine::ctrler::Config;
-use crate::ops::status::Node;
-use crate::ops::text::ranges;
-use crate::types::{ConfigNum, GroupId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_client::{Client, Found, Outcome, Which};
+use eraft_env::timers::Moment;
+use eraft_machine::ctrler::Config;
+use eraft_ops::status::Node;
+use eraft_ops::text::ranges;
 
 /// The time between two points of the load.
 const POINT_EVERY: Duration = Duration::from_secs(10);
@@ -193,10 +193,10 @@ fn of(shards: Vec<ShardId>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::ctrler::Change;
-    use crate::proto::admin::{Process, Status};
-    use crate::replica::Service;
-    use crate::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_machine::ctrler::Change;
+    use eraft_node::replica::Service;
+    use eraft_proto::admin::{Process, Status};
 
     #[test]
     fn the_load_is_what_was_served_between_two_points() {

@@ -24,9 +24,9 @@ use crate::cli::common::client::{Reach, signals};
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{Fallback, Target, TargetArgs};
-use crate::env::Env;
-use crate::ops::inspect::{TransientFilter, Verdict, check};
-use crate::ops::status::{ClusterStatus, Node, gather};
+use eraft_env::Env;
+use eraft_ops::inspect::{TransientFilter, Verdict, check};
+use eraft_ops::status::{ClusterStatus, Node, gather};
 
 /// The pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -16,12 +16,12 @@ use axum::routing::get;
 use super::history::Load;
 use super::server::{files, page, with_headers};
 use super::{LOOK_EVERY, text_of};
-use crate::env::timers::Clock;
-use crate::ops::inspect::{Verdict, check_node};
-use crate::ops::status::{ClusterStatus, Node};
-use crate::process::admin::{INDEX, Watch};
-use crate::replica::Service;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::timers::Clock;
+use eraft_node::process::admin::{INDEX, Watch};
+use eraft_node::replica::Service;
+use eraft_ops::inspect::{Verdict, check_node};
+use eraft_ops::status::{ClusterStatus, Node};
 
 /// A node of this process.
 #[derive(Clone)]

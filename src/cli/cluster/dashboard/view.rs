@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::Serialize;
 
 use super::history::{Point, Step};
-use crate::ops::inspect::Verdict;
-use crate::ops::status::{ClusterStatus, Node};
-use crate::proto::admin::{ShardStatus, Status};
-use crate::proto::status::NodeRole;
-use crate::types::{GroupId, ShardId};
+use eraft_base::types::{GroupId, ShardId};
+use eraft_ops::inspect::Verdict;
+use eraft_ops::status::{ClusterStatus, Node};
+use eraft_proto::admin::{ShardStatus, Status};
+use eraft_proto::status::NodeRole;
 
 /// One message to the page.
 #[derive(Serialize)]
@@ -131,7 +131,7 @@ pub(super) fn shards(found: &ClusterStatus) -> Vec<Shard> {
             told.entry((leader.group, shard.shard)).or_default().push(shard);
         }
     }
-    let requests = crate::ops::inspect::requests(found);
+    let requests = eraft_ops::inspect::requests(found);
     let of = |group: Option<GroupId>, shard: ShardId, states: &[&str]| {
         let all = told.get(&(group?.0, shard.0))?;
         // A group that was restored from old disks may also list obsolete tenures.
@@ -140,7 +140,7 @@ pub(super) fn shards(found: &ClusterStatus) -> Vec<Shard> {
             .max_by_key(|status| status.epoch)
             .copied()
     };
-    let shard = |(shard, placement): (ShardId, &crate::machine::ctrler::Placement)| {
+    let shard = |(shard, placement): (ShardId, &eraft_machine::ctrler::Placement)| {
         let last = placement.source.map(|source| source.group);
         let leaving = |group| Some((group, of(group, shard, &["Leaving"])?));
         let leaving = leaving(last).or_else(|| leaving(placement.owner));
@@ -167,9 +167,9 @@ pub(super) fn shards(found: &ClusterStatus) -> Vec<Shard> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::ctrler::{Change, Config};
-    use crate::replica::Service;
-    use crate::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_machine::ctrler::{Change, Config};
+    use eraft_node::replica::Service;
 
     #[test]
     fn shards_show_the_latest_tenure_of_their_owner() {

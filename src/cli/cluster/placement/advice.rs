@@ -1,8 +1,8 @@
 //! Adds advice to refusals of the controllers. The text of a refusal is part of the replicated state and cannot change,
 //! so the advice is added here.
 
-use crate::client::{Outcome, Refused};
-use crate::errors::{ErrorCode, for_display};
+use eraft_base::errors::{ErrorCode, for_display};
+use eraft_client::{Outcome, Refused};
 
 /// Adds advice to the outcome if it is a refusal that needs some.
 pub(super) fn advised<T>(outcome: Outcome<T>) -> Outcome<T> {
@@ -34,8 +34,8 @@ pub(super) fn with_advice(detail: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::ctrler::Refusal;
-    use crate::types::{GroupId, ShardId};
+    use eraft_base::types::{GroupId, ShardId};
+    use eraft_machine::ctrler::Refusal;
 
     #[test]
     fn the_controllers_words_are_known() {

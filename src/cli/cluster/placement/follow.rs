@@ -3,8 +3,8 @@
 use crate::cli::common::client::Ctrlers;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::target::Target;
-use crate::ops::{Cluster, Connection};
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_ops::{Cluster, Connection};
 
 /// The controllers of a command that works in rounds.
 pub(super) struct Followed {
@@ -34,7 +34,7 @@ impl Followed {
             // No leader has answered, so the next round tries every address that is known.
             let lists = [&self.current.addresses, &self.initial].into_iter().flat_map(Cluster::nodes);
             for address in
-                self.members.iter().cloned().chain(lists.map(|(_, at)| crate::env::names::written(at)))
+                self.members.iter().cloned().chain(lists.map(|(_, at)| eraft_env::names::written(at)))
             {
                 next.extend((!next.contains(&address)).then_some(address));
             }

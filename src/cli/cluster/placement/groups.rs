@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
-use crate::addresses::Addresses;
-use crate::proto::ctrler as pb;
-use crate::types::GroupId;
+use eraft_base::addresses::Addresses;
+use eraft_base::types::GroupId;
+use eraft_proto::ctrler as pb;
 
 /// A group and the addresses of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]

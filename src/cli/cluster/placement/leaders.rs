@@ -7,9 +7,9 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::operations::reporter;
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::{Fallback, Target};
-use crate::ops::rebalance::LeaderPlan;
-use crate::ops::status::gather;
-use crate::types::GroupId;
+use eraft_base::types::GroupId;
+use eraft_ops::rebalance::LeaderPlan;
+use eraft_ops::status::gather;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Leaders {

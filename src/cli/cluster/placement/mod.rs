@@ -22,12 +22,12 @@ use crate::cli::common::client::CtrlersArgs;
 use crate::cli::common::failure::{Code, Failure, outcome};
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
-use crate::client::{Client, Outcome, Which};
-use crate::errors::ErrorCode;
-use crate::ops::space::{freezes_shard, warnings_about};
-use crate::proto::ctrler::change::Change;
-use crate::proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
-use crate::types::{ConfigNum, GroupId};
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::{Client, Outcome, Which};
+use eraft_ops::space::{freezes_shard, warnings_about};
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum PlacementCommand {

@@ -14,10 +14,10 @@ use crate::cli::common::client::CtrlersArgs;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
-use crate::client::Which;
-use crate::machine::ctrler::{Change, Config, Refusal};
-use crate::ops::space::{Forecast, forecast};
-use crate::types::{ConfigNum, GroupId, ShardId};
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_client::Which;
+use eraft_machine::ctrler::{Change, Config, Refusal};
+use eraft_ops::space::{Forecast, forecast};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Plan {

@@ -4,11 +4,11 @@ use crate::cli::common::client::CtrlersArgs;
 use crate::cli::common::failure::{Code, Failure, outcome};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::Fallback;
-use crate::client::{Client, Found, Which};
-use crate::machine::ctrler::Config;
-use crate::ops::config_json::{Group, Report, groups};
-use crate::ops::text::ranges;
-use crate::types::ConfigNum;
+use eraft_base::types::ConfigNum;
+use eraft_client::{Client, Found, Which};
+use eraft_machine::ctrler::Config;
+use eraft_ops::config_json::{Group, Report, groups};
+use eraft_ops::text::ranges;
 
 const HEADER: [&str; 6] = ["GROUP", "STATE", "SHARDS", "WHICH", "PINNED", "ADDRESSES"];
 

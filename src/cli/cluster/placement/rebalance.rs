@@ -12,12 +12,12 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::positive_ms;
-use crate::ops::rebalance::{Balancer, Load, Metric, Plan, RebalanceOptions, apply, measure, shortages};
-use crate::ops::rpc::{ANSWER_MAX, ask_each};
-use crate::ops::status::gather;
-use crate::ops::{Connection, ErrorKind};
-use crate::proto::admin::LogLevelRequest;
-use crate::types::ConfigNum;
+use eraft_base::types::ConfigNum;
+use eraft_ops::rebalance::{Balancer, Load, Metric, Plan, RebalanceOptions, apply, measure, shortages};
+use eraft_ops::rpc::{ANSWER_MAX, ask_each};
+use eraft_ops::status::gather;
+use eraft_ops::{Connection, ErrorKind};
+use eraft_proto::admin::LogLevelRequest;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -15,8 +15,8 @@ use super::groups::GroupAt;
 use crate::cli::common::failure::Failure;
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::values::positive_ms;
-use crate::ops::ErrorKind;
-use crate::ops::rebalance::{Action, Decision, GroupCommand, RebalanceOptions, ScaleOptions, Scaler};
+use eraft_ops::ErrorKind;
+use eraft_ops::rebalance::{Action, Decision, GroupCommand, RebalanceOptions, ScaleOptions, Scaler};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Autoscaling")]

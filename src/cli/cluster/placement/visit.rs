@@ -12,12 +12,12 @@ use super::groups::GroupAt;
 use crate::cli::cluster::status;
 use crate::cli::common::client::Ctrlers;
 use crate::cli::common::failure::{Code, Failure};
-use crate::env::Env;
-use crate::env::names::{dialable, written};
-use crate::ops::foreign::OwnControllers;
-use crate::proto::admin::Status;
-use crate::replica::Service;
-use crate::types::GroupId;
+use eraft_base::types::GroupId;
+use eraft_env::Env;
+use eraft_env::names::{dialable, written};
+use eraft_node::replica::Service;
+use eraft_ops::foreign::OwnControllers;
+use eraft_proto::admin::Status;
 
 /// The flags that skip checks.
 #[derive(Clone, Copy, Debug, clap::Args)]

@@ -12,10 +12,10 @@ use crate::cli::common::client::Reach;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::{Fallback, Target, TargetArgs};
-use crate::ops::inspect::{UpgradeState, hold_notice, upgrade_state};
-pub(crate) use crate::ops::rpc::{ANSWER_MAX, ask, leader};
-use crate::ops::status::{Node, gather, split_brain};
-use crate::types::ConfigNum;
+use eraft_base::types::ConfigNum;
+use eraft_ops::inspect::{UpgradeState, hold_notice, upgrade_state};
+pub(crate) use eraft_ops::rpc::{ANSWER_MAX, ask, leader};
+use eraft_ops::status::{Node, gather, split_brain};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StatusArgs {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytesize::ByteSize;
 
-use crate::ops::status::Node;
-use crate::ops::text::ranges;
-use crate::proto::admin::ShardStatus;
-use crate::proto::status::NodeRole;
-use crate::types::{NodeId, ShardId};
+use eraft_base::types::{NodeId, ShardId};
+use eraft_ops::status::Node;
+use eraft_ops::text::ranges;
+use eraft_proto::admin::ShardStatus;
+use eraft_proto::status::NodeRole;
 
 /// The columns of a node. The last two are only for sharded clusters.
 pub(super) const HEADER: [&str; 15] = [

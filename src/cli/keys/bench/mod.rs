@@ -19,11 +19,11 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::{Output, command_line, note};
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::byte_count;
-use crate::client::{Client, Error, Outcome, Refused, Store};
-use crate::env::Env;
-use crate::env::timers::Moment;
-use crate::history::{Operation, OperationResult};
-use crate::process::shutdown::Signals;
+use eraft_client::history::{Operation, OperationResult};
+use eraft_client::{Client, Error, Outcome, Refused, Store};
+use eraft_env::Env;
+use eraft_env::timers::Moment;
+use eraft_node::process::shutdown::Signals;
 
 /// The interval at which the progress bar is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::workload::KINDS;
-use crate::client::Outcome;
+use eraft_client::Outcome;
 
 /// The number of significant digits of a latency.
 const DIGITS: u8 = 3;
@@ -166,7 +166,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Refused;
+    use eraft_client::Refused;
 
     #[test]
     fn latencies_of_all_sizes_are_kept_and_errors_are_told_apart() {

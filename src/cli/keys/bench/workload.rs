@@ -4,9 +4,9 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::client::store::{Op, Transaction};
-use crate::env::random::{Draw, Site};
-use crate::history::Operation;
+use eraft_client::history::Operation;
+use eraft_client::store::{Op, Transaction};
+use eraft_env::random::{Draw, Site};
 
 /// The kinds of operations, in the order of reports.
 pub(super) const KINDS: [&str; 6] = ["get", "put", "append", "delete", "cas", TXN];
@@ -160,7 +160,7 @@ impl<'a> Worker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::random::Draws;
+    use eraft_env::random::Draws;
 
     #[test]
     fn a_mix_is_read_and_kept() {

@@ -19,10 +19,10 @@ use crate::cli::common::output::note;
 use crate::cli::common::target::Fallback;
 use crate::cli::common::values::{argument, duration, shown};
 use crate::cli::keys::items::{failed, ttl};
-use crate::client::store::Lock as Held;
-use crate::client::{Error, Store};
-use crate::process::panics::exit_now;
-use crate::process::shutdown::{Hangups, Signals};
+use eraft_client::store::Lock as Held;
+use eraft_client::{Error, Store};
+use eraft_node::process::panics::exit_now;
+use eraft_node::process::shutdown::{Hangups, Signals};
 
 /// The shortest time to live that outlasts the failover from a leader whose disk hangs, with the default election timeout.
 const SAFE_TTL: Duration = Duration::from_secs(10);

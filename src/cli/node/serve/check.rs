@@ -7,8 +7,8 @@ use super::{LimitArgs, NodeArgs, Serve};
 use crate::cli::common::failure::Failure;
 use crate::cli::common::tls::exposed;
 use crate::cli::node::seat::Seat;
-use crate::env::names::name_of;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::names::name_of;
 
 impl Serve {
     /// Returns an error for the first flags that contradict each other, or for an exposed port. Host names are not resolved.

@@ -18,9 +18,9 @@ use crate::cli::common::client::surroundings;
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::command_line;
 use crate::cli::node::serve::node_directory;
-use crate::replica::Service;
-use crate::storage::leveldb::private;
-use crate::types::GroupId;
+use eraft_base::types::GroupId;
+use eraft_node::replica::Service;
+use eraft_storage::leveldb::private;
 
 /// A node that has not stopped within this time is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);

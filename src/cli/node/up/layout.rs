@@ -13,10 +13,10 @@ use std::{fmt, io};
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::values::Cluster;
 use crate::cli::node::serve::node_directory;
-use crate::ops::backup::try_lock;
-use crate::replica::Service;
-use crate::storage::leveldb::private;
-use crate::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_node::replica::Service;
+use eraft_ops::backup::try_lock;
+use eraft_storage::leveldb::private;
 
 /// The id of the first group of a sharded cluster. The others follow it.
 const FIRST_GROUP: u64 = 100;

@@ -26,8 +26,8 @@ use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::output::Output;
 use crate::cli::common::target::{DEFAULT_PORT, default_endpoint};
 use crate::cli::node::serve::{DEFAULT_CLUSTER_ID, DEFAULT_DB, group_directory};
-use crate::replica::Service;
-use crate::types::GroupId;
+use eraft_base::types::GroupId;
+use eraft_node::replica::Service;
 
 /// The most nodes of one group.
 const NODES_MAX: i64 = 9;
@@ -259,7 +259,7 @@ impl Up {
              Press Ctrl-C to stop",
             took.as_secs_f64(),
             ready.shown,
-            crate::untrusted::escaped(&self.data.to_string_lossy()),
+            eraft_base::untrusted::escaped(&self.data.to_string_lossy()),
             ready.export
         ))
     }
@@ -291,5 +291,5 @@ fn count(number: usize, what: &str) -> String {
 /// Reports on standard error that a node has exited.
 fn report(ended: &Ended) {
     use std::io::Write as _;
-    let _ = writeln!(std::io::stderr(), "{}", crate::untrusted::escaped_lines(&ended.to_string()));
+    let _ = writeln!(std::io::stderr(), "{}", eraft_base::untrusted::escaped_lines(&ended.to_string()));
 }

@@ -14,17 +14,17 @@ use crate::cli::common::client::surroundings;
 use crate::cli::common::failure::{Code, Failure, outcome};
 use crate::cli::common::output::note;
 use crate::cli::node::serve::group_directory;
-use crate::client::{Client, ClientOptions, Found, Outcome, Which};
-use crate::env::Env;
-use crate::errors::ErrorCode;
-use crate::machine::ctrler::Config;
-use crate::ops::Connection;
-use crate::ops::space::warnings_about;
-use crate::proto::admin::Status;
-use crate::proto::ctrler::change::Change;
-use crate::proto::ctrler::{Create, Group, Groups};
-use crate::proto::status::NodeRole;
-use crate::types::{ConfigNum, GroupId};
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::{Client, ClientOptions, Found, Outcome, Which};
+use eraft_env::Env;
+use eraft_machine::ctrler::Config;
+use eraft_ops::Connection;
+use eraft_ops::space::warnings_about;
+use eraft_proto::admin::Status;
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{Create, Group, Groups};
+use eraft_proto::status::NodeRole;
 
 /// The most time that a new cluster may take until it serves.
 const READY_MAX: Duration = Duration::from_secs(30);

@@ -13,11 +13,11 @@ use super::layout::{Name, RaftGroup, remember};
 use crate::cli::common::failure::{Code, Failure};
 use crate::cli::common::operations::reporter;
 use crate::cli::common::output::note;
-use crate::env::Env;
-use crate::ops::members::{Group, names};
-use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
-use crate::proto::status::MemberRole;
-use crate::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
+use eraft_ops::members::{Group, names};
+use eraft_proto::admin::{ChangeRequest, MemberStatus, Status};
+use eraft_proto::status::MemberRole;
 
 /// The most time that a group may be without a leader, or busy with another change.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -187,7 +187,7 @@ fn not_recorded(group: &RaftGroup, status: &Status) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::Service;
+    use eraft_node::replica::Service;
 
     /// A group of which `up` runs the nodes `runs`, and its members with their roles.
     fn step(runs: &[u64], members: &[(u64, &str)], size: usize) -> Step {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eraft::mutants::MutantId;
+use eraft_base::mutants::MutantId;
 use eraft_sim::fuzz::{Line, Source};
 use eraft_sim::outcome::{Verdict, Violation};
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use eraft::mutants::MutantId;
+use eraft_base::mutants::MutantId;
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::Verdict;
 use futures_util::StreamExt as _;
@@ -122,7 +122,7 @@ async fn run(cells: &[Cell<'_>], table: &Arguments) -> Result<Vec<Seen>, Failure
 
 /// Prints a row; a closed pipe is not an error.
 fn print(row: &[&str], is_markdown: bool) {
-    let row: Vec<_> = row.iter().map(|cell| eraft::untrusted::escaped(cell)).collect();
+    let row: Vec<_> = row.iter().map(|cell| eraft_base::untrusted::escaped(cell)).collect();
     let line = match is_markdown {
         true => format!("| {} |", row.join(" | ")),
         false => row.join("\t"),

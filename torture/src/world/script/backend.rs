@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eraft::client::{Client, Outcome};
-use eraft::env::link::Party;
-use eraft::history::{Operation, OperationResult};
-use eraft::proto::admin::Status;
-use eraft::types::{GroupId, NodeId, ShardId, Term};
+use eraft_base::types::{GroupId, NodeId, ShardId, Term};
+use eraft_client::history::{Operation, OperationResult};
+use eraft_client::{Client, Outcome};
+use eraft_env::link::Party;
+use eraft_proto::admin::Status;
 use eraft_sim::partition::Partition;
 use eraft_sim::scenario::{Direction, Step};
 use eraft_sim::schedule::Plan;

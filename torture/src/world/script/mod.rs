@@ -8,8 +8,8 @@ mod backend;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eraft::proto::admin::Status;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_proto::admin::Status;
 use eraft_sim::outcome::Violation;
 use eraft_sim::scenario::oracles::SCRIPT;
 use eraft_sim::scenario::{CommandKind, Names, Step, places};

@@ -1,9 +1,9 @@
 //! A conversation over the typed gRPC API.
 
-use eraft::env::Env;
-use eraft::proto::api::condition::Kind;
-use eraft::proto::api::key_value_client::KeyValueClient;
-use eraft::proto::api::{Condition, DeleteRequest, GetRequest, PutRequest, ScanRequest, WatchRequest};
+use eraft_env::Env;
+use eraft_proto::api::condition::Kind;
+use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_proto::api::{Condition, DeleteRequest, GetRequest, PutRequest, ScanRequest, WatchRequest};
 use eraft_testbed::{Error, always};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;

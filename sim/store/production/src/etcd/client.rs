@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use eraft::env::caller::Role;
-use eraft::env::link::Link;
+use eraft_env::caller::Role;
+use eraft_env::link::Link;
 use eraft_etcd::proto::pb;
 use eraft_etcd::proto::pb::kv_client::KvClient;
 use eraft_etcd::proto::pb::maintenance_client::MaintenanceClient;
@@ -71,7 +71,7 @@ pub struct Record {
     pub streams: Vec<Stream>,
     pub leases: BTreeMap<i64, Lease>,
     /// The keys that have got the lock, each with the revision of its reply.
-    pub locks: Vec<(eraft::client::Bytes, i64)>,
+    pub locks: Vec<(eraft_client::Bytes, i64)>,
     /// The highest revision that any member has shown.
     pub latest: i64,
     /// The highest compaction that has been acknowledged, and the highest that has been sent.

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft::env::caller::Role;
+use eraft_env::caller::Role;
 use eraft_etcd::config::Config;
 use eraft_etcd::server::Server;
 use eraft_testbed::{Error, Node, reachable};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::client::Bytes;
+use eraft_client::Bytes;
 use eraft_etcd::proto::pb::lease_client::LeaseClient;
 use eraft_etcd::proto::pb::request_op::Request;
 use eraft_etcd::proto::{KeyValue, pb};

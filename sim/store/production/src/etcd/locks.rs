@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::client::Bytes;
+use eraft_client::Bytes;
 use eraft_etcd::proto::pb::{self, request_op::Request};
 use eraft_etcd::proto::v3electionpb::{CampaignRequest, election_client::ElectionClient};
 use eraft_etcd::proto::v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient};

@@ -30,7 +30,7 @@ mod watches;
 
 use std::time::Duration;
 
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
 use eraft_testbed::{Sim, Test, oracles};
 
 use crate::setup;

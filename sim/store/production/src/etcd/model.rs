@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use eraft::client::Bytes;
+use eraft_client::Bytes;
 use eraft_etcd::proto::pb::compare::{CompareResult, TargetUnion};
 use eraft_etcd::proto::pb::request_op::Request;
 use eraft_etcd::proto::pb::response_op::Response;

@@ -2,7 +2,7 @@
 //!
 //! A plan cannot know the revisions of its run, so its requests have relative ones, which [`Revisions`] resolves.
 
-use eraft::client::Bytes;
+use eraft_client::Bytes;
 use eraft_etcd::proto::pb;
 use eraft_etcd::proto::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use eraft_etcd::proto::pb::request_op::Request;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use eraft::env::link::Link;
+use eraft_env::link::Link;
 use eraft_etcd::proto::pb::{self, cluster_client::ClusterClient};
 use eraft_testbed::{Error, Node, NodeId, reachable};
 use tokio::time::{sleep, timeout};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use eraft::env::link::Link;
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_env::link::Link;
 use eraft_etcd::proto::pb::{self, kv_client::KvClient, maintenance_client::MaintenanceClient};
 use eraft_etcd::server::{self, RestoreOptions, Server};
 use eraft_testbed::{

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use eraft::env::link::Link;
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_env::link::Link;
 use eraft_etcd::proto::pb::{self, kv_client::KvClient};
 use eraft_etcd::server::Server;
 use eraft_testbed::{Call, Client, Error, Node, RequestId, Rng, Script, Sim, Test, Workload, always};

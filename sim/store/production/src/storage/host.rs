@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::machine::view::{View, ViewError};
-use eraft::mutants::Mutants;
-use eraft::storage::leveldb::{self, Compression, LevelDbVolume, Sizes};
-use eraft::storage::{Store, Volume as _};
+use eraft_base::mutants::Mutants;
+use eraft_machine::view::{View, ViewError};
+use eraft_storage::leveldb::{self, Compression, LevelDbVolume, Sizes};
+use eraft_storage::{Store, Volume as _};
 use eraft_testbed::{Error, Node};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;

@@ -17,8 +17,8 @@ mod model;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eraft::env::random::Draws;
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_env::random::Draws;
 use eraft_testbed::{Call, Client, Error, RequestId, Rng, Script, Sim, Test, Workload, always};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use eraft::env::random::{Draw, Draws};
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_env::random::{Draw, Draws};
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use serde::{Deserialize, Serialize};
 
 /// With long keys, these fill about six tables.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eraft_checker::{Role, html};
+use eraft_checker::Role;
+use eraft_checker::internal::html;
 use serde::Serialize;
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use choices::Choices;
 use eraft_assert::registry::{self, Kind};
-use eraft_checker::text;
+use eraft_checker::internal::text;
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
 use eraft_testbed_core::trace::{Record, Recorder, Sink};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use eraft::client::{Client, ClientOptions, ErrorCode, Store};
-use eraft::env::frames::FRAME_PAYLOAD_BYTES_MAX;
+use eraft_client::{Client, ClientOptions, ErrorCode, Store};
+use eraft_env::frames::FRAME_PAYLOAD_BYTES_MAX;
 use madsim::time::{Instant, sleep};
 use tonic::Code;
 

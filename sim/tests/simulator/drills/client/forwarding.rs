@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use eraft::client::{Client, ClientOptions, Host, Store};
-use eraft::env::BoxFuture;
-use eraft::machine::ctrler::Config;
-use eraft::proto::ctrler::query::Which;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Host, Store};
+use eraft_env::BoxFuture;
+use eraft_machine::ctrler::Config;
+use eraft_proto::ctrler::query::Which;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb};
 use madsim::time::Instant;
 
 use super::replies::{Act, done, found};
@@ -96,7 +96,7 @@ pub(super) async fn prefers_its_host(mut drill: Drill) -> Checked {
         same("a read with the host's config", get(&store, "k", SLACK_MS).wait().await, Ok(()))?;
     }
     let query =
-        eraft::proto::ctrler::Query { which: Some(Which::Latest(true)), stale: true, ..Default::default() };
+        eraft_proto::ctrler::Query { which: Some(Which::Latest(true)), stale: true, ..Default::default() };
     let request = pb::Request {
         deadline_ms: ATTEMPT_MS,
         operation: Some(Operation::Query(query)),

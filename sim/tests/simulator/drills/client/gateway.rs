@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::{Client, ErrorCode};
-use eraft::env::caller::{Caller, Party};
-use eraft::proto::api::WatchPrefixRequest;
-use eraft::proto::api::coordination_server::Coordination as _;
-use eraft::proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
-use eraft::service::RateLimiter;
-use eraft::service::gateway::grpc::KeyValueService;
-use eraft::service::gateway::{
+use eraft_client::{Client, ErrorCode};
+use eraft_env::caller::{Caller, Party};
+use eraft_node::service::RateLimiter;
+use eraft_node::service::gateway::grpc::KeyValueService;
+use eraft_node::service::gateway::{
     Admitted, Change, Class, ETag, Gateway, GatewayOptions, Problem, Tags, WAIT_MAX, Waited, Write,
 };
+use eraft_proto::api::WatchPrefixRequest;
+use eraft_proto::api::coordination_server::Coordination as _;
+use eraft_proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
 use tonic::{Code, Status};
 
 use super::replies::{Act, FORBIDDEN, refuse, serve};

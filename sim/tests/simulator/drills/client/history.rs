@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions};
-use eraft::history::{Operation, OperationResult, Outcome, Recorder};
-use eraft::proto::kv::RefusedReason::RefusedTooLarge;
-use eraft::proto::kv::mutation_result::Result as Did;
+use eraft_client::history::{Operation, OperationResult, Outcome, Recorder};
+use eraft_client::{Client, ClientOptions};
+use eraft_proto::kv::RefusedReason::RefusedTooLarge;
+use eraft_proto::kv::mutation_result::Result as Did;
 use serde_json::{Value, json};
 
 use super::Drill;

@@ -1,7 +1,7 @@
 //! Drills of leases.
 
-use eraft::proto::kv::{MutationResult, done, mutation_result, request};
-use eraft::proto::txn::{Lease, StepResult, step::Kind};
+use eraft_proto::kv::{MutationResult, done, mutation_result, request};
+use eraft_proto::txn::{Lease, StepResult, step::Kind};
 use futures_util::future::join_all;
 
 use super::Drill;

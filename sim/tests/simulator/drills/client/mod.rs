@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 
 use bytes::Bytes;
-use eraft::client::store::CallOptions;
-use eraft::client::{Error, ErrorCode, Outcome, Store};
-use eraft::env::BoxFuture;
-use eraft::env::random::Draw;
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::store::CallOptions;
+use eraft_client::{Error, ErrorCode, Outcome, Store};
+use eraft_env::BoxFuture;
+use eraft_env::random::Draw;
 use madsim::task::JoinHandle;
 use madsim::time::{Instant, sleep, timeout};
 

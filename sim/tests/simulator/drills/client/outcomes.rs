@@ -1,8 +1,8 @@
 //! Drills of the outcome and the error code that follow from a sequence of replies.
 
-use eraft::client::{ClientOptions, ErrorCode, Store};
-use eraft::env::frames::MESSAGE_BYTES_MAX;
-use eraft::proto::kv::RefusedReason::{
+use eraft_client::{ClientOptions, ErrorCode, Store};
+use eraft_env::frames::MESSAGE_BYTES_MAX;
+use eraft_proto::kv::RefusedReason::{
     RefusedAboveWindow, RefusedElsewhere, RefusedForbidden, RefusedFull, RefusedMalformed, RefusedNotArrived,
     RefusedNotServed, RefusedNotUpgraded, RefusedSessionsFull, RefusedTooLarge, RefusedUnspecified,
 };

@@ -1,9 +1,9 @@
 //! The reactions of a scripted server to a request.
 
 use bytes::Bytes;
-use eraft::proto::kv::mutation_result::Result as Did;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, RefusedReason, done, mutation, reply};
+use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, RefusedReason, done, mutation, reply};
 use tonic::Code;
 
 use super::servers::Seen;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use eraft::client::{ClientOptions, ErrorCode, Store};
-use eraft::proto::FORMAT_VERSION;
-use eraft::proto::kv::RefusedReason::{
+use eraft_client::{ClientOptions, ErrorCode, Store};
+use eraft_proto::FORMAT_VERSION;
+use eraft_proto::kv::RefusedReason::{
     RefusedDeadline, RefusedNotLeader, RefusedNotServed, RefusedOverloaded, RefusedUnhealthy,
 };
-use eraft::proto::kv::{self as pb, ClientHello};
+use eraft_proto::kv::{self as pb, ClientHello};
 use madsim::time::Instant;
 
 use super::replies::{

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eraft::client::{ErrorCode, Page, Store};
-use eraft::machine::ctrler::shard_of;
-use eraft::proto::kv::RefusedReason::RefusedForbidden;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, done};
-use eraft::types::ShardId;
+use eraft_base::types::ShardId;
+use eraft_client::{ErrorCode, Page, Store};
+use eraft_machine::ctrler::shard_of;
+use eraft_proto::kv::RefusedReason::RefusedForbidden;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, done};
 use futures_util::StreamExt;
 use madsim::time::Instant;
 

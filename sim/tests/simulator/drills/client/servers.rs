@@ -8,19 +8,19 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions, Env, Store};
-use eraft::env::BoxFuture;
-use eraft::env::buggify::Buggify;
-use eraft::env::frames::{Joiner, Splitter};
-use eraft::env::link::{Frames, Hook, Link, Route};
-use eraft::env::random::Draws;
-use eraft::env::timers::Clock;
-use eraft::env::trace::TraceContext;
-use eraft::mutants::Mutants;
-use eraft::proto::kv::kv_server::{Kv, KvServer};
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, ClientHello, Frame};
-use eraft::types::NodeId;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Env, Store};
+use eraft_env::BoxFuture;
+use eraft_env::buggify::Buggify;
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_env::link::{Frames, Hook, Link, Route};
+use eraft_env::random::Draws;
+use eraft_env::timers::Clock;
+use eraft_env::trace::TraceContext;
+use eraft_proto::kv::kv_server::{Kv, KvServer};
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, ClientHello, Frame};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use madsim::time::{Instant, sleep};
@@ -210,7 +210,7 @@ impl Kv for Server {
             streams.len() - 1
         };
         let (state, mut frames, mut joiner) = (self.state.clone(), request.into_inner(), Joiner::default());
-        eraft::env::spawn(async move {
+        eraft_env::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
                 if let Ok(Some(message)) = joiner.join(frame.payload) {
                     lock(&state).receive(stream, message);

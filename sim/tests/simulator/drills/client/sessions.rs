@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use eraft::client::{CLOSE_MS, Client, ClientOptions, ErrorCode, Store};
-use eraft::machine::StateMachine as _;
-use eraft::machine::kv::KvMachine;
-use eraft::proto::kv::RefusedReason::{RefusedSessionExpired, RefusedSessionsFull};
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, ClientId};
-use eraft::service::{Action, Served};
-use eraft::types::{Index, Position, Term};
+use eraft_base::types::{Index, Position, Term};
+use eraft_client::{CLOSE_MS, Client, ClientOptions, ErrorCode, Store};
+use eraft_machine::StateMachine as _;
+use eraft_machine::kv::KvMachine;
+use eraft_node::service::{Action, Served};
+use eraft_proto::kv::RefusedReason::{RefusedSessionExpired, RefusedSessionsFull};
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, ClientId};
 use madsim::time::Instant;
 
 use super::Failure::{Permanent, Temporary, Unknown};

@@ -5,17 +5,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eraft::addresses::Addresses;
-use eraft::client::{Client, ClientOptions, ErrorCode, Store};
-use eraft::machine::ctrler::{Config, Placement, Source, shard_of};
-use eraft::machine::kv::key_of;
-use eraft::proto::ctrler::Answer;
-use eraft::proto::kv::RefusedReason::{
+use eraft_base::addresses::Addresses;
+use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::{Client, ClientOptions, ErrorCode, Store};
+use eraft_machine::ctrler::{Config, Placement, Source, shard_of};
+use eraft_machine::kv::key_of;
+use eraft_proto::ctrler::Answer;
+use eraft_proto::kv::RefusedReason::{
     RefusedElsewhere, RefusedMalformed, RefusedNotArrived, RefusedNotServed,
 };
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, done};
-use eraft::types::{ConfigNum, GroupId};
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, done};
 use madsim::time::{Instant, sleep};
 
 use super::Failure::{Permanent, Temporary, Unknown};

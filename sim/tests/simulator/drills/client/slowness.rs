@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 
-use eraft::client::{Client, ClientOptions, ErrorCode, Store};
-use eraft::proto::kv::RefusedReason::RefusedDeadline;
+use eraft_client::{Client, ClientOptions, ErrorCode, Store};
+use eraft_proto::kv::RefusedReason::RefusedDeadline;
 use madsim::time::{Instant, sleep, timeout};
 
 use super::replies::{Act, redirect, refuse, serve};

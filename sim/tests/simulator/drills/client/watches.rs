@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eraft::client::{ErrorCode, Store, Watch};
-use eraft::proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, done};
+use eraft_client::{ErrorCode, Store, Watch};
+use eraft_proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, done};
 use futures_util::StreamExt;
 use madsim::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;

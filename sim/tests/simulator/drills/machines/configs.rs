@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use eraft::env::random::Draw;
-use eraft::machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery, Past, Source, shard_of};
-use eraft::machine::shardkv::{Follow, Follower, follow};
-use eraft::mutants::Mutants;
-use eraft::proto::ctrler as pb;
-use eraft::types::{ConfigNum, GroupId, ShardId};
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_env::random::Draw;
+use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerQuery, Past, Source, shard_of};
+use eraft_machine::shardkv::{Follow, Follower, follow};
+use eraft_proto::ctrler as pb;
 use prost::Message as _;
 
 use super::ctrler::{Compared, GROUPS};

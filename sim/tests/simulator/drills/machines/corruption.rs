@@ -2,17 +2,17 @@
 
 use std::fmt::Debug;
 
-use eraft::env::random::Draw;
-use eraft::machine::StateMachine;
-use eraft::machine::ctrler::{Config, CtrlerQuery};
-use eraft::machine::kv::{KvMachine, KvQuery};
-use eraft::machine::shardkv::{ShardQuery, adopt};
-use eraft::machine::view::redacted;
-use eraft::mutants::Mutants;
-use eraft::proto::kv::mutation::Operation;
-use eraft::proto::kv::{self as pb, command};
-use eraft::proto::{ctrler, shardkv};
-use eraft::types::{ConfigNum, GroupId, ShardId};
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_env::random::Draw;
+use eraft_machine::StateMachine;
+use eraft_machine::ctrler::{Config, CtrlerQuery};
+use eraft_machine::kv::{KvMachine, KvQuery};
+use eraft_machine::shardkv::{ShardQuery, adopt};
+use eraft_machine::view::redacted;
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::{self as pb, command};
+use eraft_proto::{ctrler, shardkv};
 use prost::Message;
 
 use super::ctrler::{Compared, create, join};
@@ -46,7 +46,7 @@ impl<M: StateMachine<Answer: Debug>> Probes<M> {
         let mut replica = self.replica.clone();
         super::write(
             &mut replica.view.pairs,
-            &eraft::machine::view::Batch { writes: vec![(key.clone(), value.clone())] },
+            &eraft_machine::view::Batch { writes: vec![(key.clone(), value.clone())] },
         );
         replica
     }

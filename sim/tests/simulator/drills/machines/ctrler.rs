@@ -1,21 +1,21 @@
 //! Compares the controllers' state machine with its reference model.
 
-use eraft::env::random::Draw;
-use eraft::errors::ErrorCode;
-use eraft::machine::ctrler::{
+use eraft_base::errors::ErrorCode;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{GroupId, Index, ShardId};
+use eraft_env::random::Draw;
+use eraft_machine::ctrler::{
     self, Config, CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery, CtrlerReply, config_of_pair,
     decode_groups,
 };
-use eraft::machine::session::Reply;
-use eraft::mutants::Mutants;
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::query::Which;
-use eraft::proto::ctrler::{self as pb, Group, Groups};
-use eraft::proto::kv::mutation::Operation;
-use eraft::proto::kv::mutation_result::Result as Did;
-use eraft::proto::kv::{MutationResult, command, done, request};
-use eraft::service::{Action, Served};
-use eraft::types::{GroupId, Index, ShardId};
+use eraft_machine::session::Reply;
+use eraft_node::service::{Action, Served};
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::query::Which;
+use eraft_proto::ctrler::{self as pb, Group, Groups};
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_proto::kv::{MutationResult, command, done, request};
 
 use super::ctrler_model::Ctrlers;
 use super::kv::{is_malformed, is_wrong_service, malformed_entries};

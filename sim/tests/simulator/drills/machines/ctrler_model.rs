@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::{Answer, Config, Group, Report};
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{Answer, Config, Group, Report};
 
 const SHARDS_DEFAULT: usize = 10;
 const SHARDS_MAX: u64 = 4_096;

@@ -1,17 +1,17 @@
 //! Compares the key-value machine and the machine for applications with the reference model.
 
 use bytes::Bytes;
-use eraft::env::random::Draw;
-use eraft::errors::ErrorCode;
-use eraft::machine::StateMachine;
-use eraft::machine::application::{ApplicationAnswer, ApplicationMachine, ApplicationQuery};
-use eraft::machine::kv::{KvLimits, KvMachine, KvQuery};
-use eraft::machine::session::{Reply, count_open, load_table, table_of};
-use eraft::machine::view::PageLimit;
-use eraft::mutants::Mutants;
-use eraft::proto::kv::mutation::Operation;
-use eraft::proto::kv::mutation_result::Result as Did;
-use eraft::proto::kv::{self as pb, Command, Limits, RefusedReason, command};
+use eraft_base::errors::ErrorCode;
+use eraft_base::mutants::Mutants;
+use eraft_env::random::Draw;
+use eraft_machine::StateMachine;
+use eraft_machine::application::{ApplicationAnswer, ApplicationMachine, ApplicationQuery};
+use eraft_machine::kv::{KvLimits, KvMachine, KvQuery};
+use eraft_machine::session::{Reply, count_open, load_table, table_of};
+use eraft_machine::view::PageLimit;
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_proto::kv::{self as pb, Command, Limits, RefusedReason, command};
 use eraft_sim_pure::reference::application::{self, Shelf};
 use eraft_sim_pure::reference::{Model, hash};
 use prost::Message as _;

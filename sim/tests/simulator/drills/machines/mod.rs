@@ -10,13 +10,13 @@ mod services;
 mod shards;
 mod views;
 
-use eraft::env::random::Draw;
-use eraft::machine::StateMachine;
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft::mutants::MutantId;
-use eraft::mutants::Mutants;
-use eraft::proto::kv::{self as pb, command, mutation};
-use eraft::types::{Index, Position, Term};
+use eraft_base::mutants::MutantId;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{Index, Position, Term};
+use eraft_env::random::Draw;
+use eraft_machine::StateMachine;
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_proto::kv::{self as pb, command, mutation};
 use eraft_sim_pure::reference::{Pairs, first_page};
 use prost::Message as _;
 

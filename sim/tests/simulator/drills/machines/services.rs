@@ -1,17 +1,17 @@
 //! Checks which requests each kind of node passes on to its state machine.
 
 use bytes::Bytes;
-use eraft::env::random::Draw;
-use eraft::errors::ErrorCode;
-use eraft::machine::application::{ApplicationAnswer, ApplicationMachine};
-use eraft::machine::ctrler::CtrlerMachine;
-use eraft::machine::kv::KvMachine;
-use eraft::mutants::Mutants;
-use eraft::proto::ctrler::{Query, query};
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self as pb, RefusedReason, mutation};
-use eraft::service::{Action, Served};
-use eraft::types::Index;
+use eraft_base::errors::ErrorCode;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::Index;
+use eraft_env::random::Draw;
+use eraft_machine::application::{ApplicationAnswer, ApplicationMachine};
+use eraft_machine::ctrler::CtrlerMachine;
+use eraft_machine::kv::KvMachine;
+use eraft_node::service::{Action, Served};
+use eraft_proto::ctrler::{Query, query};
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self as pb, RefusedReason, mutation};
 use eraft_sim_pure::reference::application::Shelf;
 
 use super::put;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use eraft::env::random::Draw;
-use eraft::machine::ctrler::{Config, Placement};
-use eraft::machine::kv::{KvAnswer, KvLimits, KvQuery, KvReply};
-use eraft::machine::shardkv::{
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_env::random::Draw;
+use eraft_machine::ctrler::{Config, Placement};
+use eraft_machine::kv::{KvAnswer, KvLimits, KvQuery, KvReply};
+use eraft_machine::shardkv::{
     NotServed, OTHER_SHARD, ShardAnswer, ShardMachine, ShardQuery, ShardReply, adopt, data_of_key,
 };
-use eraft::mutants::Mutants;
-use eraft::proto::kv::command;
-use eraft::proto::shardkv::command::Operation;
-use eraft::proto::shardkv::{self as pb};
-use eraft::types::{ConfigNum, GroupId, ShardId};
+use eraft_proto::kv::command;
+use eraft_proto::shardkv::command::Operation;
+use eraft_proto::shardkv::{self as pb};
 use prost::Message as _;
 
 use super::configs::history;

@@ -1,10 +1,10 @@
 //! Checks ranges, pages, batches and digests against plain filters and sums over a map.
 
-use eraft::env::random::Draw;
-use eraft::machine::kv::ETag;
-use eraft::machine::view::{Batch, KeyRange, Pair, View as _, Within, collect};
-use eraft::machine::{StateDigest, hash_delta, hash_deltas};
-use eraft::mutants::Mutants;
+use eraft_base::mutants::Mutants;
+use eraft_env::random::Draw;
+use eraft_machine::kv::ETag;
+use eraft_machine::view::{Batch, KeyRange, Pair, View as _, Within, collect};
+use eraft_machine::{StateDigest, hash_delta, hash_deltas};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Paged, Pairs, first_page, page_limit, short_bytes, write};

@@ -1,9 +1,9 @@
 //! Checks that a node acts on the membership core's decisions about its peers. The core's own tests cover the rules.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::raft::{GroupIdentity, Hello};
-use eraft::raft::{Body, Message, Position};
-use eraft::types::{NodeId, Term};
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::{NodeId, Term};
+use eraft_proto::raft::{GroupIdentity, Hello};
+use eraft_raft::{Body, Message, Position};
 
 use super::group::{Group, OTHER_STORE, identities, identity_in};
 use super::node::PROMPTLY_MS;

@@ -1,10 +1,10 @@
 //! Checks a node that has no group yet: when it bootstraps one, what it tells operators and clients until then, and how
 //! often it polls its peers.
 
-use eraft::proto::raft as pb;
-use eraft::proto::raft::batch::Content;
-use eraft::raft::{Body, MemberRecord, Membership, Message};
-use eraft::types::{NodeId, StoreId, Term};
+use eraft_base::types::{NodeId, StoreId, Term};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::batch::Content;
+use eraft_raft::{Body, MemberRecord, Membership, Message};
 use tonic::Code;
 
 use super::group::{Group, OTHER_STORE, belongs, identity_in, names, store_of};

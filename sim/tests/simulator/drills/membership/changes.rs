@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use eraft::errors::ErrorCode;
-use eraft::proto::admin::Status;
-use eraft::proto::raft::Hello;
-use eraft::raft::{Body, Position};
-use eraft::replica::members::{Change, ChangeError};
-use eraft::types::{NodeId, Term};
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::{NodeId, Term};
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_proto::admin::Status;
+use eraft_proto::raft::Hello;
+use eraft_raft::{Body, Position};
 use futures_util::future::join;
 
 use super::group::{Group, member_in, names, store_of};

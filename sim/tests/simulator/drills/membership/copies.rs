@@ -1,9 +1,9 @@
 //! Checks that two processes on copies of one data directory never both act as the member.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::admin::{MemberStatus, Status};
-use eraft::proto::raft::Hello;
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_proto::admin::{MemberStatus, Status};
+use eraft_proto::raft::Hello;
 
 use super::group::{Group, store_of};
 use super::node::CLUSTER;

@@ -1,14 +1,14 @@
 //! Checks forced recovery, and that a member learns of a later recovery epoch, stores its fence and obeys it.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::admin::{MemberStatus, Status};
-use eraft::proto::kv::request;
-use eraft::proto::raft::{self as pb, GroupIdentity};
-use eraft::raft::Payload;
-use eraft::replica::members::Change;
-use eraft::service::recovery::{Recovered, UnfenceError, UnfenceOptions, force_new_group, unfence};
-use eraft::storage::StorageError;
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_node::replica::members::Change;
+use eraft_node::service::recovery::{Recovered, UnfenceError, UnfenceOptions, force_new_group, unfence};
+use eraft_proto::admin::{MemberStatus, Status};
+use eraft_proto::kv::request;
+use eraft_proto::raft::{self as pb, GroupIdentity};
+use eraft_raft::Payload;
+use eraft_storage::StorageError;
 use prost::Message as _;
 
 use super::group::{Group, OTHER_STORE, identities, identity_in, store_of};

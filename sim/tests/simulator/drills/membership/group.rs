@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use eraft::proto::admin::{MemberStatus, Status};
-use eraft::proto::raft::batch::Content;
-use eraft::proto::raft::{self as pb, GroupIdentity, Identities};
-use eraft::raft::{Body, Entry, MemberRecord, Membership, Payload, Position};
-use eraft::replica::{Identity, Service};
-use eraft::types::{Index, NodeId, StoreId, Term};
+use eraft_base::types::{Index, NodeId, StoreId, Term};
+use eraft_node::replica::{Identity, Service};
+use eraft_proto::admin::{MemberStatus, Status};
+use eraft_proto::raft::batch::Content;
+use eraft_proto::raft::{self as pb, GroupIdentity, Identities};
+use eraft_raft::{Body, Entry, MemberRecord, Membership, Payload, Position};
 
 use super::node::{ID, Node, PROMPTLY_MS};
 use crate::drills::rig::{Conduct, Peer, Rig};

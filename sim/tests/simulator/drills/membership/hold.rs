@@ -1,9 +1,9 @@
 //! Holds the upgrade of a group of the previous release, rolls a member back, and finishes the upgrade.
 
-use eraft::proto::admin::Status;
-use eraft::proto::raft::Identities;
-use eraft::replica::{Identity, Service};
-use eraft::service::upgrade;
+use eraft_node::replica::{Identity, Service};
+use eraft_node::service::upgrade;
+use eraft_proto::admin::Status;
+use eraft_proto::raft::Identities;
 
 use super::group::{Group, identities};
 use super::node::{ID, NEVER_MS, PROMPTLY_MS};

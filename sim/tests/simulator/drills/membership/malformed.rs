@@ -1,10 +1,10 @@
 //! Checks that a node rejects malformed input from peers and from its own log, and that such input has no effect.
 
 use bytes::Bytes;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::batch::Content;
-use eraft::raft::{Body, Entry, Membership, Message, Payload, Position};
-use eraft::types::{Index, NodeId, Term};
+use eraft_base::types::{Index, NodeId, Term};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::batch::Content;
+use eraft_raft::{Body, Entry, Membership, Message, Payload, Position};
 use prost::Message as _;
 
 use super::group::{Group, OTHER_STORE};

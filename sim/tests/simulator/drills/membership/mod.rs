@@ -20,7 +20,7 @@ mod regression;
 mod replacement;
 mod upgrade;
 
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
 
 use crate::drills::rig::Rig;
 

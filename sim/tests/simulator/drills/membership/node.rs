@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::MutexGuard;
 
-use eraft::env::Env;
-use eraft::env::timers::Clock;
-use eraft::machine::ctrler::CtrlerLimits;
-use eraft::machine::kv::{KvLimits, KvMachine};
-use eraft::proto::admin::Status;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::replica::{Handle, Identity, Options, Service, Tuning};
-use eraft::service::node::NodeOptions;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
+use eraft_env::timers::Clock;
+use eraft_machine::ctrler::CtrlerLimits;
+use eraft_machine::kv::{KvLimits, KvMachine};
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_node::replica::{Handle, Identity, Options, Service, Tuning};
+use eraft_node::service::node::NodeOptions;
+use eraft_proto::admin::Status;
 use madsim::time::timeout;
 
 use crate::drills::rig::{Disk, Events, Launch, Machine, Polling, Process, Program, Rig, rpc, until};

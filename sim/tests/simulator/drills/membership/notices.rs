@@ -1,9 +1,9 @@
 //! Checks what a follower tells operators, clients and peers about its group and about its own removal.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::raft::Hello;
-use eraft::raft::{Body, Membership};
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_proto::raft::Hello;
+use eraft_raft::{Body, Membership};
 
 use super::group::{Group, OTHER_STORE, REMOVED, TERM, store_of};
 use super::node::{ID, PROMPTLY_MS};

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use eraft::client::Client;
-use eraft::proto::admin::Status;
-use eraft::proto::ctrler::Claim;
-use eraft::proto::kv::{RefusedReason, request};
-use eraft::proto::raft::{GroupIdentity, Hello, Identities};
-use eraft::proto::shardkv::{ConfirmRequest, Pull, TenureId};
-use eraft::replica::Service;
-use eraft::service::shardkv::MigrationOptions;
-use eraft::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_client::Client;
+use eraft_node::replica::Service;
+use eraft_node::service::shardkv::MigrationOptions;
+use eraft_proto::admin::Status;
+use eraft_proto::ctrler::Claim;
+use eraft_proto::kv::{RefusedReason, request};
+use eraft_proto::raft::{GroupIdentity, Hello, Identities};
+use eraft_proto::shardkv::{ConfirmRequest, Pull, TenureId};
 
 use super::epochs::recover;
 use super::group::{identities, identity_in};

@@ -1,11 +1,11 @@
 //! Sends random claims and reports to a controller, and compares its record of group identities with a model.
 
-use eraft::client::{Client, ClientOptions, Outcome, Which};
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::{self as pb, Claim, Registration};
-use eraft::proto::raft::{GroupIdentity, Identities};
-use eraft::replica::Service;
-use eraft::types::{ConfigNum, GroupId};
+use eraft_base::types::{ConfigNum, GroupId};
+use eraft_client::{Client, ClientOptions, Outcome, Which};
+use eraft_node::replica::Service;
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{self as pb, Claim, Registration};
+use eraft_proto::raft::{GroupIdentity, Identities};
 use futures_util::future::join;
 
 use super::group::identity_in;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::env::timers::Moment;
-use eraft::raft::Body;
-use eraft::types::{Index, Term};
+use eraft_base::types::{Index, Term};
+use eraft_env::timers::Moment;
+use eraft_raft::Body;
 
 use super::group::{Group, member_in};
 use super::node::PROMPTLY_MS;

@@ -1,9 +1,9 @@
 //! Checks when a leader replaces a member's data directory with an empty one, and when it declares a disk lost.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::raft::Hello;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_proto::raft::Hello;
 
 use super::changes::code_of;
 use super::group::{Group, OTHER_STORE, member_in, store_of};

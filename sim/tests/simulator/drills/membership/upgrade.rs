@@ -1,15 +1,15 @@
 //! Starts a group on the data of the first release, and checks that it serves before it has store IDs, a group ID and a log version.
 
-use eraft::env::spawn;
-use eraft::errors::ErrorCode;
-use eraft::machine::kv::KvMachine;
-use eraft::proto::kv::{self, mutation, request};
-use eraft::proto::raft::raft_server::RaftServer;
-use eraft::proto::raft::{self as pb, GroupIdentity};
-use eraft::raft::Payload;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::replica::{FORMAT_VERSION, Replica, Setup};
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_env::spawn;
+use eraft_machine::kv::KvMachine;
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_node::replica::{FORMAT_VERSION, Replica, Setup};
+use eraft_proto::kv::{self, mutation, request};
+use eraft_proto::raft::raft_server::RaftServer;
+use eraft_proto::raft::{self as pb, GroupIdentity};
+use eraft_raft::Payload;
 use prost::Message as _;
 
 use super::changes::code_of;

@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use eraft::env::caller::{Caller, Party, Refusals, Role, Why};
-use eraft::env::frames::{FRAME_PAYLOAD_BYTES_MAX, Splitter};
-use eraft::proto::kv::kv_server::Kv as _;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self, RefusedReason};
-use eraft::proto::raft as pb;
-use eraft::service::REQUESTS_PER_STREAM_MAX;
+use eraft_env::caller::{Caller, Party, Refusals, Role, Why};
+use eraft_env::frames::{FRAME_PAYLOAD_BYTES_MAX, Splitter};
+use eraft_node::service::REQUESTS_PER_STREAM_MAX;
+use eraft_proto::kv::kv_server::Kv as _;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self, RefusedReason};
+use eraft_proto::raft as pb;
 use prost::Message as _;
 use tonic::Code;
 

@@ -1,10 +1,10 @@
 //! The quota, low disk space, and what a status says about the members.
 
-use eraft::proto::admin::Status;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{ClientId, Delete, OpenSession, RefusedReason, mutation};
-use eraft::raft::MemberRecord;
-use eraft::types::{NodeId, StoreId};
+use eraft_base::types::{NodeId, StoreId};
+use eraft_proto::admin::Status;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{ClientId, Delete, OpenSession, RefusedReason, mutation};
+use eraft_raft::MemberRecord;
 use madsim::time::sleep;
 
 use super::bench::{Bench, N1, N2, N3, Node, Outcome, USER_KEYS, get, put};

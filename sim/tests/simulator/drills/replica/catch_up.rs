@@ -1,8 +1,8 @@
 //! The status field `behind`, on which the readiness check relies.
 
-use eraft::raft::Body;
-use eraft::replica::Tuning;
-use eraft::types::{Index, StoreId, Term};
+use eraft_base::types::{Index, StoreId, Term};
+use eraft_node::replica::Tuning;
+use eraft_raft::Body;
 use madsim::time::sleep;
 
 use super::bench::{Bench, Image, N1, N2, N3, Node, filler};

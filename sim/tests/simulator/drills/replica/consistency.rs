@@ -1,11 +1,11 @@
 //! Consistency checks, with peers that report any checksum.
 
 use bytes::Bytes;
-use eraft::machine::StateDigest;
-use eraft::proto::raft::Sum;
-use eraft::raft::{Body, Payload};
-use eraft::replica::Decision;
-use eraft::types::Index;
+use eraft_base::types::Index;
+use eraft_machine::StateDigest;
+use eraft_node::replica::Decision;
+use eraft_proto::raft::Sum;
+use eraft_raft::{Body, Payload};
 use madsim::time::sleep;
 
 use super::bench::{Bench, Image, N1, N2, N3, Node, content_of, filler};

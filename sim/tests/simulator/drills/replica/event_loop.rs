@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use eraft::env::buggify::Point;
-use eraft::env::timers::Moment;
-use eraft::errors::ErrorCode;
-use eraft::raft::Body;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::replica::{Decision, Denial, TransferError, Tuning};
-use eraft::types::Index;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::Index;
+use eraft_env::buggify::Point;
+use eraft_env::timers::Moment;
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_node::replica::{Decision, Denial, TransferError, Tuning};
+use eraft_raft::Body;
 use madsim::time::sleep;
 
 use super::bench::{Bench, DONE, N2, NEVER_MS, Node, filler, put};

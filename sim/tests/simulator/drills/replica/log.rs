@@ -1,7 +1,7 @@
 //! The size of the log, and followers that lose entries.
 
-use eraft::raft::{Body, ENTRY_OVERHEAD_BYTES};
-use eraft::types::Index;
+use eraft_base::types::Index;
+use eraft_raft::{Body, ENTRY_OVERHEAD_BYTES};
 use madsim::time::sleep;
 
 use super::bench::{Bench, DONE, N2, N3, Node, at, filler};

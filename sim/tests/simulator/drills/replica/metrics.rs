@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use eraft::env::buggify::Point;
-use eraft::env::spans::SpanKind;
-use eraft::env::trace::TraceId;
-use eraft::observe::Measured;
-use eraft::proto::api::key_value_client::KeyValueClient;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::kv::{self, RefusedReason};
-use eraft::proto::{api, raft as pb};
-use eraft::raft::Body;
+use eraft_env::buggify::Point;
+use eraft_env::spans::SpanKind;
+use eraft_env::trace::TraceId;
+use eraft_node::observe::Measured;
+use eraft_proto::api::key_value_client::KeyValueClient;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::kv::{self, RefusedReason};
+use eraft_proto::{api, raft as pb};
+use eraft_raft::Body;
 use madsim::time::sleep;
 
 use super::bench::{Bench, Client, N1, N2, Node, Outcome, Spans, get, put};

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use eraft::errors::ErrorCode;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::snapshot_answer::Content as Answer;
-use eraft::proto::raft::snapshot_frame::Content;
-use eraft::replica::APPLIED_KEY;
-use eraft::storage::StorageError;
-use eraft::types::Term;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::Term;
+use eraft_node::replica::APPLIED_KEY;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::snapshot_answer::Content as Answer;
+use eraft_proto::raft::snapshot_frame::Content;
+use eraft_storage::StorageError;
 use madsim::time::sleep;
 
 use super::bench::{Bench, Image, Incoming, N2, N3, Node, checksum, filler};

@@ -1,9 +1,9 @@
 //! Sending snapshots to a follower that is interrupted, busy or silent.
 
 use bytes::Bytes;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::snapshot_frame::Content;
-use eraft::raft::{Body, ENTRY_OVERHEAD_BYTES};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::snapshot_frame::Content;
+use eraft_raft::{Body, ENTRY_OVERHEAD_BYTES};
 use madsim::time::sleep;
 
 use super::bench::{Bench, N2, N3, NEVER_MS, Node, checksum, content_of, filler};

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use eraft::machine::kv::KvMachine;
-use eraft::observe::NoObserver;
-use eraft::proto::raft as pb;
-use eraft::raft::{Entry, HardState, Payload};
-use eraft::replica::{APPLIED_KEY, Decision, Denial, FORMAT_VERSION, Options, Replica, Setup};
-use eraft::service::recovery::force_new_group;
-use eraft::storage::StorageError;
-use eraft::types::{Index, Term};
+use eraft_base::types::{Index, Term};
+use eraft_machine::kv::KvMachine;
+use eraft_node::observe::NoObserver;
+use eraft_node::replica::{APPLIED_KEY, Decision, Denial, FORMAT_VERSION, Options, Replica, Setup};
+use eraft_node::service::recovery::force_new_group;
+use eraft_proto::raft as pb;
+use eraft_raft::{Entry, HardState, Payload};
+use eraft_storage::StorageError;
 use prost::Message as _;
 
 use super::bench::{Bench, DONE, N1, N2, at, entry_key, filler};
@@ -296,7 +296,7 @@ pub(super) async fn embedded(bench: &mut Bench) -> Checked {
     };
     let replica = Replica::open(setup).await.map_err(|error| error.to_string())?;
     let handle = replica.handle();
-    let never: eraft::env::BoxFuture<()> = Box::pin(std::future::pending());
+    let never: eraft_env::BoxFuture<()> = Box::pin(std::future::pending());
     let exit = Pending::start(async move { replica.run(never).await.is_ok() });
     same("the first term", handle.leadership().begin().await, Term(1))?;
     let before = handle.disk_bytes().await.unwrap_or_default();

@@ -1,12 +1,12 @@
 //! A replica that stops, or stops leading, while its process still answers clients.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::kv::RefusedReason;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::raft::Sum;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::replica::{Decision, Denial, TransferError};
-use eraft::storage::StorageError;
+use eraft_base::errors::ErrorCode;
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_node::replica::{Decision, Denial, TransferError};
+use eraft_proto::kv::RefusedReason;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::raft::Sum;
+use eraft_storage::StorageError;
 use madsim::time::sleep;
 
 use super::bench::{Bench, Client, N1, N2, N3, Node, Outcome, filler, get, put};

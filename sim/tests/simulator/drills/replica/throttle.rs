@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::proto::raft::snapshot_frame::Content;
+use eraft_proto::raft::snapshot_frame::Content;
 use madsim::time::sleep;
 
 use super::bench::{Bench, N2, NEVER_MS, Node, filler};
@@ -70,7 +70,7 @@ async fn receive(node: &Arc<Node>, load: Load, chunk_time: Duration) -> Result<V
     let is_blocked = Arc::new(AtomicBool::new(false));
     if !matches!(load, Load::Few(_)) {
         let (node, is_blocked) = (node.clone(), is_blocked.clone());
-        eraft::env::spawn(async move {
+        eraft_env::spawn(async move {
             loop {
                 sleep(REQUEST_EVERY).await;
                 if !is_blocked.load(Ordering::Relaxed) {

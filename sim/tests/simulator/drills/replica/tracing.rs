@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::env::spans::{Span, SpanKind};
-use eraft::env::trace::{TraceContext, TraceId, TraceParent};
-use eraft::proto::kv::kv_server::Kv as _;
-use eraft::proto::kv::request::Operation;
-use eraft::proto::{kv, shardkv};
-use eraft::raft::{Entry, Payload};
-use eraft::replica::Service;
-use eraft::types::{GroupId, Index, Term};
+use eraft_base::types::{GroupId, Index, Term};
+use eraft_env::spans::{Span, SpanKind};
+use eraft_env::trace::{TraceContext, TraceId, TraceParent};
+use eraft_node::replica::Service;
+use eraft_proto::kv::kv_server::Kv as _;
+use eraft_proto::kv::request::Operation;
+use eraft_proto::{kv, shardkv};
+use eraft_raft::{Entry, Payload};
 use madsim::time::sleep;
 use prost::Message as _;
 
@@ -180,7 +180,7 @@ pub(super) async fn follower(bench: &mut Bench) -> Checked {
     if bench.draw.chance(0.5) {
         let (previous, entries) =
             (entry(first + 1, Term(2)).position(), vec![entry(first + 2, node.peers.term())]);
-        node.peers.send(N2, eraft::raft::Body::Append { previous, entries, commit: Index(0) });
+        node.peers.send(N2, eraft_raft::Body::Append { previous, entries, commit: Index(0) });
         settle().await;
         expected.push(first + 2);
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use eraft::errors::ErrorCode;
-use eraft::process::admin::Watch;
-use eraft::process::drain_of;
-use eraft::raft::Body;
-use eraft::replica::members::{Change, ChangeError};
-use eraft::replica::{Decision, Denial, TransferError};
-use eraft::types::NodeId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::NodeId;
+use eraft_node::process::admin::Watch;
+use eraft_node::process::drain_of;
+use eraft_node::replica::members::{Change, ChangeError};
+use eraft_node::replica::{Decision, Denial, TransferError};
+use eraft_raft::Body;
 use madsim::time::sleep;
 
 use super::bench::{Bench, DONE, N1, N2, N3, Node, filler};

@@ -1,10 +1,10 @@
 //! The streams between the node and its peers.
 
 use bytes::Bytes;
-use eraft::env::frames::Splitter;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::batch::Content;
-use eraft::proto::raft::message::Body;
+use eraft_env::frames::Splitter;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::batch::Content;
+use eraft_proto::raft::message::Body;
 use madsim::time::sleep;
 
 use super::bench::{Bench, N2, N3};

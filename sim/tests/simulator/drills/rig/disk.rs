@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use eraft::env::timers::Clock;
-use eraft::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft::storage::memory::MemoryVolume;
-use eraft::storage::{BoxFuture, StorageError, Store, Volume};
+use eraft_env::timers::Clock;
+use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
+use eraft_storage::memory::MemoryVolume;
+use eraft_storage::{BoxFuture, StorageError, Store, Volume};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 

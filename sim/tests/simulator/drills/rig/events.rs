@@ -3,11 +3,11 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use eraft::env::timers::Clock;
-use eraft::env::trace::SlowRequest;
-use eraft::observe::{Event, Measured, Observer};
-use eraft::raft::{HardState, Input, Membership, Position, Timer};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::timers::Clock;
+use eraft_env::trace::SlowRequest;
+use eraft_node::observe::{Event, Measured, Observer};
+use eraft_raft::{HardState, Input, Membership, Position, Timer};
 
 use crate::drills::lock;
 

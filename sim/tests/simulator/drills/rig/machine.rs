@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use eraft::env::BoxFuture;
+use eraft_env::BoxFuture;
 use madsim::runtime::Handle;
 use madsim::task::{JoinHandle, NodeId};
 

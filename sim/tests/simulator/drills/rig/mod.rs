@@ -18,13 +18,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
-use eraft::env::Env;
-use eraft::env::buggify::{Buggify, Point, Switchboard};
-use eraft::env::link::Party;
-use eraft::env::random::{Draw, Draws};
-use eraft::env::timers::Clock;
-use eraft::replica::Identity;
-use eraft::service::node::NodeOptions;
+use eraft_env::Env;
+use eraft_env::buggify::{Buggify, Point, Switchboard};
+use eraft_env::link::Party;
+use eraft_env::random::{Draw, Draws};
+use eraft_env::timers::Clock;
+use eraft_node::replica::Identity;
+use eraft_node::service::node::NodeOptions;
 
 use crate::drills::{Checked, Choose as _, Lab, lock};
 pub(super) use disk::{Disk, Kind};

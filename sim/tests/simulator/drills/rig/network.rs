@@ -5,11 +5,11 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use eraft::env::BoxFuture;
-use eraft::env::frames::Joiner;
-use eraft::env::link::{Channel, Frames, Hook, Link, Party, Route};
-use eraft::proto::raft as pb;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::BoxFuture;
+use eraft_env::frames::Joiner;
+use eraft_env::link::{Channel, Frames, Hook, Link, Party, Route};
+use eraft_proto::raft as pb;
 use futures_util::stream::pending;
 use futures_util::{FutureExt as _, StreamExt as _};
 use prost::Message as _;

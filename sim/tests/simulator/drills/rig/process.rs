@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::{BoxFuture, Env};
-use eraft::machine::ctrler::{CtrlerLimits, CtrlerMachine};
-use eraft::machine::kv::{KvLimits, KvMachine};
-use eraft::observe::{Both, NoObserver, Observer};
-use eraft::replica::Handle;
-use eraft::service::node::{Asked, Node, NodeOptions, serve_with};
-use eraft::service::shardkv::{self, GroupOptions, MigrationOptions};
-use eraft::storage::Volume;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::{BoxFuture, Env};
+use eraft_machine::ctrler::{CtrlerLimits, CtrlerMachine};
+use eraft_machine::kv::{KvLimits, KvMachine};
+use eraft_node::observe::{Both, NoObserver, Observer};
+use eraft_node::replica::Handle;
+use eraft_node::service::node::{Asked, Node, NodeOptions, serve_with};
+use eraft_node::service::shardkv::{self, GroupOptions, MigrationOptions};
+use eraft_storage::Volume;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use tokio::sync::{Notify, oneshot};
@@ -78,7 +78,7 @@ impl Program {
                 let defaults = GroupOptions::new(options.identity.clone(), ctrlers);
                 let options = GroupOptions { node: options, migration, ..defaults };
                 let (ready, opened) = oneshot::channel();
-                eraft::env::spawn(async move { opened.await.map(|_| on_ready(None)) });
+                eraft_env::spawn(async move { opened.await.map(|_| on_ready(None)) });
                 shardkv::serve_at(asked, options, volume, surroundings, observer, Some(ready), shutdown).await
             }
             Self::Custom(main) => {

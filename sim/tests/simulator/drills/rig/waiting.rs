@@ -53,7 +53,7 @@ impl<T: Clone + Send + 'static> Pending<T> {
         let result = Arc::new(Mutex::new((&mut operation).now_or_never()));
         if lock(&result).is_none() {
             let result = result.clone();
-            eraft::env::spawn(async move {
+            eraft_env::spawn(async move {
                 let value = operation.await;
                 *lock(&result) = Some(value);
             });

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use eraft::replica::Service;
-use eraft::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_node::replica::Service;
 use eraft_ops::ErrorKind::InvalidInput;
 use eraft_ops::members::{self, ChangeOptions, ControllerUpdate};
 use futures_util::future::join;

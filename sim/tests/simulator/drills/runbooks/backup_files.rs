@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eraft::proto::backup::{Chunk, Pair};
 use eraft_ops::ErrorKind::{Corrupt, InvalidInput, Refused, Unavailable, WriteFailed};
 use eraft_ops::backup::{self, PruneOptions, Restore, RestoreOptions, SaveOptions, Saved};
 use eraft_ops::{Connection, Error, ErrorKind, Reporter};
+use eraft_proto::backup::{Chunk, Pair};
 use serde_json::{Value, json};
 
 use super::expect::{Fails as _, Messages, Succeeds as _};

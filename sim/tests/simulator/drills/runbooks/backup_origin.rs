@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use eraft::proto::backup::Opened;
-use eraft::proto::backup::piece::Content;
-use eraft::types::ShardId;
+use eraft_base::types::ShardId;
 use eraft_ops::ErrorKind::{InvalidInput, Refused, Unavailable};
 use eraft_ops::backup::{self, Restore, RestoreOptions, SaveOptions, Saved};
 use eraft_ops::{Connection, Error, Reporter};
+use eraft_proto::backup::Opened;
+use eraft_proto::backup::piece::Content;
 use serde_json::{Value, json};
 
 use super::backup_files::{read, save, write};

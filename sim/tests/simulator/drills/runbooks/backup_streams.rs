@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::machine::kv::KEY_BYTES_CEILING;
-use eraft::proto::backup::Chunk;
-use eraft::proto::backup::piece::Content;
-use eraft::service::backup_checksum;
+use eraft_machine::kv::KEY_BYTES_CEILING;
+use eraft_node::service::backup_checksum;
 use eraft_ops::ErrorKind::{Refused, Unavailable, WriteFailed};
 use eraft_ops::backup::{self, SaveOptions};
 use eraft_ops::{Connection, Reporter};
+use eraft_proto::backup::Chunk;
+use eraft_proto::backup::piece::Content;
 use tonic::Code;
 
 use super::Pairs;

@@ -1,11 +1,11 @@
 //! Transactions that conflict, that are slow, or that need a group which is down.
 
 use bytes::Bytes;
-use eraft::client::store::{Compare, Op, Transaction};
-use eraft::client::{Client, ClientOptions, ErrorCode, Store};
-use eraft::env::Env;
-use eraft::proto::txn::{Hold, step::Kind};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_client::store::{Compare, Op, Transaction};
+use eraft_client::{Client, ClientOptions, ErrorCode, Store};
+use eraft_env::Env;
+use eraft_proto::txn::{Hold, step::Kind};
 use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all, try_join_all};
 use madsim::time::{Instant, timeout};

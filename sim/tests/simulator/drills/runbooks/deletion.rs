@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::{Client, ClientOptions, Store};
-use eraft::mutants::{MutantId, Mutants};
-use eraft::proto::api::DeletePrefixRequest;
-use eraft::proto::api::prefixes_client::PrefixesClient;
-use eraft::types::NodeId;
 use eraft_base::limits::{Limit, Lowered};
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::types::NodeId;
+use eraft_client::{Client, ClientOptions, Store};
 use eraft_ops::rpc::dial;
+use eraft_proto::api::DeletePrefixRequest;
+use eraft_proto::api::prefixes_client::PrefixesClient;
 
 use super::Pairs;
 use super::disturbances::{disturbed, replicated};

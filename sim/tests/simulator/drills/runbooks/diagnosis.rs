@@ -1,11 +1,11 @@
 //! Runbooks for `eraft inspect` and `eraft status`. Each step creates one problem, or a condition just short of one.
 
-use eraft::errors::ErrorCode;
-use eraft::proto::admin::{Process, ShardStatus, Status};
-use eraft::types::GroupId;
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::GroupId;
 use eraft_ops::inspect::Severity::{self, Advice, Critical, Warning};
 use eraft_ops::inspect::{Inspection, check_node, cluster_of};
 use eraft_ops::status::{ClusterStatus, gather, split_brain};
+use eraft_proto::admin::{Process, ShardStatus, Status};
 
 use super::expect::{Succeeds as _, check_findings, findings};
 use super::group::Group;

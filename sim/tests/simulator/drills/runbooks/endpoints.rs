@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::client::{Addresses, Endpoints, ErrorCode, Topology, members};
+use eraft_client::{Addresses, Endpoints, ErrorCode, Topology, members};
 use eraft_ops::Cluster;
 use eraft_ops::ErrorKind::InvalidInput;
 use futures_util::future::join;
@@ -39,7 +39,7 @@ async fn discover(sandbox: &Sandbox, addresses: &[String]) -> Checked<Result<Top
 /// Discovery with retries must fail after `expected`, with a message that contains `subject`.
 async fn expect_failure(sandbox: &Sandbox, address: &str, expected: Duration, subject: &str) -> Checked {
     let (addresses, env, begun) = (list(&[address.to_owned()])?, sandbox.env(), Instant::now());
-    let found = timeout(2 * TIMEOUT, eraft::client::discover(&addresses, &env, TIMEOUT)).await;
+    let found = timeout(2 * TIMEOUT, eraft_client::discover(&addresses, &env, TIMEOUT)).await;
     let error =
         found.succeeds("discovery")?.err().ok_or_else(|| format!("a cluster was found at {address}"))?;
     ensure(begun.elapsed().abs_diff(expected) < TOLERANCE, || {

@@ -129,7 +129,7 @@ fn check_verdict(Inspection { verdict, .. }: &Inspection) -> Checked {
 
 #[cfg(test)]
 mod tests {
-    use eraft::client::Outcome;
+    use eraft_client::Outcome;
 
     use super::*;
 

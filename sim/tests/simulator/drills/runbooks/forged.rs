@@ -1,6 +1,6 @@
 //! Builds backup files with valid checksums and invalid contents, as a defective or later version could write them.
 
-use eraft::proto::backup::Chunk;
+use eraft_proto::backup::Chunk;
 use prost::Message as _;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::env::Env;
-use eraft::machine::ctrler::CtrlerLimits;
-use eraft::machine::kv::{KEY_BYTES_CEILING, KvLimits};
-use eraft::process::drain_of;
-use eraft::proto::admin::Status;
-use eraft::replica::{Identity, Service};
-use eraft::service::Controls;
-use eraft::service::shardkv::MigrationOptions;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::Env;
+use eraft_machine::ctrler::CtrlerLimits;
+use eraft_machine::kv::{KEY_BYTES_CEILING, KvLimits};
+use eraft_node::process::drain_of;
+use eraft_node::replica::{Identity, Service};
+use eraft_node::service::Controls;
+use eraft_node::service::shardkv::MigrationOptions;
 use eraft_ops::Connection;
+use eraft_proto::admin::Status;
 
 use super::expect::{Succeeds as _, WITHIN, until};
 use super::host::Host;

@@ -1,9 +1,9 @@
 //! Runbooks in which a group restarts in the middle of a handover, on its own disk or on a snapshot from that time.
 
 use bytes::Bytes;
-use eraft::client::Client;
-use eraft::machine::ctrler::Config;
-use eraft::proto::ctrler::change::Change;
+use eraft_client::Client;
+use eraft_machine::ctrler::Config;
+use eraft_proto::ctrler::change::Change;
 
 use super::expect::Succeeds as _;
 use super::sandbox::{Sandbox, expect_contents, key};

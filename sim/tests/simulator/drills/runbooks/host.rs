@@ -5,13 +5,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eraft::env::BoxFuture;
-use eraft::env::timers::Clock;
-use eraft::observe::{Event, Observer};
-use eraft::process::Drain;
-use eraft::proto::admin::{Process, ProfileReply, Setting, Status};
-use eraft::service::Controls;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_env::BoxFuture;
+use eraft_env::timers::Clock;
+use eraft_node::observe::{Event, Observer};
+use eraft_node::process::Drain;
+use eraft_node::service::Controls;
+use eraft_proto::admin::{Process, ProfileReply, Setting, Status};
 
 use crate::drills::lock;
 

@@ -2,7 +2,7 @@
 
 use futures_util::future::join;
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_ops::members::transfer_leadership;
 use eraft_ops::rebalance::LeaderPlan;
 use eraft_ops::status::gather;

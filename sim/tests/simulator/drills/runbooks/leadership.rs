@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use eraft::proto::admin::SettingsRequest;
-use eraft::proto::admin::transfer_reply::Outcome;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_ops::ErrorKind::{InvalidInput, OutcomeUnknown, Refused, Unavailable};
 use eraft_ops::Reporter;
 use eraft_ops::inspect::Severity::Advice;
 use eraft_ops::members::{self, ChangeOptions, drain, leader_status, transfer_leadership, undrain};
 use eraft_ops::rpc::{ANSWER_MAX, Answer, ask_each, first_failure};
+use eraft_proto::admin::SettingsRequest;
+use eraft_proto::admin::transfer_reply::Outcome;
 use tonic::Code;
 
 use super::expect::{Fails as _, Succeeds as _, findings};

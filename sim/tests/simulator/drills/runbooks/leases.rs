@@ -2,10 +2,10 @@
 
 use std::pin::pin;
 
-use eraft::client::Store;
-use eraft::client::store::{Op, Transaction};
-use eraft::proto::txn::{Track, step::Kind};
-use eraft::types::ShardId;
+use eraft_base::types::ShardId;
+use eraft_client::Store;
+use eraft_client::store::{Op, Transaction};
+use eraft_proto::txn::{Track, step::Kind};
 use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
 use madsim::time::{Instant, timeout};

@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::machine::kv::KEY_BYTES_CEILING;
-use eraft::untrusted;
+use eraft_base::untrusted;
+use eraft_machine::kv::KEY_BYTES_CEILING;
 use eraft_ops::ErrorKind::{OutcomeUnknown, Refused};
 use eraft_ops::loader::Loader;
 use eraft_ops::text::{byte_count, parse_hex, to_hex};

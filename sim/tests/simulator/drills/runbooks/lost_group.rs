@@ -1,6 +1,6 @@
 //! Runbooks for a shard group that starts without its latest data, after the controller has discarded the old configs.
 
-use eraft::types::GroupId;
+use eraft_base::types::GroupId;
 
 use super::Pairs;
 use super::sandbox::{Sandbox, contents, expect_contents};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_ops::ErrorKind::{InvalidInput, Refused, Unavailable};
 use eraft_ops::inspect::Severity::{Advice, Critical, Warning};
 use eraft_ops::inspect::{check, check_node};

@@ -1,10 +1,10 @@
 //! Runbooks in which groups must tell the clients of their own controllers at an old address from those of a copy.
 
-use eraft::client::Client;
-use eraft::mutants::{MutantId, Mutants};
-use eraft::replica::Service;
-use eraft::service::recovery::force_new_group;
-use eraft::types::NodeId;
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::types::NodeId;
+use eraft_client::Client;
+use eraft_node::replica::Service;
+use eraft_node::service::recovery::force_new_group;
 
 use super::expect::Succeeds as _;
 use super::group::Group;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::types::GroupId;
+use eraft_base::types::GroupId;
 use eraft_ops::ErrorKind::Refused;
 use eraft_ops::loader::Loader;
 use eraft_ops::rebalance::{Metric, Plan, RebalanceOptions, apply, measure};

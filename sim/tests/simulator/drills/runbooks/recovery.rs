@@ -1,7 +1,7 @@
 //! The runbook for a forced recovery that turns out to be a mistake, because the other members were only partitioned.
 
-use eraft::service::recovery::{UnfenceError, UnfenceOptions, force_new_group, unfence};
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_node::service::recovery::{UnfenceError, UnfenceOptions, force_new_group, unfence};
 use eraft_ops::ErrorKind::Refused;
 use eraft_ops::Reporter;
 use eraft_ops::backup::{SaveOptions, save};

@@ -1,6 +1,6 @@
 //! Runbooks in which the controllers are restored from disk snapshots that predate a migration, but not all groups are.
 
-use eraft::client::Client;
+use eraft_client::Client;
 
 use super::expect::Succeeds as _;
 use super::sandbox::{Sandbox, expect_contents};

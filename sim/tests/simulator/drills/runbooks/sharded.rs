@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft::client::{Client, Which};
-use eraft::machine::ctrler::Config;
-use eraft::proto::admin::ShardStatus;
-use eraft::proto::ctrler::change::Change;
-use eraft::proto::ctrler::{self as pb, Create, GroupIds, Groups, Move};
-use eraft::replica::Service;
-use eraft::types::{GroupId, NodeId};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_client::{Client, Which};
+use eraft_machine::ctrler::Config;
+use eraft_node::replica::Service;
 use eraft_ops::Connection;
+use eraft_proto::admin::ShardStatus;
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::{self as pb, Create, GroupIds, Groups, Move};
 use madsim::time::Instant;
 
 use super::expect::{Succeeds as _, WITHIN};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
 use eraft_ops::Connection;
 use eraft_ops::ErrorKind::Refused;
 use eraft_ops::inspect::Severity::Warning;

@@ -1,11 +1,11 @@
 //! Runbooks in which a service manager restarts a node with flags that its cluster has outgrown, or on a wrong disk.
 
-use eraft::proto::ctrler::Move;
-use eraft::proto::ctrler::change::Change;
-use eraft::replica::Service;
-use eraft::types::NodeId;
+use eraft_base::types::NodeId;
+use eraft_node::replica::Service;
 use eraft_ops::members::{self, ChangeOptions};
 use eraft_ops::{Connection, Reporter};
+use eraft_proto::ctrler::Move;
+use eraft_proto::ctrler::change::Change;
 use futures_util::future::join;
 
 use super::expect::Succeeds as _;

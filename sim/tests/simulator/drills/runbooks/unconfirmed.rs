@@ -1,7 +1,7 @@
 //! Runbooks in which members of a shard group start while the controllers cannot confirm their config.
 
-use eraft::client::Client;
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::Client;
 
 use super::expect::Succeeds as _;
 use super::sandbox::{Sandbox, expect_contents};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::Store;
-use eraft::client::store::{Op, Transaction};
-use eraft::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_client::Store;
+use eraft_client::store::{Op, Transaction};
 use eraft_ops::backup::{Restore, RestoreOptions, Restored};
 use eraft_ops::{Connection, Reporter};
 

@@ -164,7 +164,7 @@ impl<M: Served> NodeBuilder<M> {
 
     /// Makes this node join the existing group that has members at the addresses `members`, each `HOST:PORT`.
     ///
-    /// The group must also add the node's address, with `eraft member add` or `eraft::ops::members::add`.
+    /// The group must also add the node's address, with `eraft member add`.
     /// [`start`](Self::start) waits until it has. The node learns its ID from the group and saves it, so the same settings work
     /// for a restart. Nodes that join need separate directories.
     pub fn join(mut self, members: impl IntoIterator<Item = impl Display>) -> Self {
@@ -310,7 +310,7 @@ impl<M: Served> NodeBuilder<M> {
     }
 
     /// Holds the upgrade to this release of eraft: the group writes nothing that the previous release cannot read, until
-    /// `eraft upgrade finish` or `eraft::ops::upgrade::finish`. The node stores the hold, so a later start without it does not end it. The
+    /// `eraft upgrade finish`. The node stores the hold, so a later start without it does not end it. The
     /// hold does not cover the commands of a custom application.
     pub fn hold_upgrade(mut self, is_held: bool) -> Self {
         self.holds_upgrade = is_held;

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use eraft::env::caller::Caller;
-use eraft::env::frames::{Joiner, Splitter};
-use eraft::env::trace::TraceContext;
-use eraft::proto::kv::kv_server::Kv as _;
-use eraft::proto::kv::{self, RefusedReason, reply, request};
-use eraft::replica::FORMAT_VERSION;
+use eraft_env::caller::Caller;
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_env::trace::TraceContext;
+use eraft_node::replica::FORMAT_VERSION;
+use eraft_proto::kv::kv_server::Kv as _;
+use eraft_proto::kv::{self, RefusedReason, reply, request};
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use tokio::sync::mpsc::UnboundedSender;

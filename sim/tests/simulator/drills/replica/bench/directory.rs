@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eraft::env::random::Draw;
-use eraft::machine::kv::KvMachine;
-use eraft::machine::{StateDigest, StateMachine as _};
-use eraft::proto::kv::{self, command, mutation};
-use eraft::proto::raft as pb;
-use eraft::raft::{Base, Entry, HardState, Membership, Payload, Position, wire};
-use eraft::replica::{APPLIED_KEY, FORMAT_VERSION, Identity};
-use eraft::types::{Index, Term};
+use eraft_base::types::{Index, Term};
+use eraft_env::random::Draw;
+use eraft_machine::kv::KvMachine;
+use eraft_machine::{StateDigest, StateMachine as _};
+use eraft_node::replica::{APPLIED_KEY, FORMAT_VERSION, Identity};
+use eraft_proto::kv::{self, command, mutation};
+use eraft_proto::raft as pb;
+use eraft_raft::{Base, Entry, HardState, Membership, Payload, Position, wire};
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -10,14 +10,14 @@ mod tracer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::env::Env;
-use eraft::env::buggify::Point;
-use eraft::env::random::Draw;
-use eraft::env::timers::Clock;
-use eraft::raft::{MemberRecord, Membership};
-use eraft::replica::{Identity, Service};
-use eraft::service::node::NodeOptions;
-use eraft::types::{NodeId, StoreId};
+use eraft_base::types::{NodeId, StoreId};
+use eraft_env::Env;
+use eraft_env::buggify::Point;
+use eraft_env::random::Draw;
+use eraft_env::timers::Clock;
+use eraft_node::replica::{Identity, Service};
+use eraft_node::service::node::NodeOptions;
+use eraft_raft::{MemberRecord, Membership};
 use tokio::sync::Notify;
 
 use crate::drills::rig::{Disk, Machine, Rig};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft::env::timers::Clock;
-use eraft::proto::admin::Status;
-use eraft::proto::raft as pb;
-use eraft::raft::{Body, Entry};
-use eraft::types::{Index, NodeId, Term};
+use eraft_base::types::{Index, NodeId, Term};
+use eraft_env::timers::Clock;
+use eraft_proto::admin::Status;
+use eraft_proto::raft as pb;
+use eraft_raft::{Body, Entry};
 use tokio::sync::Notify;
 
 use super::directory::GROUP;
@@ -24,7 +24,7 @@ impl Peers {
     pub(super) fn start(rig: &Rig, clock: &Clock) -> Self {
         let peers = BTreeMap::from([N2, N3].map(|id| (id, Peer::new(clock.clone()))));
         for (id, peer) in &peers {
-            eraft::env::spawn(peer.clone().serve(rig.peer_address(id.0)));
+            eraft_env::spawn(peer.clone().serve(rig.peer_address(id.0)));
         }
         Self(peers)
     }

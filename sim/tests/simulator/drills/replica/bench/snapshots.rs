@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use eraft::env::frames::{Joiner, Splitter};
-use eraft::proto::raft as pb;
-use eraft::proto::raft::raft_server::Raft as _;
-use eraft::proto::raft::snapshot_answer::Content as Answer;
-use eraft::proto::raft::snapshot_frame::Content;
-use eraft::types::{NodeId, Term};
+use eraft_base::types::{NodeId, Term};
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::raft_server::Raft as _;
+use eraft_proto::raft::snapshot_answer::Content as Answer;
+use eraft_proto::raft::snapshot_frame::Content;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use tokio::sync::mpsc::UnboundedSender;

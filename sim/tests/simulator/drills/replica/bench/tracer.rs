@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use eraft::env::spans::{self, Span, Tracer};
+use eraft_env::spans::{self, Span, Tracer};
 
 use super::Bench;
 use crate::drills::lock;

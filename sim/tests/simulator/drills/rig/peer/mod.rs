@@ -11,13 +11,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use eraft::env::frames::Splitter;
-use eraft::env::spawn;
-use eraft::env::timers::Clock;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::batch::Content;
-use eraft::raft::{Body, Message};
-use eraft::types::Term;
+use eraft_base::types::Term;
+use eraft_env::frames::Splitter;
+use eraft_env::spawn;
+use eraft_env::timers::Clock;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::batch::Content;
+use eraft_raft::{Body, Message};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::rpc::{self, Method};

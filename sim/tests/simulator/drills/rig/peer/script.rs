@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::proto::admin::{self, transfer_reply};
-use eraft::proto::raft as pb;
-use eraft::proto::raft::batch::Content;
-use eraft::raft::{Body, Entry, Message, Payload, Position};
-use eraft::types::{Index, Term};
+use eraft_base::types::{Index, Term};
+use eraft_proto::admin::{self, transfer_reply};
+use eraft_proto::raft as pb;
+use eraft_proto::raft::batch::Content;
+use eraft_raft::{Body, Entry, Message, Payload, Position};
 use tokio::sync::Notify;
 use tonic::Code;
 

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use eraft::proto::admin::admin_server::{Admin, AdminServer};
-use eraft::proto::backup::backup_server::{Backup, BackupServer};
-use eraft::proto::raft::batch::Content;
-use eraft::proto::raft::founding_server::{Founding, FoundingServer};
-use eraft::proto::raft::raft_server::{Raft, RaftServer};
-use eraft::proto::{admin, backup, raft as pb};
+use eraft_proto::admin::admin_server::{Admin, AdminServer};
+use eraft_proto::backup::backup_server::{Backup, BackupServer};
+use eraft_proto::raft::batch::Content;
+use eraft_proto::raft::founding_server::{Founding, FoundingServer};
+use eraft_proto::raft::raft_server::{Raft, RaftServer};
+use eraft_proto::{admin, backup, raft as pb};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use tonic::{Code, Request, Response, Status, Streaming};

@@ -4,10 +4,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::env::link::Frames;
-use eraft::proto::raft as pb;
-use eraft::proto::raft::snapshot_answer::Content as Answer;
-use eraft::proto::raft::snapshot_frame::Content;
+use eraft_env::link::Frames;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::snapshot_answer::Content as Answer;
+use eraft_proto::raft::snapshot_frame::Content;
 use futures_util::StreamExt as _;
 use tokio::sync::mpsc::UnboundedSender;
 
