@@ -9,7 +9,6 @@ mod texts;
 
 use std::fmt;
 
-#[doc(hidden)] // shared with the client and the command line
 pub use texts::for_display;
 
 /// Defines [`ErrorCode`]. The doc comment of a variant is also its description at run time and in the manual.

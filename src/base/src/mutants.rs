@@ -68,7 +68,6 @@ pub struct Mutant {
 ///
 /// Without the calling crate's `mutants` feature, only `correct` is compiled. To keep the correct code
 /// readable, move a long incorrect expression into a `mutated` module that has `#[cfg(feature = "mutants")]`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! mutate {
     ($mutants:expr, $correct:expr, $($mutant:ident $(if $guard:expr)? => $wrong:expr),+ $(,)?) => {
@@ -81,5 +80,4 @@ macro_rules! mutate {
         }
     };
 }
-#[doc(hidden)]
 pub use mutate;

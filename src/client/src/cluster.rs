@@ -41,7 +41,6 @@ pub(crate) struct Cluster {
 
 /// The members of the only group, or the controllers, as the client last heard of them.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Members {
     /// The advertised addresses.
     pub addresses: Vec<String>,

@@ -16,7 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// What a client or a node knows about the addresses of its controllers.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Controllers {
     /// The hash for requests; 0 if none is known.
     named: AtomicU64,

@@ -25,7 +25,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The kind of a cluster, with the nodes that a client starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Topology {
     /// An unsharded cluster, with members of its only group.
     Single(Addresses),
@@ -34,15 +33,14 @@ pub enum Topology {
 }
 
 /// Asks all `endpoints` for their status, repeatedly, until one answers or `timeout` has passed.
-#[doc(hidden)]
 pub async fn discover(endpoints: &Addresses, env: &Env, timeout: Duration) -> Result<Topology, Error> {
     Endpoints::from(endpoints).discover(env, timeout).await
 }
 
 /// A cluster that one of the seed endpoints belongs to.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Discovered {
+    /// The cluster's kind and members.
     pub topology: Topology,
     /// The cluster's ID, or 0 if it has no permanent one yet.
     pub id: u64,

@@ -13,7 +13,6 @@ const ENDPOINTS_MAX: usize = 256;
 
 /// The distinct addresses of one or more nodes, which may belong to different groups of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Endpoints {
     /// Each address as `HOST:PORT`.
     addresses: Vec<String>,
@@ -52,7 +51,7 @@ impl Endpoints {
         self.requires_tls
     }
 
-    #[doc(hidden)]
+    /// The socket addresses by which the endpoints can be dialed.
     pub fn dialable(&self) -> Vec<SocketAddr> {
         self.addresses.iter().filter_map(|address| one_dialable(address)).collect()
     }

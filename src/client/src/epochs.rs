@@ -18,7 +18,6 @@ use eraft_proto::fencing::Relation;
 
 /// A copy of the controllers' registry.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Epochs {
     groups: Mutex<BTreeMap<GroupId, Registration>>,
     changed: Notify,
@@ -36,6 +35,7 @@ impl Epochs {
         self.lock().get(&group).cloned().unwrap_or_default()
     }
 
+    /// The known epochs of all groups.
     pub fn all(&self) -> Registry {
         Registry { groups: self.lock().values().cloned().collect(), ..Registry::default() }
     }

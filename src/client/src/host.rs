@@ -10,7 +10,6 @@ use eraft_proto::kv as pb;
 use eraft_proto::raft::GroupIdentity;
 
 /// The node that a forwarding client runs in. Requests for this node bypass the network.
-#[doc(hidden)]
 pub trait Host: Send + Sync + 'static {
     /// The node's advertised address.
     fn address(&self) -> SocketAddr;

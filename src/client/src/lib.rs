@@ -1,5 +1,7 @@
 //! The Rust client of eraft, a sharded, linearizable key-value store.
 //!
+//! The stable API is the part of this crate that `eraft::client` and `eraft::history` re-export. The other items are internal.
+//!
 //! ```no_run
 //! #[tokio::main]
 //! async fn main() -> Result<(), eraft_client::Error> {
@@ -85,14 +87,10 @@ use std::sync::Arc;
 pub use bytes::Bytes;
 
 use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
-#[doc(hidden)]
 pub use controllers::Controllers;
 pub use ctrler::{ConfigCache, Found, Which};
-#[doc(hidden)]
 pub use discover::{Discovered, Topology, discover};
-#[doc(hidden)]
 pub use endpoints::Endpoints;
-#[doc(hidden)]
 pub use epochs::Epochs;
 pub use eraft_base::addresses::Addresses;
 pub use eraft_base::errors::ErrorCode;
@@ -103,17 +101,14 @@ use eraft_env::timers::Moment;
 use eraft_env::trace::TraceId;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
 pub use error::Error;
-#[doc(hidden)]
 pub use host::Host;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub use members::look_up;
 pub use members::{members, named_members};
 pub use scan::Page;
 #[cfg(not(madsim))]
 pub use store::{Builder, connect};
 pub use store::{IntoBytes, Scan, Store, Watch};
-#[doc(hidden)]
 pub use transfer::Handover;
 
 use cluster::Cluster;

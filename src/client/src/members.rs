@@ -30,7 +30,6 @@ pub async fn members(addresses: &Addresses, link: &Link) -> Result<BTreeMap<Node
 
 /// Returns the first socket address of `HOST:PORT`.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn look_up(address: &str) -> Result<SocketAddr, String> {
     if let Ok(address) = address.parse() {
         return Ok(address);

@@ -10,7 +10,6 @@ use eraft_proto::shardkv as pb;
 
 /// The source and destination of a shard migration.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Handover {
     /// The tenure (ownership period) of the group that has the data.
     pub source: TenureId,

@@ -161,7 +161,6 @@ points! {
 
 /// Lets the simulator hold the current task at a point: `park!(buggify, ParkWatchRead)`. Production builds get no suspension
 /// point, so their futures do not grow.
-#[doc(hidden)]
 #[macro_export]
 #[cfg(madsim)]
 macro_rules! park {
@@ -172,7 +171,6 @@ macro_rules! park {
     };
 }
 
-#[doc(hidden)]
 #[macro_export]
 #[cfg(not(madsim))]
 macro_rules! park {
@@ -213,17 +211,14 @@ mod real {
             true
         }
 
-        #[doc(hidden)]
         #[inline]
         pub fn park_after<T>(&self, future: BoxFuture<T>, _: Point) -> BoxFuture<T> {
             future
         }
 
-        #[doc(hidden)]
         #[inline]
         pub const fn claim(&self, _: Claim<'_>) {}
 
-        #[doc(hidden)]
         #[inline]
         pub const fn receipt(&self, _: &Request) -> Receipt {
             Receipt()
@@ -248,17 +243,14 @@ mod simulated {
         fn forces(&self, party: Party, point: Point) -> bool;
 
         /// Returns the wait of a task that `party` has to park at `point`, if any.
-        #[doc(hidden)]
         fn park(&self, _party: Party, _point: Point) -> Option<BoxFuture<()>> {
             None
         }
 
         /// Checks a claim of `party`.
-        #[doc(hidden)]
         fn claim(&self, _party: Party, _claim: Claim<'_>) {}
 
         /// Checks a request that has arrived at `party`, and returns the check of its reply.
-        #[doc(hidden)]
         fn receipt(&self, _party: Party, _request: &Request) -> Receipt {
             Receipt::default()
         }
@@ -285,13 +277,11 @@ mod simulated {
         }
 
         /// See `park!`.
-        #[doc(hidden)]
         pub fn park(&self, point: Point) -> Option<BoxFuture<()>> {
             self.0.as_ref().and_then(|(switchboard, party)| switchboard.park(*party, point))
         }
 
         /// Returns a future that may be parked at `point` once `future` has ended.
-        #[doc(hidden)]
         pub fn park_after<T: Send + 'static>(&self, future: BoxFuture<T>, point: Point) -> BoxFuture<T> {
             let buggify = self.clone();
             Box::pin(async move {
@@ -304,7 +294,6 @@ mod simulated {
         }
 
         /// Has the simulator check `claim`.
-        #[doc(hidden)]
         pub fn claim(&self, claim: Claim<'_>) {
             if let Some((switchboard, party)) = &self.0 {
                 switchboard.claim(*party, claim);
@@ -312,7 +301,6 @@ mod simulated {
         }
 
         /// Tells the simulator that `request` has arrived at this node.
-        #[doc(hidden)]
         pub fn receipt(&self, request: &Request) -> Receipt {
             self.0
                 .as_ref()

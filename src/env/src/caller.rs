@@ -109,13 +109,11 @@ impl Caller {
     }
 
     /// A caller within the node's own process, which has every role.
-    #[doc(hidden)]
     pub fn internal() -> Self {
         Self { party: None, limits: None, holder: None, forwards: false, is_http2: false, pauses: None }
     }
 
     /// Sets the name in the role URI of the caller's verified certificate, if it has one. The caller's ID is then its common name.
-    #[doc(hidden)]
     pub fn with_certificate(self, holder: Option<&str>) -> Self {
         Self { holder: holder.map(Arc::from), ..self }
     }
@@ -131,43 +129,36 @@ impl Caller {
     }
 
     /// Sets the permissions of the caller's limited certificate, or the reason why it has none.
-    #[doc(hidden)]
     pub fn with_limits(self, limits: Option<Result<Permissions, String>>) -> Self {
         Self { limits: limits.map(Arc::new), ..self }
     }
 
     /// The permissions of the caller, if it has a usable limited certificate.
-    #[doc(hidden)]
     pub fn permissions(&self) -> Option<&Permissions> {
         self.limits.as_deref()?.as_ref().ok()
     }
 
     /// Sets whether the caller has selected HTTP/2 in its TLS handshake.
-    #[doc(hidden)]
     pub fn with_http2(self, is_http2: bool) -> Self {
         Self { is_http2, ..self }
     }
 
     /// Whether the caller has selected HTTP/2 in its TLS handshake.
-    #[doc(hidden)]
     pub fn is_http2(&self) -> bool {
         self.is_http2
     }
 
     /// Sets whether the caller claims to forward the requests of other callers. The claim alone grants nothing.
-    #[doc(hidden)]
     pub fn forwarding(self, forwards: bool) -> Self {
         Self { forwards, ..self }
     }
 
     /// Whether the caller claims to forward the requests of other callers.
-    #[doc(hidden)]
     pub fn forwards(&self) -> bool {
         self.forwards
     }
 
     /// The scope of the caller's idempotency keys.
-    #[doc(hidden)]
     pub fn idempotency_scope(&self) -> Scope<'_> {
         let Some(holder) = self.holder.as_deref() else { return Scope::default() };
         let caller = self.id();
@@ -184,21 +175,18 @@ impl Caller {
     /// Returns the caller of a request from the request's `extensions`, where the node's own server always stores it. A
     /// program that embeds the node's services does its own access control, so every caller is trusted in that case, as
     /// in the simulator.
-    #[doc(hidden)]
     pub fn of(extensions: &tonic::Extensions) -> Self {
         extensions.get::<Self>().cloned().unwrap_or_else(Self::internal)
     }
 
     /// An unidentified caller with no roles.
     #[cfg(not(madsim))]
-    #[doc(hidden)]
     pub fn nobody() -> Self {
         let (name, id) = ("an unknown caller".to_owned(), String::new());
         Self::new(Party { name, id, roles: Vec::new(), nodes: None, has_tls: false, refusals: None })
     }
 
     /// Returns an error unless the caller has one of the roles in `needed`. `what` names the call in the error message.
-    #[doc(hidden)]
     pub fn check(&self, what: &str, needed: &[Role]) -> Result<(), String> {
         let Some(party) = &self.party else { return Ok(()) };
         if party.roles.iter().any(|role| needed.contains(role)) {
@@ -235,7 +223,6 @@ impl Caller {
 
     /// Like [`Self::check`], but accepts a limited certificate in place of the client role. The call must then pass all its
     /// accesses to [`Self::check_access`].
-    #[doc(hidden)]
     pub fn check_role_or_limited(&self, what: &str, needed: &[Role]) -> Result<(), String> {
         if self.permissions().is_some() && needed.contains(&Role::Client) {
             return Ok(());
@@ -244,7 +231,6 @@ impl Caller {
     }
 
     /// Returns an error if the caller has a limited certificate that does not allow all `accesses`.
-    #[doc(hidden)]
     pub fn check_access<'a>(&self, accesses: impl IntoIterator<Item = Access<'a>>) -> Result<(), String> {
         let (Some(party), Some(permissions)) = (&self.party, self.permissions()) else { return Ok(()) };
         match accesses.into_iter().find(|access| !permissions.allows(*access)) {
@@ -260,7 +246,6 @@ impl Caller {
     }
 
     /// Returns an error if the caller claims to be `node` but its certificate belongs to another node.
-    #[doc(hidden)]
     pub fn check_node(&self, node: &str) -> Result<(), String> {
         let Some(party) = &self.party else { return Ok(()) };
         match &party.nodes {
@@ -276,19 +261,16 @@ impl Caller {
     }
 
     /// Whether the caller's connection has TLS.
-    #[doc(hidden)]
     pub fn has_tls(&self) -> bool {
         self.party.as_ref().is_some_and(|party| party.has_tls)
     }
 
     /// The caller's rate limit key.
-    #[doc(hidden)]
     pub fn id(&self) -> &str {
         self.party.as_ref().map_or("", |party| &party.id)
     }
 
     /// Writes a request to `node`, which may also be a gateway, and its outcome to the audit log.
-    #[doc(hidden)]
     pub fn audit(&self, node: impl fmt::Display, what: impl FnOnce() -> String, outcome: &str) {
         if let Some(party) = &self.party {
             tracing::info!(target: "audit", %node, who = party.name, what = what(), outcome, "operator");

@@ -21,7 +21,6 @@ const KEEP_ALIVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The reason why a connection could not be opened.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Unopened {
     pub reason: String,
     /// One side rejected the other's TLS credentials, so retrying does not help.

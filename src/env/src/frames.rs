@@ -45,7 +45,6 @@ impl Splitter {
     }
 
     /// The frames of `message`, each with at most `payload_max` of its bytes.
-    #[doc(hidden)]
     pub fn split_at(&mut self, message: &impl prost::Message, payload_max: usize) -> Vec<Bytes> {
         self.messages += 1;
         let bytes = message.encoded_len();

@@ -10,12 +10,10 @@ use super::frames::Joiner;
 use super::timers::Clock;
 
 /// The time that a caller has for each stage of connecting, including the first message of a stream.
-#[doc(hidden)]
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the first message of a stream, if it arrives `within` the deadline. This message is part of connection
 /// setup, so it bypasses the link hook.
-#[doc(hidden)]
 pub async fn first_message(
     frames: &mut (impl Stream<Item = Result<Bytes, Status>> + Send + Unpin),
     within: Duration,

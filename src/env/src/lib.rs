@@ -1,31 +1,28 @@
 //! The environment of a node: time, randomness, and links to other nodes.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
 //! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
 //! [`Env`], and its disk only through a `Volume` of the storage crate.
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod buggify;
 pub mod caller;
-#[doc(hidden)]
 pub mod claims;
 mod dial;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub mod direct;
 pub mod frames;
-#[doc(hidden)]
 pub mod hello;
 pub mod link;
 pub mod names;
-#[doc(hidden)]
 pub mod permissions;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub mod port;
 pub mod random;
 #[cfg(not(madsim))]
 mod resolver;
-#[doc(hidden)]
 pub mod spans;
 mod streams;
 #[cfg(not(madsim))]
@@ -38,7 +35,6 @@ pub mod wire;
 use std::future::Future;
 use std::pin::Pin;
 
-#[doc(hidden)]
 pub use streams::{channel_frames, incoming, outgoing};
 
 use buggify::Buggify;
@@ -51,7 +47,6 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
 /// Spawns a task of the node, which keeps running if its handle is dropped. The future is boxed because the runtime's
 /// per-task code is large and would otherwise be monomorphized for every task and state machine.
-#[doc(hidden)]
 pub fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

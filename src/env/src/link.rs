@@ -96,13 +96,11 @@ mod real {
         }
 
         /// Whether connections have no TLS.
-        #[doc(hidden)]
         pub fn is_plain(&self) -> bool {
             self.secure.as_ref().is_none_or(|secure| secure.is_onlooker())
         }
 
         /// The permissions of the link's certificate, if that is limited.
-        #[doc(hidden)]
         pub fn permissions(&self) -> Option<Permissions> {
             self.secure.as_ref()?.permissions()
         }
@@ -183,7 +181,6 @@ mod simulated {
 
     impl Link {
         /// Returns `None`, because simulated links have no certificates.
-        #[doc(hidden)]
         pub fn permissions(&self) -> Option<Permissions> {
             None
         }

@@ -35,7 +35,6 @@ pub fn dialable(addresses: &Addresses) -> Vec<SocketAddr> {
 }
 
 /// Like [`dialable`], for a string with one address. Returns `None` if the string is not a valid address.
-#[doc(hidden)]
 pub fn one_dialable(text: &str) -> Option<SocketAddr> {
     text.parse().ok().and_then(|address| dialable(&address).first().copied())
 }
@@ -52,7 +51,6 @@ fn stand_in(name: &str) -> SocketAddr {
 }
 
 /// The name that `address` stands for, if it is a stand-in.
-#[doc(hidden)]
 pub fn name_of(address: SocketAddr) -> Option<String> {
     names().get(&address).cloned()
 }
@@ -67,7 +65,6 @@ fn host_of(address: SocketAddr) -> Option<String> {
 /// attempt with a short timeout calls this first, so that it does not mistake a slow name server for a dead node.
 /// Returns immediately for an IP address and for a name that was looked up before.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn await_first_lookup(address: SocketAddr) {
     if let Some(host) = host_of(address) {
         Resolver::system().warm_up(&host).await;
@@ -76,7 +73,6 @@ pub async fn await_first_lookup(address: SocketAddr) {
 
 /// Whether the first DNS lookup of the name that `address` stands for is still running.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub fn is_lookup_pending(address: SocketAddr) -> bool {
     host_of(address).is_some_and(|host| Resolver::system().is_pending(&host))
 }

@@ -41,7 +41,6 @@ impl Draws {
     /// Mixes the current value of `salt` into the seed of each sample, so that the simulator can reseed a run while it
     /// executes. A value of 0 changes nothing.
     #[cfg(madsim)]
-    #[doc(hidden)]
     pub fn salted(self, salt: fn() -> u64) -> Self {
         Self { salt: Some(salt), ..self }
     }

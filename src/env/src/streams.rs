@@ -12,7 +12,6 @@ use super::link::Frames;
 
 /// An outgoing stream for gRPC. This wrapper exists because the compiler cannot prove the required bounds for the boxed
 /// stream.
-#[doc(hidden)]
 pub struct Outgoing<T>(pub BoxStream<'static, T>);
 
 impl<T> futures_util::Stream for Outgoing<T> {
@@ -25,14 +24,12 @@ impl<T> futures_util::Stream for Outgoing<T> {
 
 /// Returns a stream for gRPC that yields `hello` and then the frames that the link lets through. `hello` is part of
 /// connection setup and bypasses the link.
-#[doc(hidden)]
 pub fn outgoing<T: 'static>(hello: Vec<Bytes>, frames: Frames, frame: fn(Bytes) -> T) -> Outgoing<T> {
     let frames = frames.filter_map(|frame| async move { frame.ok() });
     Outgoing(futures_util::stream::iter(hello).chain(frames).map(frame).boxed())
 }
 
 /// Converts a stream from gRPC for the link.
-#[doc(hidden)]
 pub fn incoming<T: 'static>(
     frames: impl futures_util::Stream<Item = Result<T, tonic::Status>> + Send + 'static,
     payload: fn(T) -> Bytes,
@@ -41,7 +38,6 @@ pub fn incoming<T: 'static>(
 }
 
 /// Returns the items of `receiver` as a stream of frames.
-#[doc(hidden)]
 pub fn channel_frames(mut receiver: mpsc::Receiver<Bytes>) -> Frames {
     futures_util::stream::poll_fn(move |context| receiver.poll_recv(context).map(|frame| frame.map(Ok)))
         .boxed()

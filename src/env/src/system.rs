@@ -25,7 +25,6 @@ pub fn surroundings(purpose: &str) -> io::Result<Env> {
 }
 
 /// Starts `work` on another thread. It continues if the future is dropped.
-#[doc(hidden)]
 pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> crate::BoxFuture<T> {
     let task = tokio::task::spawn_blocking(work);
     Box::pin(async move {

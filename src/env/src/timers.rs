@@ -63,7 +63,6 @@ impl Clock {
     }
 
     /// Like [`Self::now`] with another origin, but also counts the time for which the machine was suspended. Timers do not.
-    #[doc(hidden)]
     pub fn now_with_suspensions(&self) -> Moment {
         #[cfg(madsim)]
         return self.now().after(self.drift.suspend(Duration::ZERO));
@@ -82,7 +81,6 @@ impl Clock {
 
     /// Acts as if the machine had just been suspended for `duration`.
     #[cfg(madsim)]
-    #[doc(hidden)]
     pub fn suspend(&self, duration: Duration) {
         self.drift.suspend(duration);
     }

@@ -101,7 +101,6 @@ impl TraceParent {
     }
 
     /// The form that requests and log entries carry: the trace ID, the span ID and the flags.
-    #[doc(hidden)]
     pub fn to_bytes(self) -> [u8; PARENT_BYTES] {
         let mut bytes = [0; PARENT_BYTES];
         bytes[..16].copy_from_slice(&self.trace.to_bytes());
@@ -111,7 +110,6 @@ impl TraceParent {
     }
 
     /// Reads the result of [`Self::to_bytes`]. Returns `None` if `bytes` is not a valid parent.
-    #[doc(hidden)]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (trace, rest) = bytes.split_first_chunk::<16>()?;
         let (span, &[flags]) = rest.split_first_chunk::<8>()? else { return None };
@@ -124,7 +122,6 @@ const PARENT_BYTES: usize = 25;
 
 /// The trace that a request belongs to, as far as its sender knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum TraceContext {
     /// An ID for the logs. The sender has neither a span nor a sampling decision.
     Id(TraceId),

@@ -36,7 +36,6 @@ pub trait Secure: Send + Sync + 'static {
     fn see(&self, _: &TcpStream) {}
 
     /// The permissions of the certificate that this side presents, if that is limited.
-    #[doc(hidden)]
     fn permissions(&self) -> Option<Permissions> {
         None
     }

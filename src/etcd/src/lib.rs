@@ -13,18 +13,14 @@
 #![allow(missing_docs, reason = "the modules are public only for tests")]
 
 mod api;
-#[doc(hidden)]
 pub mod cli;
-#[doc(hidden)]
 pub mod config;
 mod directory;
 mod error;
 mod member;
 mod mvcc;
 mod ports;
-#[doc(hidden)]
 pub mod proto;
-#[doc(hidden)]
 pub mod server;
 mod snapshot;
 #[cfg(test)]

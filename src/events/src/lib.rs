@@ -1,5 +1,7 @@
 //! The events that a node reports to its observers. `eraft-node` re-exports them as `observe::Event`.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! This crate depends on no runtime, so the simulator's invariants build without one.
 
 use eraft_machine::view::Batch;

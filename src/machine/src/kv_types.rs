@@ -13,7 +13,6 @@ pub const VALUE_BYTES_CEILING: usize = 8 << 20;
 pub const KEY_BYTES_CEILING: usize = 64 << 10;
 
 /// The hash by which a change log names a key; see `ChangesResult` in `proto/kv.proto`.
-#[doc(hidden)]
 pub fn change_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
@@ -102,7 +101,6 @@ impl TryFrom<Limits> for KvLimits {
 }
 
 /// User keys live under this prefix.
-#[doc(hidden)]
 pub const USER_PREFIX: &[u8] = b"k/";
 
 /// A query of the store's state.

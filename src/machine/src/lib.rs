@@ -1,5 +1,7 @@
 //! The replicated state machines, and their contract with the replica's driver (its event loop).
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! [`kv`] is the key-value store of one group, and [`shardkv`] runs one instance of it for each shard that a
 //! group serves. [`ctrler`] is the controller, which stores the configurations that assign shards to groups.
 //! [`application`] runs a custom state machine. All of them use [`session`] to deduplicate retried commands.
@@ -16,6 +18,7 @@
 //! The **replica hash** is a multiset hash of the state: the wrapping sum of a 64-bit hash of each key-value
 //! pair. It depends only on the content, not on the order of writes. It is updated incrementally from each
 //! batch's old and new values, so replicas can be compared without a scan.
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod application;
 pub mod ctrler;
@@ -26,7 +29,6 @@ pub mod kv;
 mod kv_types;
 pub mod session;
 pub mod shardkv;
-#[doc(hidden)] // shared with the client, the node and the operator tools
 pub mod txn;
 pub mod view;
 
@@ -60,7 +62,6 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
 
     /// Like [`Self::apply`], but returns `None` without any effect if the entry needs too much work for the replica's event loop. The
     /// driver then calls [`Self::apply`] on another thread, with a copy of the state.
-    #[doc(hidden)]
     fn apply_if_small(
         &self,
         view: &dyn View,
@@ -80,19 +81,16 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 
     /// Whether `key` is one of the machine's internal records, which do not count towards the quota.
-    #[doc(hidden)]
     fn is_own(key: &[u8]) -> bool {
         Self::own_prefixes().iter().any(|prefix| key.starts_with(prefix))
     }
 
     /// Whether no batch puts `key` while it exists. The replica then updates its checksum without looking for an old value.
-    #[doc(hidden)]
     fn is_write_once(_key: &[u8]) -> bool {
         false
     }
 
     /// Disjoint prefixes that cover exactly the keys in `view` that satisfy [`Self::is_own`].
-    #[doc(hidden)]
     fn own_prefixes_in(_view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
         Ok(Self::own_prefixes().iter().map(|prefix| prefix.to_vec()).collect())
     }
@@ -130,7 +128,6 @@ impl StateDigest {
     }
 
     /// Like [`Self::with`], for a pair of a backup. Never change the hash: backups store it.
-    #[doc(hidden)]
     pub fn with_saved(self, pair: &eraft_messages::backup::Pair) -> Self {
         let mut sum = self.with(&pair.key, pair.value());
         if pair.deadline_ms != 0 {
@@ -174,7 +171,6 @@ pub fn hash_delta(view: &dyn View, batch: &Batch) -> Result<ContentDelta, ViewEr
 }
 
 /// Like [`hash_delta`]. Also returns the change in the number of keys that satisfy `is_apart`.
-#[doc(hidden)]
 pub fn hash_deltas(
     view: &dyn View,
     batch: &Batch,
@@ -184,7 +180,6 @@ pub fn hash_deltas(
 }
 
 /// Like [`hash_delta`]. Also returns the part of the change that concerns the keys that satisfy `is_apart`.
-#[doc(hidden)]
 pub fn split_deltas(
     view: &dyn View,
     batch: &Batch,
@@ -194,7 +189,6 @@ pub fn split_deltas(
 }
 
 /// Like [`split_deltas`], with the machine's [`StateMachine::is_write_once`].
-#[doc(hidden)]
 pub fn split_deltas_with(
     view: &dyn View,
     batch: &Batch,

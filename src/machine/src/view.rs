@@ -122,7 +122,6 @@ pub trait View {
 }
 
 /// Takes a key and its value.
-#[doc(hidden)]
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 
 impl View for BTreeMap<Vec<u8>, Vec<u8>> {

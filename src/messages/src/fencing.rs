@@ -25,7 +25,6 @@ use crate::raft::{GroupIdentity, Identities};
 pub const RECOVERED: char = '~';
 
 /// The start of the name of every cluster of eraft-etcd. It keeps `eraft serve` off the data.
-#[doc(hidden)]
 pub const ETCD_CLUSTER_PREFIX: &str = "etcd:";
 
 /// The name of the cluster that the group named `cluster_id` belongs to. Only a numeric suffix is stripped: `prod~a`
@@ -67,7 +66,6 @@ pub enum Relation {
     Foreign,
 }
 
-#[doc(hidden)]
 impl GroupIdentity {
     /// Returns how `self` relates to `other`.
     pub fn relation_to(self, other: Self) -> Relation {
@@ -128,7 +126,6 @@ impl fmt::Display for GroupIdentity {
     }
 }
 
-#[doc(hidden)]
 impl Identities {
     /// The identity of the node's own group.
     pub fn of_group(self) -> GroupIdentity {
@@ -163,7 +160,6 @@ fn first_set(own: u64, new: u64) -> u64 {
     if own == 0 { new } else { own }
 }
 
-#[doc(hidden)]
 impl Registry {
     /// The registration of `group`; an empty one if the controllers have none.
     pub fn of(&self, group: GroupId) -> Registration {
@@ -171,7 +167,6 @@ impl Registry {
     }
 }
 
-#[doc(hidden)]
 impl Registration {
     /// The identity that must take part in a handover. `None` for a released record, because the group ID may now
     /// belong to a new group that runs an earlier version and cannot register its identity.

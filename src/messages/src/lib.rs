@@ -1,8 +1,9 @@
 //! Protobuf messages, generated from `proto/`. `eraft-proto` re-exports them together with the gRPC services.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! This crate depends on no runtime, so the production and simulation builds share it and the pure crates above it.
 
-#[doc(hidden)] // shared with the state machines, the node and the operator tools
 pub mod fencing;
 mod position;
 mod resize;

@@ -4,7 +4,6 @@ use crate::ctrler::{Change, Resize, change, resize};
 
 impl Resize {
     /// Returns the join or leave without its condition.
-    #[doc(hidden)] // shared with the controllers, the audit log and the simulator
     pub fn unconditional(&self) -> Change {
         let change = self.change.clone().map(|change| match change {
             resize::Change::Join(groups) => change::Change::Join(groups),

@@ -62,7 +62,6 @@ roles! {
 
 impl Status {
     /// The `role` of a fenced node.
-    #[doc(hidden)] // the node sets it
     pub const FENCED_ROLE: &str = NodeRole::Fenced.name();
 
     /// Whether the node has this `role`.
@@ -76,13 +75,11 @@ impl Status {
     }
 
     /// The disk space that a copy of the node's state takes. The data directory is smaller than the state only if that is compressed.
-    #[doc(hidden)]
     pub fn stored_bytes(&self) -> u64 {
         if self.disk_bytes == 0 { self.bytes } else { self.bytes.min(self.disk_bytes) }
     }
 
     /// The disk space that the node needs to receive a snapshot beside its state. The only member of a group never receives one.
-    #[doc(hidden)]
     pub fn snapshot_bytes(&self) -> u64 {
         // The new store also has a write-ahead log.
         let overhead = (self.stored_bytes() / 16).min(16 << 20);
@@ -90,13 +87,11 @@ impl Status {
     }
 
     /// Whether a shard node with data has left out its config and its shards, as an overloaded node does.
-    #[doc(hidden)]
     pub fn omits_shards(&self) -> bool {
         self.config == 0 && self.user_bytes > 0
     }
 
     /// A leader's report of why its group does not follow the configs, or does not finish a migration.
-    #[doc(hidden)]
     pub fn migration_notice(&self) -> Option<&str> {
         self.notices
             .iter()
@@ -105,14 +100,12 @@ impl Status {
     }
 
     /// Whether the node has started alone on an empty or old directory, and was fenced by the group that it belongs to.
-    #[doc(hidden)]
     pub fn is_second_cluster(&self) -> bool {
         let own = self.identities.unwrap_or_default().of_group();
         self.fenced_by.is_some_and(|by| by == own || by.relation_to(own) == Relation::Foreign)
     }
 
     /// Whether the node was fenced because the rest of its cluster was restored to a time before its group joined.
-    #[doc(hidden)]
     pub fn is_rolled_back(&self) -> bool {
         self.fenced_by == Some(self.identities.unwrap_or_default().of_group().rollback_mark())
     }
@@ -121,7 +114,6 @@ impl Status {
 impl GroupIdentity {
     /// The value of `fenced_by` after a rollback of the cluster. No recovery draws this nonce, and the epoch is no later one, so it
     /// fences no peer.
-    #[doc(hidden)]
     pub fn rollback_mark(self) -> Self {
         Self { nonce: !self.nonce, ..self }
     }

@@ -75,7 +75,6 @@ pub trait Observer: Send + Sync + 'static {
 
     /// Called when an HTTP or typed gRPC request to `node` ends with the result `code`, if the observer
     /// [wants durations](Observer::wants_times). Watches, and requests that were not admitted, have no `latency`.
-    #[doc(hidden)]
     fn gateway_request(
         &self,
         _node: NodeId,
@@ -86,7 +85,6 @@ pub trait Observer: Send + Sync + 'static {
     }
 
     /// Called when the number of watches that wait on `node` changes by `change`, under the same condition.
-    #[doc(hidden)]
     fn gateway_watches(&self, _node: NodeId, _change: i64) {}
 }
 

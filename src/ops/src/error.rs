@@ -51,7 +51,6 @@ impl Error {
 }
 
 /// Tells the user what to do about a request that was not executed, but may succeed later.
-#[doc(hidden)]
 pub fn advice_if_unavailable(code: Option<ErrorCode>) -> &'static str {
     match code {
         Some(ErrorCode::DiskSpaceLow) => "free up disk space on those nodes, or delete keys",

@@ -100,7 +100,6 @@ impl LeaderPlan {
     }
 
     /// Like [`Self::new`], with the machine of each node.
-    #[doc(hidden)] // for the simulator, whose nodes cannot share a host
     pub fn with_machines(status: &ClusterStatus, machine_of: impl Fn(&Node) -> String) -> Self {
         let has_left = |group: GroupId| status.config.as_ref().is_some_and(|it| it.left.contains_key(&group));
         let mut members: BTreeMap<Option<GroupId>, Vec<&Node>> = BTreeMap::new();

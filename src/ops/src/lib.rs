@@ -1,5 +1,7 @@
 //! Administrative operations on an eraft cluster. The `eraft` command line is a thin layer over this crate.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! | Module | Operations | Available in simulations |
 //! |---|---|---|
 //! | [`backup`] | Save, list, verify, prune and restore backups | yes, with real files |
@@ -16,14 +18,13 @@
 //!
 //! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
 //! [`Env`](eraft_env::Env) of their connection.
+#![allow(missing_docs, reason = "the crate is internal")]
 
 pub mod backup;
 mod cluster;
-#[doc(hidden)] // shared with the command line
 pub mod config_json;
 mod connection;
 mod error;
-#[doc(hidden)] // shared with the command line
 pub mod foreign;
 #[cfg(not(madsim))]
 pub mod import;
@@ -35,22 +36,16 @@ pub mod rebalance;
 #[cfg(not(madsim))]
 pub mod recovery;
 mod report;
-#[doc(hidden)] // shared with the command line
 pub mod rpc;
-#[doc(hidden)] // shared with the command line
 pub mod space;
 pub mod status;
-#[doc(hidden)] // shared with the command line
 pub mod text;
 pub mod upgrade;
 
 pub use cluster::Cluster;
 pub use connection::Connection;
-#[doc(hidden)]
 pub use connection::{DEFAULT_CLUSTER_ID, client_options};
-#[doc(hidden)]
 pub use error::advice_if_unavailable;
-#[doc(hidden)]
 pub use error::outcome;
 pub use error::{Error, ErrorKind};
 pub use report::{Event, Progress, Reporter, Stage};

@@ -1,6 +1,7 @@
 //! Protobuf messages and gRPC services, generated from `proto/`.
+//!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
 
-#[doc(hidden)] // shared with the node and the operator tools
 pub use eraft_messages::fencing;
 pub use eraft_messages::status;
 

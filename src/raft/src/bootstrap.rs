@@ -119,7 +119,6 @@ impl Bootstrap {
     }
 
     /// The mutant enabled on this node, if any.
-    #[doc(hidden)]
     pub fn mutants(&self) -> Mutants {
         self.mutants
     }

@@ -1,5 +1,7 @@
 //! The Raft core: a pure state machine that replicates a log across a group of nodes.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! The core performs no I/O. It turns each [`Input`] into [`Effect`]s, which the surrounding I/O layer (the
 //! *shell*) executes.
 //!

@@ -255,7 +255,6 @@ impl Raft {
 
     /// On a leader, returns a heartbeat for each member that may apply more entries than `told` says it knows of. Without it, an
     /// idle follower learns of a commit only from the next regular heartbeat.
-    #[doc(hidden)]
     pub fn commit_notices(&self, told: impl Fn(NodeId) -> Index) -> Vec<(NodeId, Message)> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let (term, round) = (self.hard.term, leader.reads.round());

@@ -25,7 +25,6 @@ fn reachable(number: u64) -> Result<u64, Malformed> {
 }
 
 /// Converts what a peer has sent.
-#[doc(hidden)]
 pub fn position(position: pb::Position) -> Result<Position, Malformed> {
     Ok(Position { index: Index(reachable(position.index)?), term: Term(reachable(position.term)?) })
 }

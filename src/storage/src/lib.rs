@@ -1,5 +1,7 @@
 //! Durable storage: the traits that all three storage engines implement.
 //!
+//! This crate is internal. Only the items that the `eraft` crate re-exports are stable, and any release may change the others.
+//!
 //! A [`Store`] is an ordered key-value store. A write batch is atomic, and **durable when its future
 //! resolves**. There are no unsynced writes, because LevelDB does not guarantee that a crash loses only a
 //! suffix of them: it rotates its log without an fsync, so an unsynced batch can vanish while later ones
@@ -21,7 +23,6 @@ use std::sync::Arc;
 use eraft_machine::view::{Batch, View};
 
 pub use eraft_env::BoxFuture;
-#[doc(hidden)] // shared with eraft-node
 pub use shortage::is_resource_error;
 
 /// An error from the disk, the file system or the storage engine. Failed operations are never retried on the
@@ -89,23 +90,19 @@ pub trait Store: View + Send + Sync + 'static {
 
     /// Reports the size of the keys and values that are durable, which only the owner knows. A store frees disk space more thoroughly after
     /// that size has fallen.
-    #[doc(hidden)]
     fn report_live_bytes(&self, _bytes: u64) {}
 
     /// Whether deleted keys may have returned, because release 0.1.6 or an earlier one created the store. Only its owner can tell.
-    #[doc(hidden)]
     fn needs_verification(&self) -> bool {
         false
     }
 
     /// Records that the owner has found the contents correct.
-    #[doc(hidden)]
     fn mark_verified(&self) -> Result<(), StorageError> {
         Ok(())
     }
 
     /// Reads the whole store, and returns the keys whose separately stored values are corrupt or missing.
-    #[doc(hidden)]
     fn keys_without_values(&self) -> Result<Vec<Vec<u8>>, StorageError> {
         Ok(Vec::new())
     }

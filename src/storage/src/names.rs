@@ -8,7 +8,6 @@ use super::StorageError;
 pub const STORES_DIRECTORY: &str = "stores";
 
 /// The name of the store that holds the Raft log.
-#[doc(hidden)]
 pub const LOG_STORE: &str = "log";
 
 /// The maximum length of a name in bytes, well below file system limits.

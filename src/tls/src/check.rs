@@ -17,7 +17,6 @@ use eraft_env::permissions::InvalidRule;
 
 /// How a certificate is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Purpose {
     /// A client presents it to nodes.
     Client,
@@ -29,7 +28,6 @@ pub enum Purpose {
 
 /// The node that presents a certificate.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Holder {
     /// The node's name in certificates, such as `g100/n1`. Empty if its certificate needs no name.
     pub node: String,

@@ -21,8 +21,8 @@ const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// The TLS material for one purpose.
-#[doc(hidden)]
 pub struct Credentials {
+    /// The files from which the material is read.
     pub files: Files,
     purpose: Purpose,
     /// The CA file against which the other side verifies this side's certificate, if that is known.

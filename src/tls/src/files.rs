@@ -42,7 +42,6 @@ struct Pem {
 }
 
 /// Whether `pem` contains a passphrase-protected key, in PKCS #8 or in OpenSSL's traditional format.
-#[doc(hidden)]
 pub fn is_encrypted(pem: &[u8]) -> bool {
     let text = String::from_utf8_lossy(pem);
     text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED")
@@ -111,7 +110,6 @@ pub(super) struct Contents {
 }
 
 /// The parsed contents of a set of files.
-#[doc(hidden)]
 pub struct Loaded {
     /// The certificate chain and key that this side presents.
     pub own: Option<Arc<CertifiedKey>>,
@@ -122,10 +120,12 @@ pub struct Loaded {
 }
 
 /// The CA certificates of one file.
-#[doc(hidden)]
 pub struct Authorities {
+    /// The file.
     pub path: PathBuf,
+    /// The certificates in the file.
     pub certificates: Vec<CertificateDer<'static>>,
+    /// The same certificates as trust anchors.
     pub roots: Arc<RootCertStore>,
 }
 

@@ -63,7 +63,6 @@ pub fn certificate(authority: &Pair, subject: &Subject, valid: Duration) -> Resu
 }
 
 /// Like [`certificate`], for a client that has only the given `permissions`.
-#[doc(hidden)]
 pub fn limited_certificate(
     authority: &Pair,
     name: &str,

@@ -1,5 +1,7 @@
 //! TLS for eraft's clients and nodes: certificate files, their renewal, and outgoing connections.
 //!
+//! Only [`client`], [`Files`] and [`Own`] are stable. The rest of this crate is internal, and any release may change it.
+//!
 //! An application calls [`client`] and puts the result into the `link` field of its client's environment.
 //!
 //! | File | Responsibility |
@@ -14,16 +16,11 @@
 #![cfg(not(madsim))]
 
 mod chain;
-#[doc(hidden)]
 pub mod check;
-#[doc(hidden)]
 pub mod credentials;
-#[doc(hidden)]
 pub mod files;
 pub mod issue;
-#[doc(hidden)]
 pub mod names;
-#[doc(hidden)]
 pub mod outgoing;
 
 use std::sync::Arc;
@@ -35,14 +32,11 @@ pub use outgoing::{client, peer};
 
 /// Returns the *ring* crypto provider, which builds on every platform and lacks only a post-quantum key exchange.
 #[allow(deprecated, reason = "deprecated only because it lacks that key exchange")]
-#[doc(hidden)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
 }
 
 /// The ALPN protocol of connections between nodes.
-#[doc(hidden)]
 pub const PEERS: &[u8] = b"eraft-peer";
 /// The ALPN protocol of client connections, which is that of gRPC.
-#[doc(hidden)]
 pub const CLIENTS: &[u8] = b"h2";

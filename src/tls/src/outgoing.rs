@@ -48,7 +48,6 @@ pub fn peer(files: Files, is_optional: bool) -> Result<Link, String> {
 }
 
 /// Like [`peer`], with credentials that are already loaded.
-#[doc(hidden)]
 pub fn link(credentials: Arc<Credentials>, is_optional: bool) -> Link {
     Securing::link(credentials, PEERS, is_optional)
 }

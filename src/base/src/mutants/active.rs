@@ -8,7 +8,6 @@ static IN_PROCESS: std::sync::OnceLock<Mutants> = std::sync::OnceLock::new();
 /// A part of the protocol that basic Raft lacks. A simulation can switch it off to measure its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum Extension {
     PreVote,
     CheckQuorum,
@@ -46,7 +45,6 @@ impl Mutants {
 
 impl Mutants {
     /// Whether `extension` is enabled. Always `true` without the `mutants` feature.
-    #[doc(hidden)]
     #[inline(always)]
     pub const fn has(self, extension: Extension) -> bool {
         #[cfg(feature = "mutants")]
@@ -58,7 +56,6 @@ impl Mutants {
 
     /// The scenario's `protocol.knob`: a number that only experimental changes to the protocol read. Always 0 without the `mutants`
     /// feature.
-    #[doc(hidden)]
     pub const fn knob(self) -> u32 {
         #[cfg(feature = "mutants")]
         let knob = self.knob;
@@ -68,13 +65,11 @@ impl Mutants {
     }
 
     /// Whether any mutant is active, an extension disabled or the knob set.
-    #[doc(hidden)]
     pub fn is_any(self) -> bool {
         self != Self::default().in_process(self.process())
     }
 
     /// The mutant of code that belongs to no node, such as a backup command. There is none unless a test has activated one.
-    #[doc(hidden)]
     pub fn of_process() -> Self {
         #[cfg(feature = "mutants")]
         if let Some(mutants) = IN_PROCESS.get() {
@@ -98,7 +93,6 @@ impl Mutants {
 
     /// The ID set by [`Self::in_process`].
     #[cfg(feature = "mutants")]
-    #[doc(hidden)]
     pub const fn process(self) -> u64 {
         self.process
     }
@@ -118,19 +112,16 @@ impl Mutants {
     }
 
     /// Disables `extension`.
-    #[doc(hidden)]
     pub const fn without(self, extension: Extension) -> Self {
         Self { disabled: self.disabled | 1 << extension as u8, ..self }
     }
 
     /// Sets [`Self::knob`].
-    #[doc(hidden)]
     pub const fn with_knob(self, knob: u32) -> Self {
         Self { knob, ..self }
     }
 
     /// Makes [`Self::of_process`] return `self` from now on. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn activate_in_process(self) {
         let _ = IN_PROCESS.set(self);
     }

@@ -38,7 +38,6 @@ macro_rules! catalogue {
         /// The mutants that only the simulation of the production build runs. They have no [`Layer`], and are activated with
         /// [`Mutants::activate_in_process`](super::Mutants::activate_in_process).
         #[cfg(feature = "mutants")]
-        #[doc(hidden)]
         pub const PRODUCTION_CATALOGUE: &[Mutant] = &[
             $(Mutant {
                 mutant: MutantId::$real,

@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-#[doc(hidden)]
 pub use crate::context::CallOptions;
 pub use crate::error::Error;
 use crate::group::read_operation;
@@ -55,7 +54,6 @@ use renewals::Renewals;
 use sessions::SessionPool;
 pub use streams::{Scan, Watch};
 pub use transaction::{Committed, Compare, Item, Op, Transaction};
-#[doc(hidden)]
 pub use watcher::Watcher;
 
 /// A handle on a cluster, sharded or not. Created by `connect` or `Store::builder`.
@@ -83,7 +81,6 @@ struct Inner {
 
 /// The result of a write that was committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Written {
     /// The key was changed.
     Done,

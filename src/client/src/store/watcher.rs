@@ -16,7 +16,6 @@ use eraft_env::timers::Moment;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads a key whenever it may have changed. A waiting watcher sends no requests of its own.
-#[doc(hidden)]
 pub struct Watcher {
     store: Store,
     key: Bytes,

@@ -22,7 +22,6 @@
 mod change;
 mod codec;
 mod config;
-#[doc(hidden)]
 pub mod handovers;
 mod machine;
 #[cfg(feature = "mutants")]
@@ -30,7 +29,6 @@ mod mutated;
 mod past;
 mod rebalance;
 mod records;
-#[doc(hidden)]
 pub mod registry;
 mod stops;
 
@@ -44,7 +42,6 @@ mod rebalance_tests;
 pub use change::{Change, Refusal};
 pub use codec::{decode_groups, encode_groups};
 pub use config::{Config, Placement, SHARDS_DEFAULT, SHARDS_MAX, Source, shard_of};
-#[doc(hidden)]
 pub use machine::parse_change;
 pub use machine::{CtrlerAnswer, CtrlerMachine, CtrlerQuery, CtrlerReply};
 pub use past::Past;

@@ -162,7 +162,6 @@ pub(super) fn admit(
 }
 
 /// Answers a query for the records of `groups`. `controllers` is the identity of the controller group itself.
-#[doc(hidden)]
 pub fn look_up(view: &dyn View, groups: &[u64], controllers: GroupIdentity) -> Result<pb::Answer, ViewError> {
     let state = load_state(view)?;
     let (config, progress) = (latest_config(view, &state)?, load_progress(view)?);

@@ -46,15 +46,12 @@ mod write_tests;
 use crate::session::{Reply, SessionCommand};
 
 pub use crate::etag::{ETag, InvalidETag};
-#[doc(hidden)]
 pub use crate::kv_types::USER_PREFIX;
-#[doc(hidden)]
 pub use crate::kv_types::change_hash;
 pub use crate::kv_types::{KEY_BYTES_CEILING, KvLimits, LimitError, VALUE_BYTES_CEILING};
 pub use crate::kv_types::{KvAnswer, KvQuery, KvStatus};
 pub use crate::session::Reply as KvReply;
 pub use machine::KvMachine;
-#[doc(hidden)]
 pub use operation::{key_of, keys_of, unconditional};
 
 impl SessionCommand {

@@ -110,7 +110,6 @@ fn condition_holds(view: &dyn View, stored: &[u8], write: &Write) -> Result<bool
 }
 
 /// Returns the plain mutation that `write` performs if its conditions hold.
-#[doc(hidden)]
 pub fn unconditional(write: Write) -> Operation {
     let (kind, Write { key, value, .. }) = (write.kind(), write);
     match kind {
@@ -135,7 +134,6 @@ pub(super) fn is_append(operation: &Operation) -> bool {
 }
 
 /// All keys that an operation names.
-#[doc(hidden)]
 pub fn keys_of(operation: &Operation) -> impl Iterator<Item = &[u8]> {
     let puts = if let Operation::PutBatch(batch) = operation { &batch.puts[..] } else { &[] };
     let transaction = if let Operation::Step(step) = operation { txn::transaction_of(step) } else { None };
@@ -151,7 +149,6 @@ pub fn keys_of(operation: &Operation) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The key that an operation changes; `None` if it is a batch or a step, or belongs to another service.
-#[doc(hidden)]
 pub fn key_of(operation: &Operation) -> Option<&[u8]> {
     match operation {
         Operation::Put(Put { key, .. })

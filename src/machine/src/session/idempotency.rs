@@ -45,12 +45,10 @@ pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
 const EXPIRED_PER_ENTRY: u64 = 4;
 
 /// The maximum number of records that one `Expire` deletes. All replicas must agree on it.
-#[doc(hidden)]
 pub const EXPIRED_PER_COMMAND: u64 = 256;
 
 /// The numbers of the records in one session table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ExpiryQueue {
     /// The shard and its data epoch, in a sharded store.
     pub shard: Option<(ShardId, ConfigNum)>,
@@ -67,7 +65,6 @@ impl ExpiryQueue {
 }
 
 /// Both prefixes start with the session table's key, which [`super::OWN_PREFIXES`] lists.
-#[doc(hidden)]
 pub const RECORD_PREFIX: &[u8] = b"ti";
 const QUEUE_PREFIX: &[u8] = b"tq";
 

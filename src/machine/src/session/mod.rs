@@ -24,11 +24,9 @@ use eraft_messages::kv::{ClientId, Command, Limits, MutationResult, RefusedReaso
 
 pub use idempotency::IDEMPOTENCY_KEPT_MS;
 pub(crate) use idempotency::Keyed;
-#[doc(hidden)]
 pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue, RECORD_PREFIX};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, acknowledge, look_up};
-#[doc(hidden)]
 pub use table::{OWN_PREFIXES, SESSION_PREFIX, count_open, load_table, table_of};
 pub(crate) use table::{Sessions, decode_record, load};
 

@@ -55,12 +55,10 @@ pub const CLOSED_KEPT_ENTRIES: u64 = 1_000;
 const SWEEP_PAGE_BYTES: usize = 64 << 10;
 
 /// The prefix of the keys of sessions.
-#[doc(hidden)]
 pub const SESSION_PREFIX: &[u8] = b"s/";
 const TABLE_KEY: &[u8] = b"t";
 
 /// The prefixes of all keys of this module. No other key of a machine that uses it begins with one of them.
-#[doc(hidden)]
 pub const OWN_PREFIXES: &[&[u8]] = &[SESSION_PREFIX, TABLE_KEY];
 
 /// The session table while one entry is being applied.
@@ -279,7 +277,6 @@ pub(super) fn look_up(session: &Session, sequence: u64, window: u64) -> Number<'
 }
 
 /// Reads the table from the store; it is empty before the first session.
-#[doc(hidden)]
 pub fn load_table(view: &dyn View) -> Result<SessionTable, ViewError> {
     let Some(record) = view.peek(TABLE_KEY)? else { return Ok(SessionTable::default()) };
     let table = SessionTable::decode(&*record).map_err(|error| damaged(TABLE_KEY, &error.to_string()))?;
@@ -290,7 +287,6 @@ pub fn load_table(view: &dyn View) -> Result<SessionTable, ViewError> {
 }
 
 /// Counts the open sessions by scanning their records instead of reading the session table.
-#[doc(hidden)]
 pub fn count_open(view: &dyn View) -> Result<u64, ViewError> {
     let (mut range, mut open) = (KeyRange::prefix(SESSION_PREFIX), 0);
     let limit = PageLimit { pairs_max: Limit::StoragePage.of(usize::MAX), bytes_max: SWEEP_PAGE_BYTES };
@@ -305,7 +301,6 @@ pub fn count_open(view: &dyn View) -> Result<u64, ViewError> {
 }
 
 /// Returns a table that counts `sessions` open sessions, to replace a lost one. Its key sorts after those of all sessions.
-#[doc(hidden)]
 pub fn table_of(sessions: u64) -> Pair {
     (TABLE_KEY.to_vec(), SessionTable { sessions, ..SessionTable::default() }.encode_to_vec())
 }

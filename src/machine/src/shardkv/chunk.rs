@@ -18,7 +18,6 @@ pub const CHUNK_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 51
 
 /// A key that sorts after all keys of a shard. A pull that starts here returns no pairs, only the checksum of the whole
 /// shard.
-#[doc(hidden)]
 pub const BEHIND_ALL: &[u8] = &[u8::MAX];
 
 /// Packs pairs into a chunk for `by`. `whole` is set in the last one.

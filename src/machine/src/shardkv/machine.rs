@@ -40,15 +40,12 @@ pub(super) const DELETE_LIMIT: PageLimit =
 
 /// The error for a key that belongs to another shard. Do not change it: clients recognize it by its text, which is also
 /// part of the replicated state.
-#[doc(hidden)]
 pub const OTHER_SHARD: &str = "the key is of another shard";
 
 /// The state machine of one group; see [`super`] for its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ShardMachine {
-    #[doc(hidden)]
     pub group: GroupId,
-    #[doc(hidden)]
     pub kv: KvMachine,
     pub(super) mutants: Mutants,
 }

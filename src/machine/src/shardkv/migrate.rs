@@ -151,7 +151,6 @@ impl ShardState {
     }
 
     /// Whether a group serves a shard whose state has this [`name`](Self::name) in its status.
-    #[doc(hidden)] // shared with the node and the operations
     pub fn is_served(name: &str) -> bool {
         [Self::GCing, Self::Serving, Self::Leaving].map(Self::name).contains(&name)
     }

@@ -59,27 +59,19 @@ mod migrate_tests;
 #[cfg(test)]
 mod model_tests;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod testing;
 
-#[doc(hidden)]
 pub use chunk::BEHIND_ALL;
 pub use chunk::CHUNK_LIMIT;
-#[doc(hidden)]
 pub use confirmation::{Confirmation, Wait};
 pub use follow::{Follow, Follower, adopt, follow};
-#[doc(hidden)]
 pub use gate::HandoverGate;
-#[doc(hidden)]
 pub use live::{LIVE_START, SIZE_ONLY, decode_cursor, encode_cursor};
-#[doc(hidden)]
 pub use loss::{Versions, disposable_copies, leaving_copies, receiving_since};
-#[doc(hidden)]
 pub use machine::OTHER_SHARD;
 pub use machine::{DELETE_BYTES_MAX, DELETE_PAIRS_MAX, ShardMachine, ShardReply};
 pub use migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures};
 pub use query::{Held, Pulled, ShardAnswer, ShardQuery};
 pub use record::data_of_key;
-#[doc(hidden)]
 pub use record::{is_current_copy, shard_of_tenures_key};
 pub use task::{Answered, Question, Task, TaskId, Tasks, due, due_or_begun};

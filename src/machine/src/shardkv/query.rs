@@ -230,7 +230,6 @@ impl ShardMachine {
 
     /// Returns the prefix of the user keys of `shard` in `view`, or `None` if the group does not serve the shard in
     /// that view.
-    #[doc(hidden)]
     pub fn users_of(&self, view: &dyn View, shard: ShardId) -> Result<Option<Vec<u8>>, ViewError> {
         let Some(shard) = known(shard.0, &load_adopted(view)?) else { return Ok(None) };
         let tenures = load_tenures(view, shard)?;
@@ -239,7 +238,6 @@ impl ShardMachine {
     }
 
     /// Returns the prefix of the keys of `shard` in `view` and their data epoch, or why the group does not serve the shard.
-    #[doc(hidden)]
     #[expect(clippy::type_complexity, reason = "both pairs are taken apart by the only caller")]
     pub fn locate(
         &self,
@@ -258,7 +256,6 @@ impl ShardMachine {
     }
 
     /// Returns the nonempty queues of idempotency records of the shards that the group serves in `view`.
-    #[doc(hidden)]
     pub fn expiry_queues(&self, view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
         let mut queues = Vec::new();
         for (shard, tenures) in load_all_tenures(view)? {

@@ -256,7 +256,6 @@ pub fn data_of_key(key: &[u8]) -> Option<(ShardId, ConfigNum, &[u8])> {
 }
 
 /// Whether the data of `shard` from the data epoch `born` is complete, and has not been frozen for another group.
-#[doc(hidden)]
 pub fn is_current_copy(view: &dyn View, shard: ShardId, born: ConfigNum) -> Result<bool, ViewError> {
     Ok(load_tenures(view, shard)?.0.get(&born).is_some_and(|tenure| match tenure.stage {
         Stage::Here => !matches!(tenure.next, Next::Group(_)),
@@ -266,7 +265,6 @@ pub fn is_current_copy(view: &dyn View, shard: ShardId, born: ConfigNum) -> Resu
 }
 
 /// Returns the shard whose tenures are stored under `key`. They change with every write to the shard, and with its migration.
-#[doc(hidden)]
 pub fn shard_of_tenures_key(key: &[u8]) -> Option<ShardId> {
     Some(ShardId(u16::from_be_bytes(key.strip_prefix(TENURES_PREFIX)?.try_into().ok()?).into()))
 }

@@ -44,26 +44,19 @@ use eraft_base::errors::ErrorCode;
 use eraft_messages::kv::RefusedReason;
 use eraft_messages::txn::{self as pb, Action, step::Kind};
 
-#[doc(hidden)]
 pub use claims::{claim_of_keys, claim_of_step, conflicts, is_locked, must_wait};
 pub use clock::needs_tick;
-#[doc(hidden)]
 pub use clock::{clock_at, ms_until_tick};
 pub use edit::{CLOCK_VERSION_MAX, STATE_KEY, load_pending, load_state, ttl_left_ms};
 pub(crate) use edit::{Context, Edit};
-#[doc(hidden)]
 pub use edit::{LOG_VERSION_KEEP_TTL, LOG_VERSION_OPEN_TURNS, LOG_VERSION_QUEUES, PENDING_KEY};
 pub use events::{covers, events_after};
-#[doc(hidden)]
 pub use events::{event_key, events_in, histories, history_at, history_for};
-#[doc(hidden)]
 pub use handover::{token_of, waiter_key};
-#[doc(hidden)]
 pub use read::lease_left_ms;
 pub use read::{Expiring, activity, activity_at, describe, leases_after, unlocked};
 pub use recovery::{Recovery, version_after_loss, version_after_restore};
 pub(crate) use recovery::{floor_after_loss, floor_at};
-#[doc(hidden)]
 pub use recovery::{version_at, version_to_report};
 
 /// The maximum number of different keys in a transaction.

@@ -41,7 +41,6 @@ pub fn version_after_loss(reached: u64, now_ms: u64) -> u64 {
 }
 
 /// Like [`version_after_loss`], for a restore, whose lost history may contain further losses.
-#[doc(hidden)]
 pub fn version_after_restore(reached: u64, now_ms: u64) -> u64 {
     reached.max(version_at(now_ms)).saturating_add(RESTORE_MARGIN).min(VERSION_JUMP_MAX)
 }

@@ -3,7 +3,6 @@
 //! [`NodeBuilder`] runs a persistent node inside an application, and [`serve_in_memory`] starts a group for getting started.
 
 pub mod admin;
-#[doc(hidden)]
 pub mod allocator;
 mod builder;
 mod disk_plan;
@@ -17,13 +16,11 @@ pub mod secrets;
 pub mod shutdown;
 pub mod stderr;
 pub mod supervisor;
-#[doc(hidden)]
 pub mod telemetry;
 pub mod tls;
 mod transfer;
 
 pub use builder::{NodeBuilder, RunError, RunningNode, StartError};
-#[doc(hidden)] // shared with the command line
 pub use builder::{NodeParts, StartingNode, status_at};
 pub use eraft_env::system::surroundings;
 pub use in_memory::serve_in_memory;

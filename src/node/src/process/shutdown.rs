@@ -25,7 +25,6 @@ static HANDLED: AtomicU64 = AtomicU64::new(0);
 /// The kernel discards signals to PID 1 that have no handler, so Ctrl-C and `docker stop` would have no effect. The
 /// handler installed here exits with 128 plus the signal number, unless [`Signals`] or [`Hangups`] has taken the signal
 /// over. Signals that the parent set to be ignored stay ignored. Call this before any other handler is installed.
-#[doc(hidden)]
 pub fn exit_on_signals_as_init() {
     // Tokio calls the previously installed handler as well as its own, so this one must ignore signals that Tokio handles.
     extern "C" fn exit_unless_handled(signal: libc::c_int) {

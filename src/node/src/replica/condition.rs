@@ -23,7 +23,6 @@ pub struct Full {
 /// The Raft messages that a replica has exchanged with one peer, without snapshots.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct PeerTraffic {
     pub sent_bytes: u64,
     pub received_bytes: u64,

@@ -157,7 +157,6 @@ impl<M> Handle<M> {
     }
 
     /// Returns why an operator should not make `node` the leader, if this leader knows a reason.
-    #[doc(hidden)]
     pub async fn objection_to_leader(&self, node: NodeId) -> Option<&'static str> {
         let status = self.status().await.filter(|status| status.leader == status.node_id)?;
         let is_slow = status.members.iter().any(|member| member.id == node.0 && member.slow);
@@ -187,20 +186,17 @@ impl<M> Handle<M> {
     }
 
     /// The address of the member `node`, as far as this replica knows it.
-    #[doc(hidden)]
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         self.context.membership_state.address_of(node)
     }
 
     /// Replaces the addresses that override those which members advertise. The service must replicate them, because each leader records
     /// the ones that it knows.
-    #[doc(hidden)]
     pub fn assign_addresses(&self, addresses: BTreeMap<NodeId, std::net::SocketAddr>) {
         self.context.membership_state.step(AddressesAssigned(addresses));
     }
 
     /// The Raft traffic with each peer since this replica has started.
-    #[doc(hidden)]
     pub fn peer_traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
         self.context.condition.traffic().clone()
     }
@@ -221,7 +217,6 @@ impl<M> Handle<M> {
     }
 
     /// Whether the group has reported this replica's removal.
-    #[doc(hidden)]
     pub fn is_removed(&self) -> bool {
         self.context.membership_state.is_removed()
     }
@@ -243,7 +238,6 @@ impl<M> Handle<M> {
     }
 
     /// The identities of this replica's group and cluster.
-    #[doc(hidden)]
     pub fn identities(&self) -> Identities {
         self.context.membership_state.identities()
     }
@@ -328,7 +322,6 @@ impl<M> Handle<M> {
     }
 
     /// Makes this replica tell its followers of each commit immediately while it leads, at the cost of an extra message.
-    #[doc(hidden)]
     pub fn announce_commits(&self) {
         self.context.condition.announces_commits.store(true, Ordering::Relaxed);
     }
@@ -345,7 +338,6 @@ impl<M> Handle<M> {
     }
 
     /// Sets the free disk space below which this node is low on space.
-    #[doc(hidden)] // shared with the simulator
     pub fn set_disk_reserve(&self, bytes: u64) {
         *self.context.condition.disk_reserve() = Some(bytes);
     }
@@ -443,7 +435,6 @@ impl<M> Handle<M> {
     }
 
     /// Whether this node has less free disk space than its reserve.
-    #[doc(hidden)]
     pub fn is_low_on_space(&self) -> bool {
         self.context.condition.told().is_some_and(|own| !own.no_room.is_empty())
     }
@@ -470,7 +461,6 @@ impl<M> Handle<M> {
 
     /// Returns a point-in-time copy of the applied state, or `None` if the replica has stopped or is not a member yet.
     /// The copy is up to date if this replica has just answered a linearizable query.
-    #[doc(hidden)]
     pub async fn copy_state(&self) -> Option<Result<StateCopy, StorageError>> {
         let (reply, copy) = oneshot::channel();
         self.events.send(Event::CopyState { reply }).await.ok()?;
@@ -496,7 +486,6 @@ impl<M> Handle<M> {
 
     /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state. After a shortage
     /// of file descriptors or memory the replica continues, and only the caller's operation fails.
-    #[doc(hidden)]
     pub async fn report_unreadable(&self, error: ViewError) {
         if !is_resource_error(&error) {
             let _ = self.events.send(Event::Unreadable(error)).await;

@@ -20,7 +20,6 @@ use eraft_storage::names::STORES_DIRECTORY;
 const PAGE: PageLimit = PageLimit { pairs_max: 1024, bytes_max: 1 << 20 };
 
 /// The log of a stopped replica.
-#[doc(hidden)]
 pub struct StoppedLog {
     pub hard: HardState,
     pub log: Log,
@@ -28,7 +27,6 @@ pub struct StoppedLog {
 }
 
 /// The stores of a stopped replica. Either may be corrupt.
-#[doc(hidden)]
 pub struct Inspection {
     pub log: Result<StoppedLog, ReplicaError>,
     state: Result<State, ReplicaError>,
@@ -73,13 +71,11 @@ async fn open_state(volume: &dyn Volume, name: &str, members: &Membership) -> Re
 
 impl Inspection {
     /// The applied position and checksum, as recorded in the state.
-    #[doc(hidden)]
     pub fn summary(&self) -> Option<&Summary> {
         self.state.as_ref().ok().map(State::durable)
     }
 
     /// Reads all data, and returns the errors found and informational notes.
-    #[doc(hidden)]
     pub fn verify(&self) -> (Vec<String>, Vec<String>) {
         let (mut wrong, mut known) = (Vec::new(), Vec::new());
         wrong.extend(self.log.as_ref().err().map(|error| format!("the log: {error}")));
@@ -125,13 +121,11 @@ impl Inspection {
     }
 
     /// The state stores that repairs have replaced.
-    #[doc(hidden)]
     pub fn replaced(&self) -> &[String] {
         &self.replaced
     }
 
     /// Makes [`Inspection::pairs`] read from `store`, which is one of [`Inspection::replaced`].
-    #[doc(hidden)]
     pub async fn select(&mut self, volume: &dyn Volume, store: &str) {
         self.selected = Some(open_state(volume, store, &Membership::default()).await);
     }
@@ -144,7 +138,6 @@ impl Inspection {
 
     /// The commands in the log that the node's data lacks, or `None` if some of them are missing from the log. The log does not
     /// belong to a [selected](Inspection::select) state.
-    #[doc(hidden)]
     pub fn unapplied(&self) -> Option<Vec<(Position, Bytes)>> {
         let (None, Ok(StoppedLog { log, .. }), Ok(state)) = (&self.selected, &self.log, self.data()) else {
             return Some(Vec::new());
@@ -163,7 +156,6 @@ impl Inspection {
     }
 
     /// Applies the [unapplied](Inspection::unapplied) `commands` in memory, so that [`Inspection::pairs`] includes their writes.
-    #[doc(hidden)]
     pub fn replay(
         &mut self,
         machine: &impl StateMachine,
@@ -180,7 +172,6 @@ impl Inspection {
     }
 
     /// The members and the last log entry from which a forced recovery would continue.
-    #[doc(hidden)]
     pub fn end(&self) -> Result<(Membership, Position), ReplicaError> {
         let stopped = self.log.as_ref().map_err(Clone::clone)?;
         let state = self.data().as_ref().map_err(Clone::clone)?;
@@ -199,19 +190,16 @@ impl Inspection {
     }
 
     /// Whether there is a state from which [`Inspection::pairs`] can read.
-    #[doc(hidden)]
     pub fn has_pairs(&self) -> bool {
         self.data().is_ok()
     }
 
     /// The state from which [`Inspection::pairs`] reads.
-    #[doc(hidden)]
     pub fn view(&self) -> Option<&dyn View> {
         self.data().as_ref().ok().map(|state| state as &dyn View)
     }
 
     /// Returns the next pairs of the state after the key `after`, without the driver's own record.
-    #[doc(hidden)]
     pub fn pairs(&self, after: Option<&[u8]>) -> Result<Vec<Pair>, ViewError> {
         let Ok(state) = self.data() else { return Ok(Vec::new()) };
         let all = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };

@@ -13,7 +13,6 @@ mod event;
 mod handle;
 mod identity;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub mod inspect;
 mod joining;
 mod leadership;
@@ -29,7 +28,6 @@ mod peers;
 pub(crate) mod recover;
 mod round_trips;
 #[cfg(not(madsim))]
-#[doc(hidden)] // shared with the commands of both servers
 pub mod salvage;
 mod service;
 mod setup;
@@ -61,7 +59,6 @@ use joining::JoiningNode;
 use membership::core::{MembershipCore, inputs};
 use membership::membership_state::{MembershipState, grace_period};
 use round_trips::RoundTrips;
-#[doc(hidden)] // shared with eraft-ops, whose warnings must agree with the nodes
 pub use space::{log_footprint, margin as disk_margin};
 
 // Re-exports under older paths, for users of the crate.
@@ -77,7 +74,6 @@ pub use leadership::Leadership;
 pub(crate) use log_version::{LogVersion, UPGRADE_PATH};
 pub(crate) use machine::{AnyAnswer, AnyMachine, AnyQuery, AnyReply, DynMachine, Typed};
 pub(crate) use membership::fencing::file as group_file;
-#[doc(hidden)] // shared with the operations crate
 pub use node_list::NodeList;
 pub use options::{Options, Tuning};
 pub(crate) use outcome::FinishError;
@@ -89,7 +85,6 @@ pub(crate) use space::is_low;
 pub(crate) use space::{Density, SpareSpace};
 pub(crate) use stores::log_store::LOG_STORE;
 pub use stores::state::APPLIED_KEY;
-#[doc(hidden)]
 pub use stores::state::StateCopy;
 
 /// A replica that is open and ready to run.

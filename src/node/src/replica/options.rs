@@ -20,7 +20,6 @@ pub struct Options {
     /// Above this many bytes the log in memory is compacted.
     pub log_bytes_max: usize,
     /// The limit that [`Self::tuned`] sets in place of the default `log_bytes_max`, which is too large for a small disk.
-    #[doc(hidden)]
     pub default_log_bytes_max: usize,
     /// The capacity of the driver's event queue.
     pub inbox_capacity: usize,

@@ -14,11 +14,9 @@ use eraft_storage::Volume;
 use crate::replica::inspect::{self, Inspection};
 
 /// The small file that identifies the node that owns a data directory.
-#[doc(hidden)]
 pub const IDENTITY_FILE: &str = "identity";
 
 /// The error message for a directory without an identity file.
-#[doc(hidden)]
 pub const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; node directories are named DIR/n1, \
  DIR/ctrler/n1 or DIR/g100/n1";
 
@@ -35,7 +33,6 @@ const STORES_ARE_MISSING: &str = "the subdirectory \"stores\" is missing or empt
      aside: the node then rejoins its group, or starts an empty one if it was the only member";
 
 /// Reads the identity of the node that owns `volume`.
-#[doc(hidden)]
 pub async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
     let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
         return Err(NodeError::Identity(NO_NODE.to_owned()));
@@ -45,7 +42,6 @@ pub async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeErro
 
 /// Opens the stores of a stopped node without repairing them. `volume` must be a copy of the data directory.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn inspect(volume: &dyn Volume) -> Result<(pb::Identity, Inspection), NodeError> {
     Ok((read_identity(volume).await?, inspect::inspect(volume).await?))
 }

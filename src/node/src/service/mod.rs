@@ -4,13 +4,11 @@
 
 pub(crate) mod admin;
 mod admission;
-#[doc(hidden)] // shared with the command line and the simulator
 pub mod cloning;
 mod directory;
 mod error;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
-#[doc(hidden)] // shared with the simulator and the command line
 pub mod gateway;
 #[cfg(all(test, not(madsim)))]
 mod limited_tests;
@@ -21,24 +19,18 @@ mod pipeline;
 pub mod recovery;
 pub mod shardkv;
 #[cfg(not(madsim))]
-#[doc(hidden)] // shared with the command line
 pub mod standalone;
 pub mod upgrade;
 
-#[doc(hidden)]
 pub use admin::backup::checksum as backup_checksum;
 pub use admin::client_service::ClientService;
-#[doc(hidden)]
 pub use admin::controls::Controls;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub use admin::operators::status;
-#[doc(hidden)]
 pub use admission::rate_limiter::RateLimiter;
 #[cfg(not(madsim))]
 pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
-#[doc(hidden)] // shared with eraft-etcd
 pub use listen::{
     ClientPorts, CustomService, GRPC_PREFIX_BYTES, Handler, HostCheck, ResponseLimit, authority_filter,
     grpc_frame, grpc_timeout,

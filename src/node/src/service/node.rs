@@ -53,9 +53,7 @@ use eraft_proto::api::{
 };
 
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub use super::directory::inspect;
-#[doc(hidden)]
 pub use super::directory::{IDENTITY_FILE, NO_NODE, read_identity};
 pub use super::error::NodeError;
 
@@ -100,7 +98,6 @@ pub async fn serve<M: Served>(
 
 /// Node options that only the command line sets.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct Asked {
     /// The address to listen on, if it differs from the advertised address.
     pub listen: Option<SocketAddr>,
@@ -125,7 +122,6 @@ pub struct Asked {
 }
 
 /// The controllers that a shard group follows.
-#[doc(hidden)]
 pub struct Ctrlers {
     /// Their addresses, as the node was configured.
     pub addresses: Vec<String>,
@@ -133,7 +129,6 @@ pub struct Ctrlers {
 }
 
 /// The parts that a node is started with.
-#[doc(hidden)]
 pub struct Node<M: Served> {
     pub machine: M,
     pub options: NodeOptions,
@@ -147,7 +142,6 @@ pub struct Node<M: Served> {
 }
 
 /// Like [`serve`], with a background task that runs as long as the replica does.
-#[doc(hidden)]
 pub async fn serve_with<M: Served>(
     node: Node<M>,
     beside: impl FnOnce(Handle<M>) -> Option<BoxFuture<()>> + Send,

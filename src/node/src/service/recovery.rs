@@ -18,7 +18,6 @@ use eraft_raft::Membership;
 
 /// The information in the data directory of a stopped node.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub struct Recovery {
     pub id: NodeId,
     pub cluster_id: String,
@@ -46,7 +45,6 @@ impl Recovery {
 
 /// Reads the information about the stopped node that owns `volume`.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn stopped_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
     let identity = read_identity(volume).await?;
     let end = recover::look(volume, NodeId(identity.node_id)).await?;
@@ -55,7 +53,6 @@ pub async fn stopped_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
 
 /// Like [`stopped_node`], but repairs nothing, so `volume` may be a scratch copy that links to the original's files.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn copied_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
     if volume.list().await?.is_empty() {
         return Err(recover::no_data().into());

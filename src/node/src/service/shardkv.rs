@@ -23,7 +23,6 @@ use eraft_machine::kv::KvLimits;
 use eraft_machine::shardkv::ShardMachine;
 use eraft_storage::{BoxFuture, Volume};
 
-#[doc(hidden)]
 pub use super::machines::shardkv::LiveMigration;
 pub use super::machines::shardkv::worker::MigrationOptions;
 
@@ -78,7 +77,6 @@ pub async fn serve(
 }
 
 /// Like [`serve`], with the command-line options in `asked`.
-#[doc(hidden)]
 pub async fn serve_at(
     asked: Asked,
     options: GroupOptions,

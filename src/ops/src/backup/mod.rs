@@ -59,7 +59,6 @@ mod writer;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-#[doc(hidden)] // shared with the command line
 pub use self::chain::try_lock;
 pub use self::frames::Compression;
 pub use self::keep::{Listing, PruneOptions, Pruned, Verified, list, prune, verify};

@@ -33,7 +33,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::expiry::Fate;
 use self::forms::{Event, Options};
 use self::limits::Sizes;
-#[doc(hidden)] // shared with the command line
 pub use self::line::Line;
 use self::records::Record;
 use crate::loader::{Deadlines, Destination, Entry, KeyByKey, Lifetime, Loader};

@@ -27,17 +27,12 @@ use std::time::Duration;
 use eraft_base::types::{ConfigNum, GroupId};
 use serde::Serialize;
 
-#[doc(hidden)] // shared with the dashboard
 pub use self::finding::TransientFilter;
 pub use self::finding::{Finding, Severity};
 use self::groups::RaftGroup;
-#[doc(hidden)] // shared with the dashboard
 pub use self::heat::requests;
-#[doc(hidden)] // shared with the command line
 pub use self::outsiders::outsider;
-#[doc(hidden)] // shared with the command line
 pub use self::settings::data_lost;
-#[doc(hidden)] // shared with the command line
 pub use self::upgrade::{UpgradeState, hold_notice, upgrade_state};
 use crate::Connection;
 use crate::status::{ClusterStatus, gather};
@@ -96,13 +91,11 @@ pub struct Verdict {
 }
 
 /// Returns the member addresses of a group in the format of `--cluster`. `None` selects the controllers or the only group.
-#[doc(hidden)] // shared with the dashboard
 pub fn cluster_of(found: &ClusterStatus, group: Option<GroupId>) -> Option<String> {
     groups::groups(found).iter().find(|known| known.id == group).map(RaftGroup::cluster)
 }
 
 /// Runs all checks.
-#[doc(hidden)] // shared with the dashboard
 pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     let groups = groups::groups(found);
     // A group that has left may be stopped. If its data is still needed, the shard checks report that.
@@ -123,7 +116,6 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
 }
 
 /// Runs the checks that need only a single node's own status.
-#[doc(hidden)] // shared with the dashboard
 pub fn check_node(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> = groups::groups(found).iter().flat_map(members::check_own).collect();
     all.extend(groups::groups(found).iter().flat_map(unconfirmed::check));
@@ -141,7 +133,6 @@ impl Verdict {
     }
 
     /// Summarizes the reportable `findings`.
-    #[doc(hidden)] // shared with the dashboard
     pub fn new(found: &ClusterStatus, findings: Vec<Finding>) -> Self {
         let needing = findings.iter().filter(|finding| finding.severity.needs_action());
         let (worst, count) = (needing.clone().next(), needing.count());

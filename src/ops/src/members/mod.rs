@@ -23,7 +23,6 @@ use self::announce::{update_controllers, warn_about_new_addresses};
 pub use self::bootstrap::bootstrap_without;
 pub use self::confirm::confirm;
 pub use self::drain::{drain, undrain};
-#[doc(hidden)] // shared with the command line
 pub use self::group::{Group, LOOK_EVERY, names};
 pub use self::replace::replace;
 pub use self::transfer::transfer_leadership;

@@ -156,7 +156,6 @@ pub async fn apply(connection: &Connection, plan: &Plan) -> Result<ConfigNum, Er
 }
 
 /// Returns the groups that cannot store the shards that `plan`, which was made for `load`, gives to them.
-#[doc(hidden)] // shared with the command line
 pub async fn shortages(connection: &Connection, load: &Load, plan: &Plan) -> Vec<Shortage> {
     if plan.moves.is_empty() {
         return Vec::new();

@@ -221,7 +221,6 @@ async fn check_is_last(node: &Recovery, surroundings: &Env) -> Result<(), Recove
 }
 
 /// Opens the data directory of a stopped node for a change.
-#[doc(hidden)] // shared with the command line
 pub fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
     check_directory(directory)?;
     LevelDbVolume::open(directory).map_err(|error| RecoveryError::Node(error.into()))

@@ -17,7 +17,6 @@ use eraft_node::replica::{Service, cluster_name};
 use eraft_proto::admin::{MemberStatus, Process, Status};
 use futures_util::future::join_all;
 
-#[doc(hidden)] // shared with the command line
 pub use self::member::behind;
 pub(crate) use self::member::{expected, identity_of};
 pub use self::node::Node;
@@ -41,7 +40,6 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    #[doc(hidden)] // shared with the command line
     pub fn new(config: Option<Config>, nodes: Vec<Node>) -> Self {
         Self { config, config_error: None, nodes }
     }

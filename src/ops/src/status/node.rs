@@ -110,7 +110,6 @@ struct Shard {
 
 impl Node {
     /// `commit` is the leader's commit index or, without a leader, the highest one in the group.
-    #[doc(hidden)] // shared with the command line
     pub fn new(
         service: Service,
         id: NodeId,

@@ -26,14 +26,12 @@
 //! LevelDB points CURRENT at a new MANIFEST and deletes the old one without an fsync in between.
 
 mod committer;
-#[doc(hidden)]
 pub mod copy;
 mod error;
 mod files;
 mod handle;
 mod manifest;
 mod migrate;
-#[doc(hidden)] // shared with eraft-node and the command line
 pub mod private;
 mod recovery;
 mod values;
@@ -45,12 +43,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-#[doc(hidden)] // shared with eraft-etcd and eraft-ops
 pub use files::{OtherOwner, sync_parent};
 pub use handle::{BLOCK_CACHE_BYTES, BLOOM_BITS_PER_KEY, Sizes, WRITE_BUFFER_BYTES};
 pub use values::Compression;
 #[cfg(feature = "mutants")]
-#[doc(hidden)] // for the simulation of the production build
 pub use values::{use_frequent_compactions, use_small_value_files};
 pub use volume::LevelDbVolume;
 pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};

@@ -35,21 +35,17 @@ pub(super) use journal::Journal;
 pub(super) use source::{Request, needed};
 
 /// The position from which a pull starts a live copy, and the prefix of all cursors. No key of a shard begins with it.
-#[doc(hidden)]
 pub const LIVE_START: &[u8] = &[u8::MAX, 1];
 
 /// A pull that starts here returns only the size of the shard, and does not freeze it.
-#[doc(hidden)]
 pub const SIZE_ONLY: &[u8] = &[u8::MAX, 2];
 
 /// Decodes the position of a pull. Returns `None` unless it is the cursor of a live copy.
-#[doc(hidden)]
 pub fn decode_cursor(after: &[u8]) -> Option<pb::CopyCursor> {
     pb::CopyCursor::decode(after.strip_prefix(LIVE_START)?).ok()
 }
 
 /// Encodes `cursor` as the position of a pull.
-#[doc(hidden)]
 pub fn encode_cursor(cursor: &pb::CopyCursor) -> Vec<u8> {
     [LIVE_START, &cursor.encode_to_vec()].concat()
 }

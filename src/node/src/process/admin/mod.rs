@@ -100,7 +100,6 @@ impl Watch {
     }
 
     /// Returns the metrics in the Prometheus text format.
-    #[doc(hidden)]
     pub async fn plain_metrics(&self) -> String {
         plain::as_plain_text(&self.open_metrics().await)
     }
@@ -167,7 +166,6 @@ pub async fn serve(address: SocketAddr, watch: Arc<Watch>) -> std::io::Result<()
 }
 
 /// Like [`serve`], with additional routes. `pages` provides the path `/`.
-#[doc(hidden)]
 pub async fn serve_with(address: SocketAddr, watch: Arc<Watch>, pages: Router) -> std::io::Result<()> {
     tokio::spawn(bind(address, watch, pages).await?.1);
     Ok(())

@@ -42,7 +42,6 @@ const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts that a node of any service is started with.
-#[doc(hidden)]
 pub struct NodeParts<M: Served> {
     pub options: NodeOptions,
     pub asked: Asked,
@@ -69,7 +68,6 @@ impl<M: Served> NodeParts<M> {
 }
 
 /// A node that knows its ID and addresses, but has not opened its ports and its data yet.
-#[doc(hidden)]
 pub struct StartingNode<M: Served> {
     pub options: NodeOptions,
     /// The node's address in the member list, which may stand for a host name.

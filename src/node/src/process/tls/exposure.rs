@@ -32,7 +32,6 @@ impl std::fmt::Display for Exposure {
 
 /// The callers that a server admits, and the operator's consents. It depends only on which files are named, not on their content.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Policy {
     has_client_tls: bool,
     has_client_ca: bool,

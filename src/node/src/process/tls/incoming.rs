@@ -132,7 +132,6 @@ impl Server {
     }
 
     /// Like [`Server::new`], with credentials that the node's outgoing connections also use.
-    #[doc(hidden)]
     pub fn with_credentials(credentials: NodeCredentials, refused: Arc<Refused>) -> Self {
         Self { rules: Arc::new(Rules { credentials, refused }) }
     }

@@ -17,13 +17,10 @@ mod incoming;
 mod node;
 mod refused;
 
-#[doc(hidden)]
 pub use eraft_tls::files::is_encrypted;
 pub use eraft_tls::{Files, Own, client, issue, peer};
 pub use exposure::Exposure;
-#[doc(hidden)]
 pub use exposure::Policy;
 pub use incoming::Server;
-#[doc(hidden)]
 pub use node::NodeCredentials;
 pub use refused::Refused;

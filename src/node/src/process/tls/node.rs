@@ -17,7 +17,6 @@ use eraft_tls::outgoing::link;
 
 /// The credentials of a node.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct NodeCredentials {
     /// The credentials for client connections, or `None` if clients do not use TLS.
     pub(super) clients: Option<Arc<Credentials>>,

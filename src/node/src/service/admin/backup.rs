@@ -329,7 +329,6 @@ fn without_leased(state: &StateCopy, prefix: &[u8], page: Vec<Pair>) -> Result<V
 }
 
 /// The checksum of a chunk in a stream. Never change it: nodes and commands of different builds compare it.
-#[doc(hidden)]
 pub fn checksum(chunk: &pb::Chunk) -> u64 {
     let mut hasher = Xxh3Default::new();
     for number in [chunk.shard, chunk.before, chunk.last.into(), chunk.pairs.len() as u64] {

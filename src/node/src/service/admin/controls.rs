@@ -10,7 +10,6 @@ use eraft_proto::admin::{
 };
 
 /// The settings of the process that runs a node.
-#[doc(hidden)]
 pub trait Controls: Send + Sync + 'static {
     /// Returns all settings with their current values.
     fn settings(&self) -> Vec<Setting>;

@@ -26,7 +26,6 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the status of a node with its machine's part, or `None` if its replica has stopped.
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub async fn status<M: crate::service::pipeline::served::Served>(
     handle: &Handle<M>,
     clock: &Clock,

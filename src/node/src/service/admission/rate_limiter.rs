@@ -14,7 +14,6 @@ const BURST: Duration = Duration::from_secs(1);
 const CLIENTS_MIN: usize = 4096;
 
 /// Limits the request rate of each client of a node.
-#[doc(hidden)]
 pub struct RateLimiter {
     /// The time that one request uses up.
     each: Duration,
@@ -30,7 +29,6 @@ struct Used {
 }
 
 impl RateLimiter {
-    #[doc(hidden)]
     pub fn new(per_second_max: NonZeroU32) -> Self {
         let used = Used { until: BTreeMap::new(), clients_max: CLIENTS_MIN };
         Self { each: Duration::from_secs(1) / per_second_max.get(), used: Mutex::new(used) }

@@ -64,13 +64,11 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
     }
 
     /// Returns the nonempty queues of idempotency records in `view`.
-    #[doc(hidden)]
     fn expiry_queues(&self, _view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
         Ok(Vec::new())
     }
 
     /// Returns the prefix of the keys of `shard` in `view` and their data epoch, or why they are not served.
-    #[doc(hidden)]
     fn locate(
         &self,
         _view: &dyn View,

@@ -27,7 +27,6 @@ static IS_SMALL: std::sync::OnceLock<()> = std::sync::OnceLock::new();
 
 /// Lowers the thresholds of value files for the whole process, so that a simulation with little data fills and collects them.
 #[cfg(feature = "mutants")]
-#[doc(hidden)]
 pub fn use_small_value_files() {
     let _ = IS_SMALL.set(());
 }

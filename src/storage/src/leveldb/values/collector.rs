@@ -62,7 +62,6 @@ static IS_FREQUENT: AtomicBool = AtomicBool::new(false);
 
 /// Shortens the pause between the compactor's passes for the whole process, so that a short simulation has many of them.
 #[cfg(feature = "mutants")]
-#[doc(hidden)]
 pub fn use_frequent_compactions() {
     IS_FREQUENT.store(true, Ordering::Relaxed);
 }

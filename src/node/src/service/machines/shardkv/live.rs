@@ -29,7 +29,6 @@ const STEP_SLOW: Duration = Duration::from_millis(50);
 
 /// A node's settings and local state for live migration.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct LiveMigration {
     is_enabled: bool,
     /// `None` paces a migration only while its steps are slow.

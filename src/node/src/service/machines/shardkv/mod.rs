@@ -27,7 +27,6 @@ use eraft_proto::kv::{Command, Limits, RefusedReason, done, request};
 use eraft_proto::shardkv::{self, command};
 use eraft_proto::{admin, ctrler as ctrlerpb, shardkv as pb};
 
-#[doc(hidden)]
 pub use live::LiveMigration;
 
 impl Served for ShardMachine {
