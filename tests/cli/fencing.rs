@@ -11,6 +11,7 @@ use eraft_launcher::without_settings;
 use serde_json::Value;
 
 use crate::common::status_at;
+use crate::http::call;
 use crate::support::{Said, Server, addresses, eraft, free_ports, kill, run, serve_as, wait_until};
 
 /// A group of real nodes on consecutive ports.
@@ -297,6 +298,46 @@ fn copy_of_a_sole_voter_warns_if_its_original_starts_later() {
     await_notice("if this node has moved and is not an old copy");
     original.start(1);
     await_notice(&format!("clients are sent to {}, which runs on a copy", original.cluster()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn removed_member_that_still_runs_confirms_no_restored_group() {
+    let (db, snapshot) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let copy = |from: &Path, to: &Path| {
+        for node in ["n1", "n2"] {
+            let _ = std::fs::remove_dir_all(to.join(node));
+            assert!(Command::new("cp").arg("-a").arg(from.join(node)).arg(to).status().unwrap().success());
+        }
+    };
+    let mut ctrler = Group::started("ctrler", 1, db.path(), &[]);
+    let ctrlers = &ctrler.cluster();
+    let [mut old, new] = [("100", 3), ("101", 1)]
+        .map(|(gid, size)| Group::started("shard", size, db.path(), &["--gid", gid, "--ctrlers", ctrlers]));
+    let must = |arguments: &[&str]| assert_eq!(ask(arguments, "--ctrlers", ctrlers).code, Some(0));
+    must(&["join", &format!("100={}", old.cluster())]);
+    must(&["put", "k", "old"]);
+    await_status(ctrlers, |nodes| serves(nodes, 100, 10));
+    (1..=2).for_each(|id| old.shut_down(id));
+    copy(&db.path().join("g100"), snapshot.path());
+    (1..=2).for_each(|id| old.start(id));
+
+    must(&["member", "remove", "3", "--group", "100"]);
+    must(&["join", &format!("101={}", new.cluster())]);
+    must(&["leave", "100"]);
+    await_status(ctrlers, |nodes| serves(nodes, 101, 10));
+    must(&["put", "k", "new"]);
+    // The removed node notices at its next election timeout.
+    wait_until(|| match call(old.port + 2, "GET /v1/ready", &[], "").status {
+        503 => Ok(()),
+        status => Err(status),
+    });
+    ctrler.shut_down(1);
+    (1..=2).for_each(|id| old.shut_down(id));
+    copy(snapshot.path(), &db.path().join("g100"));
+    (1..=2).for_each(|id| old.start(id));
+    // The gateway retries for 10 s, which is enough for an election and a confirmation.
+    assert_eq!(call(old.port, "GET /v1/kv/k", &[], "").status, 503);
 }
 
 #[test]

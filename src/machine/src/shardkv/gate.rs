@@ -62,6 +62,8 @@ impl Outgoing {
 pub struct HandoverGate {
     /// Whether the process may rely on its config.
     pub confirmation: Confirmation,
+    /// Whether the process has learned of its node's removal, so that it may miss any later handover.
+    pub was_removed: bool,
     /// Whether `outgoing` has been read from a state.
     has_observed: bool,
     /// The controllers' records, once they have answered.
@@ -123,12 +125,12 @@ impl HandoverGate {
     }
 
     /// Returns the config with which the node confirms other members. They lack the controllers' records, so it confirms nobody while
-    /// only those show that one of its shards is gone.
+    /// only those show that one of its shards is gone. Nor does a removed node, which a restored group takes for a member again.
     pub fn announcement(&self) -> Option<ConfigNum> {
         let Outgoing { adopted, owned, .. } = &self.outgoing;
         let is_current =
             self.has_observed && !owned.iter().any(|shard| self.is_handed_over(*shard, *adopted));
-        self.confirmation.announcement(*adopted).filter(|_| is_current)
+        self.confirmation.announcement(*adopted).filter(|_| is_current && !self.was_removed)
     }
 
     /// Whether the node, which `leads` in that term if at all, may have unapplied entries that begin a handover of any shard. The
@@ -287,6 +289,15 @@ mod tests {
         assert!(world.adopt_next(1) && gate.has_other_config(&world.group(1).map).unwrap());
         observe(&mut gate, &mut world);
         assert_eq!(gate.announcement(), Some(ConfigNum(2)));
+    }
+
+    #[test]
+    fn gate_of_a_removed_node_confirms_no_member() {
+        let mut gate = during_move();
+        gate.confirmation.consent();
+        assert_eq!(gate.announcement(), Some(ConfigNum(2)));
+        gate.was_removed = true;
+        assert_eq!(gate.announcement(), None);
     }
 
     #[test]

@@ -382,6 +382,9 @@ impl Driver {
     /// Delivers an election or heartbeat timeout to the core, and runs the components' periodic checks.
     pub(super) fn tick(&mut self, timer: Timer) {
         self.step_if_some(self.members.check_removed(&self.raft, &self.peers, &self.context));
+        if self.members.state().is_removed() || self.raft.membership().has_lost(self.context.id) {
+            self.shard_config.note_removal();
+        }
         let is_election = timer == Timer::Election;
         if is_election && self.postpones_election_timeout() {
             self.timers.prolong_election(&self.context);

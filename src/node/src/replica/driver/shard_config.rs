@@ -32,6 +32,13 @@ impl ShardConfig {
         }
     }
 
+    /// Stops confirming other members for the rest of this process, even if a restored majority overwrites the removal.
+    pub fn note_removal(&self) {
+        if self.condition.follows_ctrlers() {
+            self.condition.update_gate(|gate| gate.was_removed = true);
+        }
+    }
+
     /// Shows the applied state to the gate if its config has changed.
     pub fn watch(&mut self, applier: &Applier, raft: &Raft) -> Result<(), ViewError> {
         let applied = (!raft.lacks_state()).then(|| applier.applied().index);
