@@ -1,6 +1,6 @@
 //! The TLS flags of client commands and of nodes.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use crate::cli::common::failure::Failure;
@@ -149,6 +149,15 @@ impl NodeTls {
 pub(crate) fn exposed(listen: SocketAddr, exposure: Exposure, holder: Option<(&str, &str)>) -> Failure {
     let (name, address) = holder.unwrap_or(("NODE", "HOST"));
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let is_unknown = host == "HOST" || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let host = if is_unknown { "HOST" } else { host };
+    let node_hint =
+        if holder.is_none() { ", and NODE is the node's name, such as n1 or g100/n1" } else { "" };
+    let hint = if is_unknown {
+        format!(" (HOST is the name or address that clients use{node_hint})")
+    } else {
+        String::new()
+    };
     let file = name.replace('/', "-");
     let require = match exposure {
         Exposure::PlaintextPeers | Exposure::AnonymousClients => format!(
@@ -156,8 +165,8 @@ pub(crate) fn exposed(listen: SocketAddr, exposure: Exposure, holder: Option<(&s
              certificate of this process must be like that of `eraft cert node {name} --host {host}`"
         ),
         _ => format!(
-            "run `eraft cert ca` once per cluster, `eraft cert node {name} --host {host}` and `eraft cert client NAME`, and \
-             start with `--tls-ca certs/ca.crt --tls-cert certs/{file}.crt --tls-key certs/{file}.key`"
+            "run `eraft cert ca` once per cluster, `eraft cert node {name} --host {host}` and `eraft cert client admin --operator`, \
+             and start with `--tls-ca certs/ca.crt --tls-cert certs/{file}.crt --tls-key certs/{file}.key`"
         ),
     };
     let consent = match exposure {
@@ -168,7 +177,7 @@ pub(crate) fn exposed(listen: SocketAddr, exposure: Exposure, holder: Option<(&s
         }
     };
     Failure::usage(format!(
-        "refusing to listen on {listen}: {exposure}. To require certificates, {require}. To accept the risk instead, {consent}"
+        "refusing to listen on {listen}: {exposure}. To require certificates, {require}{hint}. To accept the risk instead, {consent}"
     ))
 }
 

@@ -267,7 +267,7 @@ impl Restore {
         for prefix in &self.selection.unmatched {
             self.reporter.warn(&format!(
                 "restore: {} has no key with the prefix {}; if it was saved after the keys were deleted, pass an earlier \
-                 file from `eraft backup list`",
+                 file from `eraft backup list`; keys with a lease are in no backup",
                 self.chain.newest().path.display(),
                 shown(prefix)
             ));

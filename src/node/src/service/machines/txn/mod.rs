@@ -150,7 +150,7 @@ pub(crate) fn complete<M>(step: &mut pb::Step, handle: &Handle<M>, clock: &Clock
 /// The answer to a pull by a group that would ignore the locks of a shard.
 pub(crate) fn withheld() -> pulled::What {
     let reason = "the source group keeps versions, but a member of the new owner runs an earlier version, holds its upgrade, or has \
-                  been down since its leader started; finish the rolling upgrade and start all members";
+                  been down since its leader started; finish the rolling upgrade and start all members, or run `eraft upgrade finish` if it is held";
     pulled::What::NotYet(reason.to_owned())
 }
 
