@@ -66,6 +66,9 @@ func (n *node) isUntried() bool {
 	return n.isLearned && !n.hasAnswered.Load()
 }
 
+// isSkipped reports whether requests leave the address to the background refresh.
+func (n *node) isSkipped() bool { return n.isUntried() && n.hasFailedRecently() }
+
 func isAddress(address string) bool {
 	parsed, err := url.Parse("//" + address)
 	if err != nil || parsed.Hostname() == "" || parsed.Host != address {
@@ -116,7 +119,7 @@ func (c *cluster) others(n *node) []*node {
 
 func (c *cluster) afterFailure(n *node) *node {
 	for _, other := range c.others(n) {
-		if !other.isUntried() || !other.hasFailedRecently() {
+		if !other.isSkipped() {
 			return other
 		}
 	}

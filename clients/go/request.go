@@ -126,7 +126,7 @@ func (c *Client) sendFrom(ctx context.Context, turn **node, r request) (reply, e
 		} else if !rejection.Temporary && hasCode(err, "tls_failed", "wrong_cluster") {
 			// One address may have a bad certificate or a foreign node. If all fail, the client's settings are wrong.
 			rejected[to], handshake = true, err
-			rejection.Temporary = slices.ContainsFunc(c.cluster.nodes(), func(n *node) bool { return !rejected[n] })
+			rejection.Temporary = slices.ContainsFunc(c.cluster.nodes(), func(n *node) bool { return !rejected[n] && !n.isSkipped() })
 		}
 		if isFinal(err, "") {
 			break

@@ -519,7 +519,7 @@ class Client:
                 if isinstance(error, NotExecuted) and not error.temporary and error.code in ("tls_failed", "wrong_cluster"):
                     # One address may have a bad certificate or a foreign node. If all fail, the client's settings are wrong.
                     rejected[node] = error
-                    error.temporary = any(it not in rejected for it in cluster.nodes)
+                    error.temporary = any(it not in rejected and not it.is_skipped() for it in cluster.nodes)
                 if not is_final(error):
                     node.failed_at, own.node = now(), cluster.after_failure(node)
                     if cluster.current is node:

@@ -38,6 +38,10 @@ class Node:
         """Whether this is a learned address that the client has never reached, perhaps because of a firewall."""
         return self.is_learned and not self.has_answered
 
+    def is_skipped(self) -> bool:
+        """Whether requests leave the address to the background refresh."""
+        return self.is_untried() and self.has_failed_recently()
+
     def take_idle(self) -> http.client.HTTPConnection | None:
         if self._pid != os.getpid():
             # A forked child must not read its parent's replies.
@@ -81,7 +85,7 @@ class Cluster:
         return nodes[position + 1 :] + nodes[:position]
 
     def after_failure(self, node: Node) -> Node:
-        return next((it for it in self.others(node) if not (it.is_untried() and it.has_failed_recently())), node)
+        return next((it for it in self.others(node) if not it.is_skipped()), node)
 
     def after_poll(self, node: Node) -> Node:
         """A poll without a result may come from a partitioned node, so the next one goes elsewhere."""
