@@ -14,6 +14,7 @@ mod rebalance;
 mod scale;
 mod visit;
 
+use futures_util::future::{OptionFuture, join};
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
@@ -240,10 +241,10 @@ impl PlacementCommand {
             override_stops(&client, &change).await;
         }
         let num = make(&client, &what, change, ignore_silent_groups).await?;
-        if may_remove_groups {
-            notes.extend(warn_after_removal(&client, num).await);
-        }
-        notes.extend(warnings_about(&connection, &client, num).await);
+        // Both checks wait for a silent node.
+        let removal = OptionFuture::from(may_remove_groups.then(|| warn_after_removal(&client, num)));
+        let (of_removal, of_space) = join(removal, warnings_about(&connection, &client, num)).await;
+        notes.extend(of_removal.into_iter().flatten().chain(of_space));
         notes.iter().for_each(|words| note(words));
         match output.is_json() {
             true => output.json(&json!({ "config": num })),
