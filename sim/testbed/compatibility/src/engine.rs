@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use eraft_testbed::Error;
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 pub trait Engine {
     fn get(&self, key: u64) -> Result<Option<Vec<u8>>, Error>;

@@ -26,13 +26,15 @@ fn sqlite(directory: &Path, journal_mode: &str, synchronous: &str) -> Result<Box
 
 impl Engine for rusqlite::Connection {
     fn get(&self, key: u64) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.query_row("select value from pairs where key = ?", [key], |row| row.get(0)).optional()?)
+        Ok(self
+            .query_row("select value from pairs where key = ?", [key.cast_signed()], |row| row.get(0))
+            .optional()?)
     }
 
     fn commit(&mut self, writes: &[(u64, Vec<u8>)]) -> Result<(), Error> {
         let transaction = self.transaction()?;
         for (key, value) in writes {
-            transaction.execute("insert or replace into pairs values(?, ?)", (key, value))?;
+            transaction.execute("insert or replace into pairs values(?, ?)", (key.cast_signed(), value))?;
         }
         Ok(transaction.commit()?)
     }
@@ -42,22 +44,25 @@ fn lmdb(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
     let flags = if syncs { heed::EnvFlags::empty() } else { heed::EnvFlags::NO_SYNC };
     // SAFETY: Only LMDB changes the files. Without syncs they can be corrupt, which that test is meant to show.
     let environment = unsafe { heed::EnvOpenOptions::new().map_size(16 << 20).flags(flags).open(directory)? };
-    Ok(Box::new(environment))
+    let created =
+        environment.create_databases_and_commit(environment.write_txn()?, |opener, transaction| {
+            opener
+                .create_database::<Bytes, Bytes>(transaction, None)
+                .map(heed::CommitOrAbort::<_, ()>::Commit)
+        })?;
+    Ok(Box::new((environment, created.unwrap_commit())))
 }
 
-impl Engine for heed::Env {
+impl Engine for (heed::Env, heed::Database<'static, Bytes, Bytes>) {
     fn get(&self, key: u64) -> Result<Option<Vec<u8>>, Error> {
-        let transaction = self.read_txn()?;
-        let table: heed::Database<Bytes, Bytes> =
-            self.open_database(&transaction, None)?.ok_or("no main database")?;
-        Ok(table.get(&transaction, &key.to_be_bytes())?.map(<[u8]>::to_vec))
+        let transaction = self.0.read_txn()?;
+        Ok(self.1.get(&transaction, &key.to_be_bytes())?.map(<[u8]>::to_vec))
     }
 
     fn commit(&mut self, writes: &[(u64, Vec<u8>)]) -> Result<(), Error> {
-        let mut transaction = self.write_txn()?;
-        let table: heed::Database<Bytes, Bytes> = self.create_database(&mut transaction, None)?;
+        let mut transaction = self.0.write_txn()?;
         for (key, value) in writes {
-            table.put(&mut transaction, &key.to_be_bytes(), value)?;
+            self.1.put(&mut transaction, &key.to_be_bytes(), value)?;
         }
         Ok(transaction.commit()?)
     }
