@@ -322,7 +322,7 @@ fn removed_member_that_still_runs_confirms_no_restored_group() {
     copy(&db.path().join("g100"), snapshot.path());
     (1..=2).for_each(|id| old.start(id));
 
-    must(&["member", "remove", "3", "--group", "100"]);
+    must(&["member", "remove", "3", "--cluster", &old.cluster()]);
     must(&["join", &format!("101={}", new.cluster())]);
     must(&["leave", "100"]);
     await_status(ctrlers, |nodes| serves(nodes, 101, 10));
