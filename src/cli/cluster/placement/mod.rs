@@ -14,7 +14,6 @@ mod rebalance;
 mod scale;
 mod visit;
 
-use futures_util::future::{OptionFuture, join};
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
@@ -25,7 +24,7 @@ use crate::cli::common::output::{Output, note};
 use crate::cli::common::target::Fallback;
 use crate::client::{Client, Outcome, Which};
 use crate::errors::ErrorCode;
-use crate::ops::space::{freezes_shard, warnings_about};
+use crate::ops::space::preview;
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, GroupIds, Move, Stop, StopPhase};
 use crate::types::{ConfigNum, GroupId};
@@ -234,17 +233,18 @@ impl PlacementCommand {
         let may_remove_groups = matches!(change, Change::Leave(_) | Change::Rollback(_));
         let client = ctrlers.client()?;
         let connection = ctrlers.connection()?;
-        if let Some(why) = freezes_shard(&connection, &client, &change).await {
+        let preview = preview(&connection, &client, &change).await;
+        if let Some(why) = preview.as_ref().and_then(|preview| preview.freezes.as_ref()) {
             return Err(Failure::new(Code::Refused, format!("{what}: refused: {why}")));
         }
         if overrides_stops {
             override_stops(&client, &change).await;
         }
         let num = make(&client, &what, change, ignore_silent_groups).await?;
-        // Both checks wait for a silent node.
-        let removal = OptionFuture::from(may_remove_groups.then(|| warn_after_removal(&client, num)));
-        let (of_removal, of_space) = join(removal, warnings_about(&connection, &client, num)).await;
-        notes.extend(of_removal.into_iter().flatten().chain(of_space));
+        if may_remove_groups {
+            notes.extend(warn_after_removal(&client, num).await);
+        }
+        notes.extend(preview.iter().flat_map(|preview| preview.forecast.warnings(num)));
         notes.iter().for_each(|words| note(words));
         match output.is_json() {
             true => output.json(&json!({ "config": num })),

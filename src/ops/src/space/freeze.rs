@@ -3,43 +3,10 @@
 //! A shard passes through every owner in turn. Its old owner serves it meanwhile, but only while clients can find that group, which
 //! ends with the third reassignment. The shard would then be unavailable for as long as the first move waits, for example for disk space.
 
-use std::collections::BTreeSet;
-use std::pin::pin;
-
-use crate::Connection;
-use crate::rpc::ANSWER_MAX;
-use crate::status::{Node, gather_promptly};
-use eraft_base::types::{ConfigNum, GroupId};
-use eraft_client::{Client, Which};
-use eraft_machine::ctrler::{Change, Config, Placement, parse_change};
+use crate::status::Node;
+use eraft_base::types::GroupId;
+use eraft_machine::ctrler::{Config, Placement};
 use eraft_proto::admin::notice::Cause;
-use eraft_proto::ctrler as pb;
-
-/// Returns why `change` must not be made, if it would freeze a shard whose migration waits.
-///
-/// Nodes that do not respond promptly are ignored, and an invalid change is left for the controllers to refuse.
-pub async fn freezes_shard(
-    connection: &Connection,
-    ctrlers: &Client,
-    change: &pb::change::Change,
-) -> Option<String> {
-    let query = async |which| {
-        let answer = connection.surroundings.clock.within(ANSWER_MAX, pin!(ctrlers.query(which))).await;
-        answer?.into_result().ok()?.config
-    };
-    let change = match change {
-        pb::change::Change::Rollback(num) => Change::Rollback(query(Which::Num(ConfigNum(*num))).await?),
-        other => parse_change(&pb::Change { change: Some(other.clone()) }).ok()?,
-    };
-    let before = query(Which::Latest).await?;
-    let after = change.apply(&before).ok()?;
-    let involved: BTreeSet<GroupId> =
-        moved_again(&before, &after).filter_map(|(_, old, _)| old.owner).collect();
-    if involved.is_empty() {
-        return None;
-    }
-    frozen_shard(&before, &after, &gather_promptly(connection, &before, &involved).await)
-}
 
 /// The shards that have moved before and move again, each with its old and its new placement.
 fn moved_again<'a>(
@@ -50,6 +17,7 @@ fn moved_again<'a>(
     all.filter(|(_, old, new)| old.source.is_some() && new.owner.is_some() && new.owner != old.owner)
 }
 
+/// Returns why the change from `before` to `after` must not be made, if it would freeze a shard whose migration waits.
 pub(super) fn frozen_shard(before: &Config, after: &Config, nodes: &[Node]) -> Option<String> {
     let holders = |shard: u64, state: &'static str| {
         nodes.iter().filter_map(Node::status).filter_map(move |status| {
