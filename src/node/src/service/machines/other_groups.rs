@@ -37,7 +37,7 @@ pub(super) fn check_pull(pull: &Pull, needed: u32) -> Result<(), pulled::What> {
 
 fn not_upgraded() -> pulled::What {
     let reason = "the shard needs a later log version, but a member of the new owner runs an earlier version, holds its upgrade, or has \
-                  been down since its leader started; finish the rolling upgrade and start all members";
+                  been down since its leader started; finish the rolling upgrade and start all members, or run `eraft upgrade finish` if it is held";
     pulled::What::NotYet(reason.to_owned())
 }
 
